@@ -14,7 +14,6 @@ from replica.commands import Action
 from replica.environment import drawn_factor
 from replica.errors import Aborted, ClickHouseError, PartIsTemporarilyLocked
 from replica.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType
-from replica.log_puller import insert_time_operations
 from replica.merge_limits import max_bytes_to_merge, max_bytes_to_mutate
 from replica.operations import execute
 from replica.operations.merge_parts import becomes_fetch
@@ -23,7 +22,7 @@ from replica.pools import NoFreeSlot, Slot
 from replica.queue import LONGEST_PAUSE_SECONDS, QueuedEntry
 from replica.selection import Limits, backoff_ms, select
 from replica.session import ServerSession
-from replica.table_state import TableState
+from replica.table_state import TableState, insert_time_operations
 
 log = logging.getLogger(__name__)
 

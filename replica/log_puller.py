@@ -15,25 +15,14 @@ from replica.commands import Action
 from replica.entry_znode import read_entry
 from replica.errors import Aborted, CannotParseText, ClickHouseError, LogicalError, UnexpectedNodeInZooKeeper
 from replica.log_entry import LogEntry
-from replica.session import ServerSession
-from replica.table_state import TableState
+from replica.session import MAX_MULTI_OPS, ServerSession
+from replica.table_state import TableState, insert_time_operations
 from replica.to_the_end import to_the_end
 from replica.znodes import sequence_number
 
 log = logging.getLogger(__name__)
 
-MAX_MULTI_OPS = 100
 RETRY_SECONDS = 1.0
-
-
-def insert_time_operations(state: TableState) -> list[Operation]:
-    """What brings the replica's insert-time znodes up to date; nothing if they are."""
-    changed = state.queue.take_insert_time_changes()
-    times = (
-        (state.znodes.min_unprocessed_insert_time, changed.min_unprocessed),
-        (state.znodes.max_processed_insert_time, changed.max_processed),
-    )
-    return [Set(path, str(time).encode()) for path, time in times if time is not None]
 
 
 class LogPuller:

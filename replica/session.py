@@ -41,6 +41,8 @@ _TELL_AGAIN_SECONDS = 8.0
 
 log = logging.getLogger(__name__)
 
+MAX_MULTI_OPS = 100
+
 
 class ServerSession:
     """A live session of this server, with its check, a log of its requests and a count of the round trips made.

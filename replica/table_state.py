@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Protocol
 
+from coordinator.api import Operation, Set
 from replica.commands import Action, CreateTable, InsertOptions
 from replica.dedup.block_id import attached_part_id
 from replica.dedup.hashes import DeduplicationVersion
@@ -196,3 +197,13 @@ class UncertainParts:
         while not self._only_copies:
             self._arrived.clear()
             await self._arrived.wait()
+
+
+def insert_time_operations(state: TableState) -> list[Operation]:
+    """Return the operations that update the replica's insert-time znodes, if they are out of date."""
+    changed = state.queue.take_insert_time_changes()
+    times = (
+        (state.znodes.min_unprocessed_insert_time, changed.min_unprocessed),
+        (state.znodes.max_processed_insert_time, changed.max_processed),
+    )
+    return [Set(path, str(time).encode()) for path, time in times if time is not None]

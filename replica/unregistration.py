@@ -22,8 +22,7 @@ from coordinator.api import (
     Set,
 )
 from replica.errors import BadArguments, TableWasNotDropped
-from replica.log_puller import MAX_MULTI_OPS
-from replica.session import ServerSession
+from replica.session import MAX_MULTI_OPS, ServerSession
 from replica.table_state import TableState
 from replica.znodes import ReplicaZnodes, TableZnodes
 

@@ -15,6 +15,7 @@ from clickhouse_sim.simulation.errors import DidNotConverge
 from clickhouse_sim.simulation.faults.at_disk_operations import AtDiskOperations
 from clickhouse_sim.simulation.faults.injection import Faults
 from clickhouse_sim.simulation.faults.kinds import Scene
+from clickhouse_sim.simulation.model.client_history import InsertHistory
 from clickhouse_sim.simulation.plans import PlainPlan
 from clickhouse_sim.simulation.properties.block_ids import ids_of_blocks
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
@@ -28,7 +29,7 @@ from clickhouse_sim.simulation.properties.plain.statements import Statement
 from clickhouse_sim.simulation.reports.recording import Recording
 from clickhouse_sim.simulation.standard_table import TABLE
 from clickhouse_sim.simulation.workloads.client import SimulatedClient
-from clickhouse_sim.simulation.workloads.inserts import InsertHistory, insert_blocks
+from clickhouse_sim.simulation.workloads.inserts import insert_blocks
 from clickhouse_sim.simulation.workloads.plain_table import WINDOW, change_partitions, change_window, plain_table
 from clickhouse_sim.simulation.world.loop import SimulatedLoop, run
 from clickhouse_sim.simulation.world.marks import Mark

@@ -12,12 +12,11 @@ from coordinator.api import BadVersion, Check, Create, Delete, MultiFailed, NoNo
 from replica.entry_znode import read_entry
 from replica.errors import AllReplicasLost, ReplicaStatusChanged
 from replica.log_entry import PART_PRODUCING_TYPES, EntryType, LogEntry
-from replica.log_puller import MAX_MULTI_OPS
 from replica.part_name import PartName
 from replica.part_set import PartSet
 from replica.quorum.confirm import required_quorums
 from replica.quorum.failure import failed_parts
-from replica.session import ServerSession
+from replica.session import MAX_MULTI_OPS, ServerSession
 from replica.storage.part_store import PartState
 from replica.table_state import TableState
 from replica.znodes import ReplicaZnodes, sequence_number

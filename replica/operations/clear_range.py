@@ -11,12 +11,11 @@ import contextlib
 from coordinator.api import Delete, MultiFailed, NoNode
 from replica.errors import PartIsTemporarilyLocked
 from replica.log_entry import LogEntry
-from replica.log_puller import MAX_MULTI_OPS, insert_time_operations
 from replica.part_log import PartEventType
 from replica.part_name import PartName
-from replica.session import ServerSession
+from replica.session import MAX_MULTI_OPS, ServerSession
 from replica.storage.part_store import PartState, StoredPart
-from replica.table_state import TableState
+from replica.table_state import TableState, insert_time_operations
 
 
 def refuse_undecided_parts(state: TableState, drop_range: PartName) -> None:

@@ -11,9 +11,8 @@ import asyncio
 from coordinator.api import Delete, MultiFailed, NoNode, Operation, Watch
 from replica.errors import TimeoutExceeded
 from replica.ids_of_blocks import ids_inside
-from replica.log_puller import MAX_MULTI_OPS
 from replica.part_name import PartName
-from replica.session import ServerSession
+from replica.session import MAX_MULTI_OPS, ServerSession
 from replica.table_state import TableState
 from replica.znodes import TableZnodes, sequence_number
 

@@ -8,8 +8,8 @@ from dataclasses import replace
 from typing import Any, TypeVar
 
 from clickhouse_sim.simulation.faults.destruction import Destruction
+from clickhouse_sim.simulation.model.client_history import block_of
 from clickhouse_sim.simulation.standard_table import DEFINITION, TABLE
-from clickhouse_sim.simulation.workloads.inserts import block_of
 from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World

@@ -6,10 +6,11 @@ from collections import Counter
 
 import pytest
 
+from clickhouse_sim.simulation.model.client_history import InsertHistory, Way, rows_of
 from clickhouse_sim.simulation.properties.block_ids import ids_of_blocks
 from clickhouse_sim.simulation.properties.log_ledger import LogContradiction, LogLedger
 from clickhouse_sim.simulation.standard_table import DEFINITION, TABLE
-from clickhouse_sim.simulation.workloads.inserts import InsertHistory, Way, rows_of, token_of
+from clickhouse_sim.simulation.workloads.inserts import token_of
 from coordinator.processor import Transaction
 from coordinator.tree import Change, NodeCreated
 from replica.dedup.hashes import HashKind

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
+from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK, block_of
 from clickhouse_sim.simulation.standard_table import DEFINITION
-from clickhouse_sim.simulation.workloads.inserts import ROWS_PER_BLOCK, block_of
 from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World

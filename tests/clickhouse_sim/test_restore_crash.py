@@ -7,11 +7,11 @@ import asyncio
 import pytest
 
 from clickhouse_sim.simulation.history import simulate
+from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK, block_of
 from clickhouse_sim.simulation.plans import TREE_LOST
 from clickhouse_sim.simulation.properties.equal_parts import check_equal_parts
 from clickhouse_sim.simulation.properties.registered_on_disk import check_parts_on_disk
 from clickhouse_sim.simulation.standard_table import DEFINITION, TABLE
-from clickhouse_sim.simulation.workloads.inserts import ROWS_PER_BLOCK, block_of
 from clickhouse_sim.simulation.workloads.operator import lose_tree
 from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape

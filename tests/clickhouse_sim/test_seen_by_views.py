@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 import pyarrow as pa
 import pytest
 
+from clickhouse_sim.simulation.model.client_history import block_of
 from clickhouse_sim.simulation.workloads.client import InsertClient
-from clickhouse_sim.simulation.workloads.inserts import block_of
 from clickhouse_sim.simulation.workloads.seen_by_views import SeenByViews
 from clickhouse_sim.simulation.world.ailments import Habits
 from clickhouse_sim.simulation.world.loop import run

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence, Set
 
+from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK, InsertHistory
 from clickhouse_sim.simulation.properties.block_ids import BlockIds, Id, most_copies
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.workloads.inserts import ROWS_PER_BLOCK, InsertHistory
 from replica.server import DEFAULT_DATABASE, Server
 
 NAME = "every acknowledged block is there exactly once"

@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence, Set
 
+from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK, InsertHistory, PartitionHistory
 from clickhouse_sim.simulation.properties.block_ids import BlockIds, Id, most_copies
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.deduplication_ledger import DeduplicationLedger
 from clickhouse_sim.simulation.properties.log_ledger import LogContradiction, LogLedger, Replay
-from clickhouse_sim.simulation.workloads.inserts import ROWS_PER_BLOCK, InsertHistory
-from clickhouse_sim.simulation.workloads.partitions import PartitionHistory
 from replica.part_name import PartName
 from replica.server import DEFAULT_DATABASE, Server
 

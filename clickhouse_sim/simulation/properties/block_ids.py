@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from clickhouse_sim.simulation.workloads.inserts import InsertHistory, block_of
+from clickhouse_sim.simulation.model.client_history import InsertHistory, block_of
 from replica.dedup.hashes import DeduplicationVersion, HashKind
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken

@@ -12,9 +12,9 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+from clickhouse_sim.simulation.model.client_history import InsertHistory, block_of, rows_of
 from clickhouse_sim.simulation.properties.block_ids import Id, ids_of_blocks
 from clickhouse_sim.simulation.properties.places import ID_DIRECTORIES, place
-from clickhouse_sim.simulation.workloads.inserts import InsertHistory, block_of, rows_of
 from coordinator.processor import Transaction
 from coordinator.tree import NodeCreated
 from replica.dedup.hashes import HashKind

@@ -10,13 +10,13 @@ from dataclasses import replace
 
 from clickhouse_sim.simulation.cluster import SimulatedCluster
 from clickhouse_sim.simulation.errors import ScenarioError
+from clickhouse_sim.simulation.model.client_history import block_of
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.followed import FollowedProperties
 from clickhouse_sim.simulation.reports.recording import Recording
 from clickhouse_sim.simulation.scenarios.scenario import Scenario, Step
 from clickhouse_sim.simulation.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.workloads.client import SimulatedClient
-from clickhouse_sim.simulation.workloads.inserts import block_of
 from clickhouse_sim.simulation.world.loop import SimulationError, run
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Tape

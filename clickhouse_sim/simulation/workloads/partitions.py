@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 
+from clickhouse_sim.simulation.model.client_history import PartitionHistory, block_of
 from clickhouse_sim.simulation.properties.log_ledger import LogContradiction, LogLedger
 from clickhouse_sim.simulation.workloads.client import SimulatedClient
-from clickhouse_sim.simulation.workloads.inserts import block_of
 from replica.commands import (
     AttachPartition,
     DropPart,
@@ -27,17 +27,6 @@ SOURCE_BLOCK = 1_000_000
 
 _PARTITIONS = ("0", "1")
 _KINDS = ("drop", "detach", "drop part", "detach part", "attach", "replace", "truncate")
-
-
-@dataclass
-class PartitionHistory:
-    """`unfinished`: the partitions that a statement was to drop or replace and of which nobody knows whether it did.
-
-    Such a statement may have forgotten deduplication ids and then not dropped what they pointed to.
-    """
-
-    unfinished: set[str] = field(default_factory=set)
-    done: int = 0
 
 
 async def fill_source(client: SimulatedClient, replica: str) -> None:

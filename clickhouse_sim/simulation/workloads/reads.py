@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 from clickhouse_sim.simulation.cluster import SimulatedCluster
+from clickhouse_sim.simulation.model.client_history import InsertHistory
 from clickhouse_sim.simulation.properties.sequential_reads import check_sequential_read
-from clickhouse_sim.simulation.workloads.inserts import InsertHistory
 from replica.environment import Chance
 from replica.errors import ClickHouseError
 

@@ -14,8 +14,8 @@ from math import inf
 
 import pyarrow as pa
 
+from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK
 from clickhouse_sim.simulation.workloads.client import InsertClient
-from clickhouse_sim.simulation.workloads.inserts import ROWS_PER_BLOCK
 from clickhouse_sim.simulation.world.ailments import Habits
 from replica.commands import BlockOutcome, InsertOptions, InsertStatus
 from replica.dedup.tokens import SourceToken

@@ -11,9 +11,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 
+from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK
 from clickhouse_sim.simulation.standard_table import DEFINITION
 from clickhouse_sim.simulation.workloads.client import SimulatedClient
-from clickhouse_sim.simulation.workloads.inserts import ROWS_PER_BLOCK
 from clickhouse_sim.simulation.workloads.seen_by_views import SeenByViews
 from replica.commands import ColumnDefinition, CreateAlias, CreateTable, CreateView
 from replica.environment import Chance

@@ -1,0 +1,1 @@
+"""Definitions shared by workloads and invariants."""
