@@ -16,8 +16,8 @@ import siphash24
 from benchmarks.processes import NotMeasured
 from benchmarks.report import Row, compared, in_turns
 from replica.dedup.column_stream import column_stream
-from replica.dedup.pieces import gathered
-from replica.dedup.siphash import SipHash128, siphash128
+from replica.hashing.chunks import gathered
+from replica.hashing.siphash import SipHash128, siphash128
 from replica.schema import parse_type
 from replica.schema.types import converted
 

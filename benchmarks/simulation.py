@@ -10,9 +10,9 @@ import logging
 import time
 
 from benchmarks.report import Row
-from clickhouse_sim.simulation.history import simulate
-from clickhouse_sim.simulation.plans import Plan
-from replica.dedup.siphash import compile_kernel
+from clickhouse_sim.simulation.model.plans import Plan
+from clickhouse_sim.simulation.runners.replicated import simulate
+from replica.hashing.siphash import compile_kernel
 
 STANDARD_WORKLOAD = Plan(blocks_per_client=26, optimizes=4, interventions=4, faults=15, pause_seconds=45)
 

@@ -2,7 +2,12 @@
 
 import logging
 
+from clickhouse_sim._moved import MOVED
+from coordinator._aliases import register_aliases
+
 __version__ = "0.1.0"
 
-# Whoever runs this decides where its log goes; by default nowhere.
+# The application configures logging.
 logging.getLogger(__name__).addHandler(logging.NullHandler())
+
+register_aliases(__name__, MOVED)

@@ -1,7 +1,7 @@
 """The port of the coordination service: what a client of it may ask, and what it may be told.
 
-Two adapters implement it: `coordinator.kazoo_client` (over TCP, to our own server, ZooKeeper or Keeper) and
-`coordinator.local_client` (in process, for the simulation). One contract suite holds both to the promises
+Two adapters implement it: `coordinator.clients.kazoo_client` (over TCP, to our own server, ZooKeeper or Keeper) and
+`coordinator.clients.local_client` (in process, for the simulation). One contract suite holds both to the promises
 made here.
 
 Promises that are easy to overlook:
@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import NamedTuple, Protocol
 
-from coordinator.shielded import shielded
+from coordinator.primitives.shielded import shielded
 
 ANY_VERSION = -1
 

@@ -1,10 +1,15 @@
 """One replica: what a ClickHouse server does with its ReplicatedMergeTree tables.
 
 Parts, the log, the queue, the pools. Talks to the coordination service only through `coordinator.api`, to
-everything else outside only through the ports of `replica.environment`.
+everything else outside only through the ports of `replica.runtime.environment`.
 """
 
 import logging
 
-# Whoever runs this decides where its log goes; by default nowhere.
+from coordinator._aliases import register_aliases
+from replica._moved import MOVED
+
+# The application configures logging.
 logging.getLogger(__name__).addHandler(logging.NullHandler())
+
+register_aliases(__name__, MOVED)

@@ -21,16 +21,16 @@ from typing import Any
 
 import pyarrow as pa
 
-from clickhouse_sim.block_ids import ids_of_block
+from clickhouse_sim.inspector.block_ids import ids_of_block
 from clickhouse_sim.sql.settings import insert_options
-from replica.commands import ColumnDefinition, CreateTable
+from replica.api.commands import ColumnDefinition, CreateTable
+from replica.api.errors import ClickHouseError
+from replica.dedup.mode import deduplication_of
 from replica.dedup.tokens import ViewStep
-from replica.errors import ClickHouseError
-from replica.insert.deduplication_mode import deduplication_of
-from replica.partition_id import partition_id
+from replica.metadata.partition_id import partition_id
+from replica.metadata.table_structure import TableStructure
 from replica.schema.types import DataType, Kind, converted, parse_type
 from replica.schema.types.containers import Tuple
-from replica.table_structure import TableStructure
 
 Vector = dict[str, Any]
 

@@ -14,23 +14,23 @@ PACKAGES = ["coordinator", "replica", "clickhouse_sim"]  # from the bottom up
 
 # Plain synchronous code: what it needs comes in, what it decides goes out.
 HEART = [
-    "coordinator/tree.py",
-    "coordinator/sessions.py",
-    "coordinator/watches.py",
-    "coordinator/processor.py",
-    "coordinator/jute.py",
-    "coordinator/protocol.py",
-    "replica/part_name.py",
-    "replica/part_set.py",
-    "replica/log_entry.py",
-    "replica/queue.py",
-    "replica/selection.py",
-    "replica/partition.py",
-    "replica/partition_id.py",
-    "replica/znodes.py",
+    "coordinator/core/tree.py",
+    "coordinator/core/sessions.py",
+    "coordinator/core/watches.py",
+    "coordinator/core/processor.py",
+    "coordinator/wire/jute.py",
+    "coordinator/wire/protocol.py",
+    "replica/protocol/part_name.py",
+    "replica/protocol/part_set.py",
+    "replica/protocol/log_entry.py",
+    "replica/scheduling/queue.py",
+    "replica/scheduling/selection.py",
+    "replica/metadata/partition.py",
+    "replica/metadata/partition_id.py",
+    "replica/protocol/znodes.py",
     "replica/async_insert/buffers.py",
     "replica/async_insert/busy_timeout.py",
-    "replica/async_insert/shares.py",
+    "replica/insert/batch_outcomes.py",
     "replica/quorum/status.py",
     "clickhouse_sim/ingest/gateway/errors.py",
     "clickhouse_sim/ingest/gateway/gateway.py",
@@ -58,14 +58,14 @@ OUTSIDE = {
 
 # The adapters of replica/ that may reach past the ports, and to what.
 ADAPTERS = {
-    "replica/chance.py": {"random"},
-    "replica/clock.py": {"time"},
-    "replica/server.py": {"uuid"},  # to write one down; its bits are drawn through the port
+    "replica/runtime/randomness.py": {"random"},
+    "replica/runtime/clock.py": {"time"},
+    "replica/service/server.py": {"uuid"},  # to write one down; its bits are drawn through the port
     "replica/storage/disk.py": {"concurrent", "os", "threading"},
     "replica/transfer/flight_client.py": {"threading"},
     "replica/transfer/flight_host.py": {"concurrent", "os", "socket", "threading"},
     "replica/transfer/flight_transfer.py": {"concurrent", "threading"},
-    "replica/workers.py": {"concurrent"},
+    "replica/runtime/workers.py": {"concurrent"},
 }
 PORTS = {"time", "random", "secrets", "socket", "os", "threading", "subprocess", "uuid", "concurrent"}
 

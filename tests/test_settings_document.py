@@ -6,7 +6,7 @@ import re
 from dataclasses import fields
 from pathlib import Path
 
-from replica.settings import SETTINGS, ServerSettings
+from replica.metadata.settings import SETTINGS, ServerSettings
 
 SERVER_DOCUMENT = Path(__file__).parent.parent / "docs" / "server-settings.md"
 DOCUMENT = Path(__file__).parent.parent / "docs" / "settings.md"

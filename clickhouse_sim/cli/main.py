@@ -7,32 +7,32 @@ from importlib import import_module
 import click
 
 import clickhouse_sim
-from clickhouse_sim.cli.failures import PoliteGroup
+from clickhouse_sim.cli.output.failures import PoliteGroup
 
 _MODULE_OF = {
-    "up": "cluster_commands",
-    "down": "cluster_commands",
-    "status": "cluster_commands",
-    "kill": "cluster_commands",
-    "start": "cluster_commands",
-    "pause": "cluster_commands",
-    "resume": "cluster_commands",
-    "partition": "cluster_commands",
-    "heal": "cluster_commands",
-    "logs": "cluster_commands",
-    "sql": "data_commands",
-    "insert": "data_commands",
-    "block-id": "block_id_command",
-    "queue": "inspect_commands",
-    "log": "inspect_commands",
-    "parts": "inspect_commands",
-    "znodes": "znode_commands",
-    "dedupe": "dedupe_command",
-    "simulate": "simulate_commands",
-    "broker": "broker_commands",
-    "coordinator": "service_commands",
-    "replica": "service_commands",
-    "completion": "completion_command",
+    "up": "cluster",
+    "down": "cluster",
+    "status": "cluster",
+    "kill": "cluster",
+    "start": "cluster",
+    "pause": "cluster",
+    "resume": "cluster",
+    "partition": "cluster",
+    "heal": "cluster",
+    "logs": "cluster",
+    "sql": "data",
+    "insert": "data",
+    "block-id": "block_id",
+    "queue": "inspect",
+    "log": "inspect",
+    "parts": "inspect",
+    "znodes": "znodes",
+    "dedupe": "dedupe",
+    "simulate": "simulate",
+    "broker": "broker",
+    "coordinator": "serve",
+    "replica": "serve",
+    "completion": "completion",
 }
 
 
@@ -45,7 +45,7 @@ class _Commands(PoliteGroup):
     def get_command(self, context: click.Context, name: str) -> click.Command | None:
         if name not in _MODULE_OF:
             return None
-        command = getattr(import_module(f"clickhouse_sim.cli.{_MODULE_OF[name]}"), name.replace("-", "_"))
+        command = getattr(import_module(f"clickhouse_sim.cli.commands.{_MODULE_OF[name]}"), name.replace("-", "_"))
         assert isinstance(command, click.Command)
         return command
 

@@ -28,7 +28,7 @@ from clickhouse_sim.cluster.folder import (
 )
 from clickhouse_sim.cluster.process_runtime import NO_NETWORK, Launcher, ProcessRuntime, member_command
 from clickhouse_sim.cluster.runtime import Condition, MemberState, Runtime
-from clickhouse_sim.interrupts import signals_held
+from clickhouse_sim.terminal.interrupts import signals_held
 from coordinator.api import CoordinationError
 
 DEFAULT_REPLICAS = 3

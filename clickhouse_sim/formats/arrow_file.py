@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.ipc
 
 from clickhouse_sim.formats.blocks import cut, seekable
-from replica.errors import CannotParseText
+from replica.api.errors import CannotParseText
 from replica.schema import TableSchema, conform
 
 _MARK_OF_A_FILE = b"ARROW1"

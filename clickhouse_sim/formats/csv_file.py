@@ -13,7 +13,7 @@ import pyarrow.csv
 from clickhouse_sim.formats.blocks import cut
 from clickhouse_sim.formats.column_text import text_block
 from clickhouse_sim.formats.csv_quotes import CheckedQuotes
-from replica.errors import CannotParseText, ClickHouseError
+from replica.api.errors import CannotParseText, ClickHouseError
 from replica.schema import TableSchema
 
 _NULL = "\\N"

@@ -14,8 +14,8 @@ from clickhouse_sim.formats.arrow_file import read_arrow
 from clickhouse_sim.formats.csv_file import read_csv
 from clickhouse_sim.formats.jsonl_file import read_jsonl
 from clickhouse_sim.formats.parquet_file import read_parquet
-from clickhouse_sim.standard_streams import standard_input
-from replica.errors import BadArguments
+from clickhouse_sim.terminal.standard_streams import standard_input
+from replica.api.errors import BadArguments
 from replica.expression import complete
 from replica.schema import TableSchema
 

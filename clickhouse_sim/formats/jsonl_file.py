@@ -19,7 +19,7 @@ import pyarrow as pa
 
 from clickhouse_sim.formats.column_text import text_block
 from clickhouse_sim.formats.json_values import JsonNumber, JsonObject, spelling
-from replica.errors import CannotParseText, NoSuchColumnInTable
+from replica.api.errors import CannotParseText, NoSuchColumnInTable
 from replica.expression import complete
 from replica.schema import Column, TableSchema
 

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pyarrow.parquet
 
 from clickhouse_sim.formats.blocks import cut, seekable
-from replica.errors import CannotParseText
+from replica.api.errors import CannotParseText
 from replica.schema import TableSchema, conform
 
 _BATCH_ROWS = 65_536

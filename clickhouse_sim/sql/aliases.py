@@ -16,7 +16,7 @@ from sqlglot import exp
 from clickhouse_sim.sql.column_names import column_name
 from clickhouse_sim.sql.functions import is_aggregate
 from clickhouse_sim.sql.grammar import CALLS, call_arguments, call_name
-from replica.errors import IllegalAggregation, MultipleExpressionsForAlias
+from replica.api.errors import IllegalAggregation, MultipleExpressionsForAlias
 
 _PARTS = ("with_", "joins", "expressions", "where", "group", "having", "order", "limit", "offset")
 _HINT = "Where an alias has the name of a column, table.column is the column"

@@ -18,8 +18,8 @@ from clickhouse_sim.sql.alter_partition import (
 )
 from clickhouse_sim.sql.alter_settings import parse_modify_setting, parse_reset_setting
 from clickhouse_sim.sql.tokens import Cursor
-from replica.commands import AlterCommand, PartitionCommand
-from replica.errors import NotImplementedInModel
+from replica.api.commands import AlterCommand, PartitionCommand
+from replica.api.errors import NotImplementedInModel
 
 Action = Callable[[Cursor, str, str], AlterCommand | PartitionCommand]
 """What reads an action behind its first words; it is given the database and the table."""

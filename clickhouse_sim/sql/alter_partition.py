@@ -1,11 +1,11 @@
-"""ALTER TABLE … PARTITION and PART, TRUNCATE TABLE: from their tokens to the values of `replica.commands`."""
+"""ALTER TABLE … PARTITION and PART, TRUNCATE TABLE: from their tokens to the values of `replica.api.commands`."""
 
 from __future__ import annotations
 
 from clickhouse_sim.sql.named_partition import parse_partition
 from clickhouse_sim.sql.settings import parse_settings
 from clickhouse_sim.sql.tokens import Cursor
-from replica.commands import (
+from replica.api.commands import (
     AttachPartition,
     DropDetached,
     DropPart,
@@ -14,8 +14,8 @@ from replica.commands import (
     MovePartition,
     ReplacePartition,
 )
-from replica.errors import BadArguments, NotImplementedInModel, UnknownSetting
-from replica.quoting import did_you_mean
+from replica.api.errors import BadArguments, NotImplementedInModel, UnknownSetting
+from replica.protocol.quoting import did_you_mean
 
 _CLAUSES = (("FROM",), ("TO",), ("SETTINGS",))
 

@@ -1,4 +1,4 @@
-"""ALTER TABLE … MODIFY SETTING and RESET SETTING: from their tokens to `replica.commands.AlterSettings`."""
+"""ALTER TABLE … MODIFY SETTING and RESET SETTING: from their tokens to `replica.api.commands.AlterSettings`."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from sqlglot import TokenType
 
 from clickhouse_sim.sql.settings import parse_settings
 from clickhouse_sim.sql.tokens import Cursor
-from replica.commands import AlterSettings
-from replica.errors import BadArguments
+from replica.api.commands import AlterSettings
+from replica.api.errors import BadArguments
 
 
 def parse_modify_setting(cursor: Cursor, database: str, table: str) -> AlterSettings:

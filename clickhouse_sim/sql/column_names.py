@@ -8,7 +8,7 @@ from __future__ import annotations
 from sqlglot import exp
 
 from clickhouse_sim.sql.grammar import CALLS, call_arguments, call_name, call_parameters
-from replica.quoting import string_literal
+from replica.protocol.quoting import string_literal
 
 _BINARY: dict[type[exp.Expr], str] = {
     exp.Add: "plus",

@@ -1,4 +1,4 @@
-"""CREATE TABLE: from its tokens to `replica.commands.CreateTable`."""
+"""CREATE TABLE: from its tokens to `replica.api.commands.CreateTable`."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from clickhouse_sim.sql.create_dependent import ALIAS, parse_alias, parse_view
 from clickhouse_sim.sql.grammar import check_expression
 from clickhouse_sim.sql.settings import parse_settings
 from clickhouse_sim.sql.tokens import Cursor
-from replica.commands import ColumnDefinition, CreateTable, Definition, Engine
-from replica.errors import (
+from replica.api.commands import ColumnDefinition, CreateTable, Definition, Engine
+from replica.api.errors import (
     BadArguments,
     DuplicateColumn,
     EmptyListOfColumnsPassed,

@@ -1,4 +1,4 @@
-"""CREATE MATERIALIZED VIEW and ENGINE = Alias: from their tokens to what `replica.commands` says of them."""
+"""CREATE MATERIALIZED VIEW and ENGINE = Alias: from their tokens to what `replica.api.commands` says of them."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from sqlglot import TokenType, exp
 from clickhouse_sim.sql.grammar import parse
 from clickhouse_sim.sql.select import parse_select
 from clickhouse_sim.sql.tokens import Cursor
-from replica.commands import CreateAlias, CreateView
-from replica.errors import BadArguments, NotImplementedInModel, NumberOfArgumentsDoesntMatch
+from replica.api.commands import CreateAlias, CreateView
+from replica.api.errors import BadArguments, NotImplementedInModel, NumberOfArgumentsDoesntMatch
 
 ALIAS = "Alias"
 

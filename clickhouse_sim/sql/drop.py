@@ -1,10 +1,10 @@
-"""DROP TABLE and DROP VIEW: from their tokens to `replica.commands.DropTable`."""
+"""DROP TABLE and DROP VIEW: from their tokens to `replica.api.commands.DropTable`."""
 
 from __future__ import annotations
 
 from clickhouse_sim.sql.tokens import Cursor
-from replica.commands import DropTable
-from replica.errors import NotImplementedInModel
+from replica.api.commands import DropTable
+from replica.api.errors import NotImplementedInModel
 
 
 def parse_drop(cursor: Cursor) -> DropTable:

@@ -10,8 +10,8 @@ import re
 from dataclasses import dataclass
 
 from clickhouse_sim.sql.type_names import TEMPLATE as TYPE_NAME
-from replica.errors import NumberOfArgumentsDoesntMatch, UnknownFunction
-from replica.quoting import did_you_mean
+from replica.api.errors import NumberOfArgumentsDoesntMatch, UnknownFunction
+from replica.protocol.quoting import did_you_mean
 
 
 @dataclass(frozen=True, slots=True)

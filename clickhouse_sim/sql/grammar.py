@@ -14,7 +14,7 @@ from sqlglot.dialects.clickhouse import ClickHouse
 from sqlglot.errors import ParseError
 from sqlglot.parsers.clickhouse import ClickHouseParser
 
-from replica.errors import SqlSyntaxError
+from replica.api.errors import SqlSyntaxError
 
 CALLS = (exp.Anonymous, exp.AnonymousAggFunc, exp.CombinedAggFunc, exp.ParameterizedAgg)
 """The nodes that a function call can be."""

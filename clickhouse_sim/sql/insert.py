@@ -13,10 +13,10 @@ from clickhouse_sim.formats.column_text import counted_moment, text_block
 from clickhouse_sim.sql.select import Query, is_stable, parse_select
 from clickhouse_sim.sql.settings import insert_options, parse_settings
 from clickhouse_sim.sql.tokens import Cursor
-from replica.commands import InsertOptions, RowSource
-from replica.errors import DuplicateColumn, NotImplementedInModel, SqlSyntaxError, UnknownFormat
+from replica.api.commands import InsertOptions, RowSource
+from replica.api.errors import DuplicateColumn, NotImplementedInModel, SqlSyntaxError, UnknownFormat
 from replica.expression.syntax import float_text
-from replica.quoting import did_you_mean, literal_bytes
+from replica.protocol.quoting import did_you_mean, literal_bytes
 from replica.schema import Kind, TableSchema
 
 FORMATS = {

@@ -15,8 +15,8 @@ from sqlglot import TokenType
 from clickhouse_sim.sql.grammar import check_expression
 from clickhouse_sim.sql.settings import parse_settings
 from clickhouse_sim.sql.tokens import Cursor, split_statements
-from replica.commands import ColumnDefinition, CreateTable
-from replica.errors import BadArguments, DuplicateColumn, NotImplementedInModel, SqlSyntaxError, UnknownStorage
+from replica.api.commands import ColumnDefinition, CreateTable
+from replica.api.errors import BadArguments, DuplicateColumn, NotImplementedInModel, SqlSyntaxError, UnknownStorage
 
 _KINDS = ("DEFAULT", "MATERIALIZED", "ALIAS", "EPHEMERAL")
 _COLUMN_WORDS = (

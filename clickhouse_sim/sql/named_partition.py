@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from clickhouse_sim.sql.grammar import check_expression
 from clickhouse_sim.sql.tokens import Cursor
-from replica.errors import BadArguments, NotImplementedInModel
+from replica.api.errors import BadArguments, NotImplementedInModel
 
 
 def parse_partition(cursor: Cursor, clauses: tuple[tuple[str, ...], ...], all_is: str) -> tuple[str, str]:

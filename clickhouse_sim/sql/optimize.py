@@ -1,4 +1,4 @@
-"""OPTIMIZE TABLE: from its tokens to `replica.commands.OptimizeTable`."""
+"""OPTIMIZE TABLE: from its tokens to `replica.api.commands.OptimizeTable`."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from sqlglot import TokenType
 
 from clickhouse_sim.sql.named_partition import parse_partition
 from clickhouse_sim.sql.tokens import Cursor
-from replica.commands import OptimizeTable
-from replica.errors import BadArguments, NotImplementedInModel
+from replica.api.commands import OptimizeTable
+from replica.api.errors import BadArguments, NotImplementedInModel
 from replica.schema import TableSchema
 
 _CLAUSES = (("FINAL",), ("FORCE",), ("DEDUPLICATE",), ("CLEANUP",), ("SETTINGS",))

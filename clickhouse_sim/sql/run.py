@@ -10,7 +10,7 @@ from typing import BinaryIO
 
 import pyarrow as pa
 
-from clickhouse_sim.cluster.endpoint_client import EndpointClient
+from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
 from clickhouse_sim.formats.files import Reading, read_data
 from clickhouse_sim.sql.insert import FORMATS, InsertFormat, InsertSelect, InsertStatement, InsertValues
@@ -18,7 +18,7 @@ from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.select import Answer, Query, TableName, scanned
 from clickhouse_sim.sql.selected import Scan, Selected, selected_blocks
 from clickhouse_sim.sql.show import ExistsTable
-from replica.commands import (
+from replica.api.commands import (
     AlterSettings,
     ColumnDefinition,
     Definition,
@@ -27,7 +27,7 @@ from replica.commands import (
     ListTables,
     ShowCreateTable,
 )
-from replica.errors import ClickHouseError, TableIsReadOnly
+from replica.api.errors import ClickHouseError, TableIsReadOnly
 from replica.schema import TableSchema
 
 SYSTEM = "system"

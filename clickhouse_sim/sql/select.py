@@ -26,7 +26,7 @@ from clickhouse_sim.sql.lineage import Lineage
 from clickhouse_sim.sql.result_values import converter
 from clickhouse_sim.sql.type_names import MACRO, macro_sql
 from clickhouse_sim.sql.znode_paths import znode_paths
-from replica.errors import (
+from replica.api.errors import (
     BadArguments,
     ClickHouseError,
     IllegalTypeOfArgument,
@@ -35,7 +35,7 @@ from replica.errors import (
     SqlSyntaxError,
     UnknownIdentifier,
 )
-from replica.quoting import did_you_mean
+from replica.protocol.quoting import did_you_mean
 from replica.schema import TableSchema, readable
 
 _SELECT_PARTS = frozenset(

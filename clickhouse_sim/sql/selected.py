@@ -15,8 +15,8 @@ import pyarrow.compute as pc
 
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE, cut
 from clickhouse_sim.sql.select import Query, TableName, scanned
-from replica.errors import NotImplementedInModel, NumberOfColumnsDoesntMatch
-from replica.quoting import STAND_IN
+from replica.api.errors import NotImplementedInModel, NumberOfColumnsDoesntMatch
+from replica.protocol.quoting import STAND_IN
 from replica.schema import Kind, TableSchema, conform
 from replica.schema.types import DataType
 from replica.schema.types.containers import lengths, pairs_of

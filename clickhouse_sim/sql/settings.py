@@ -11,10 +11,10 @@ from typing import Any
 from sqlglot import TokenType
 
 from clickhouse_sim.sql.tokens import Cursor
-from replica.commands import InsertOptions
-from replica.errors import BadArguments, SqlSyntaxError, UnknownSetting
+from replica.api.commands import InsertOptions
+from replica.api.errors import BadArguments, SqlSyntaxError, UnknownSetting
+from replica.protocol.quoting import did_you_mean
 from replica.quorum.insert_quorum import quorum_size
-from replica.quoting import did_you_mean
 
 # Settings with two names.
 _SAME = {"async_insert_busy_timeout_ms": "async_insert_busy_timeout_max_ms"}

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from clickhouse_sim.sql.tokens import Cursor
-from replica.commands import ShowCreateTable
-from replica.errors import NotImplementedInModel
+from replica.api.commands import ShowCreateTable
+from replica.api.errors import NotImplementedInModel
 
 
 @dataclass(frozen=True, slots=True)

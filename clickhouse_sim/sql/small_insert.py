@@ -8,7 +8,7 @@ from itertools import chain, islice
 
 import pyarrow as pa
 
-from replica.commands import InsertOptions
+from replica.api.commands import InsertOptions
 
 
 def queued_only_if_small(

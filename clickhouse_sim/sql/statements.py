@@ -17,7 +17,7 @@ from clickhouse_sim.sql.select import Query, parse_select
 from clickhouse_sim.sql.show import ExistsTable, ShowTables, parse_exists, parse_show
 from clickhouse_sim.sql.system import parse_system
 from clickhouse_sim.sql.tokens import Cursor, split_statements
-from replica.commands import (
+from replica.api.commands import (
     AlterCommand,
     Definition,
     DescribeTable,
@@ -26,7 +26,7 @@ from replica.commands import (
     ShowCreateTable,
     SystemCommand,
 )
-from replica.errors import ClickHouseError, NotImplementedInModel, SqlSyntaxError
+from replica.api.errors import ClickHouseError, NotImplementedInModel, SqlSyntaxError
 
 T = TypeVar("T")
 

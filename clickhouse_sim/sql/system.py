@@ -1,11 +1,11 @@
-"""SYSTEM statements about replicas: from their tokens to the values of `replica.commands`."""
+"""SYSTEM statements about replicas: from their tokens to the values of `replica.api.commands`."""
 
 from __future__ import annotations
 
 from sqlglot import TokenType
 
 from clickhouse_sim.sql.tokens import Cursor
-from replica.commands import (
+from replica.api.commands import (
     Action,
     DropReplica,
     FlushAsyncInserts,
@@ -16,7 +16,7 @@ from replica.commands import (
     SyncReplica,
     SystemCommand,
 )
-from replica.errors import NotImplementedInModel
+from replica.api.errors import NotImplementedInModel
 
 _KNOWN = "STOP, START, or SYNC, RESTART, RESTORE or DROP REPLICA, or FLUSH ASYNC INSERT QUEUE"
 

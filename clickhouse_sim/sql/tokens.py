@@ -10,8 +10,8 @@ from sqlglot import Token, TokenType
 from sqlglot.errors import TokenError
 
 from clickhouse_sim.sql.grammar import VerbatimClickHouse
-from replica.errors import SqlSyntaxError
-from replica.quoting import literal_bytes
+from replica.api.errors import SqlSyntaxError
+from replica.protocol.quoting import literal_bytes
 
 _OPENING = {TokenType.L_PAREN, TokenType.L_BRACKET, TokenType.L_BRACE}
 _CLOSING = {TokenType.R_PAREN, TokenType.R_BRACKET, TokenType.R_BRACE}

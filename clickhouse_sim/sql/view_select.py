@@ -9,7 +9,7 @@ import pyarrow as pa
 
 from clickhouse_sim.sql.select import SHUT_IN, TableName, parse_select
 from clickhouse_sim.sql.selected import Selected
-from replica.errors import NotImplementedInModel
+from replica.api.errors import NotImplementedInModel
 from replica.schema import TableSchema
 
 
@@ -22,7 +22,7 @@ class DuckDbEngine:
     def select(
         self, select: str, source: tuple[str, str], rows: pa.Table, schema: TableSchema, target: TableSchema
     ) -> pa.Table:
-        """See `replica.environment.QueryEngine`."""
+        """See `replica.runtime.environment.QueryEngine`."""
         query = _parsed(select)
         table = TableName(*source)
         if query.tables != (table,):

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from sqlglot import exp
 
-from replica.errors import BadArguments
+from replica.api.errors import BadArguments
 
 DATABASE, TABLE = "system", "zookeeper"
 

@@ -12,9 +12,9 @@ from dataclasses import dataclass, field
 
 import pyarrow as pa
 
+from replica.api.commands import InsertOptions
 from replica.async_insert.busy_timeout import BusyTimeout
-from replica.commands import InsertOptions
-from replica.insert.deduplication_mode import deduplication_of
+from replica.dedup.mode import deduplication_of
 
 SHARDS = 16
 """Shapes are spread over so many busy timeouts, as ClickHouse spreads them over its `async_insert_threads`."""

@@ -8,8 +8,8 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass, replace
 
-from replica.commands import InsertOptions
-from replica.errors import InvalidSettingValue
+from replica.api.commands import InsertOptions
+from replica.api.errors import InvalidSettingValue
 
 _FIRST_MS = InsertOptions().async_insert_busy_timeout_min_ms
 

@@ -17,14 +17,14 @@ from typing import Protocol
 
 import pyarrow as pa
 
-from coordinator.shielded import shielded
+from coordinator.primitives.shielded import shielded
+from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
+from replica.api.errors import Aborted, ClickHouseError, UnknownStatusOfInsert
 from replica.async_insert.buffers import Buffer, Buffers, QueuedInsert, Shape
 from replica.async_insert.busy_timeout import require_usable
-from replica.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
+from replica.dedup.mode import Deduplication
 from replica.dedup.tokens import SourceToken
-from replica.environment import Clock
-from replica.errors import Aborted, ClickHouseError, UnknownStatusOfInsert
-from replica.insert.deduplication_mode import Deduplication
+from replica.runtime.environment import Clock
 
 MOST_FLUSHED = 1000
 """How many inserts the log keeps."""

@@ -14,15 +14,15 @@ import logging
 from collections.abc import Collection, Iterable
 
 from coordinator.api import NoNode
-from replica.entry_znode import read_entry
-from replica.environment import Disk
-from replica.errors import TooManyUnexpectedDataParts
+from replica.api.errors import TooManyUnexpectedDataParts
+from replica.keeper.entry_znode import read_entry
+from replica.keeper.session import ServerSession
 from replica.operations.fetch_again import fetch_again
-from replica.part_name import PartName
-from replica.part_set import PartSet
-from replica.session import ServerSession
+from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartSet
+from replica.runtime.environment import Disk
+from replica.state.replicated import TableState
 from replica.storage.part_store import PartState, StoredPart
-from replica.table_state import TableState
 
 FORCE_FILE = "flags/force_restore_data"
 

@@ -11,14 +11,14 @@ import contextlib
 import logging
 
 from coordinator.api import CoordinationError, Delete, MultiFailed, NoNode, SessionLost
+from replica.api.errors import ClickHouseError, LogicalError
 from replica.background.cleanup_period import Cleaned, CleanupPeriod
 from replica.background.deduplication_window import DeduplicationWindows
 from replica.background.log_trimming import trim_log
-from replica.environment import drawn_factor
-from replica.errors import ClickHouseError, LogicalError
-from replica.session import ServerSession
+from replica.keeper.session import ServerSession
+from replica.runtime.environment import drawn_factor
+from replica.state.replicated import TableState
 from replica.storage.part_store import StoredPart
-from replica.table_state import TableState
 
 log = logging.getLogger(__name__)
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from replica.settings import MergeTreeSettings
+from replica.metadata.settings import MergeTreeSettings
 
 _ENTRIES_PER_BLOCK = 1.3  # a merge of four or five parts is one more log entry and one more part
 

@@ -14,9 +14,9 @@ from dataclasses import dataclass
 
 from coordinator.api import BadVersion, NoNode, RequestRefused
 from replica.dedup.hashes import HashKind
-from replica.session import ServerSession
-from replica.settings import MergeTreeSettings
-from replica.table_state import TableState
+from replica.keeper.session import ServerSession
+from replica.metadata.settings import MergeTreeSettings
+from replica.state.replicated import TableState
 
 log = logging.getLogger(__name__)
 

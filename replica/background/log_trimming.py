@@ -12,12 +12,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from coordinator.api import BadVersion, Check, Delete, MultiFailed, NoNode, Set
-from replica.environment import drawn_factor
-from replica.errors import AllReplicasLost, ReplicaStatusChanged
-from replica.session import ServerSession
-from replica.settings import MergeTreeSettings
-from replica.table_state import TableState
-from replica.znodes import TableZnodes
+from replica.api.errors import AllReplicasLost, ReplicaStatusChanged
+from replica.keeper.session import ServerSession
+from replica.metadata.settings import MergeTreeSettings
+from replica.protocol.znodes import TableZnodes
+from replica.runtime.environment import drawn_factor
+from replica.state.replicated import TableState
 
 log = logging.getLogger(__name__)
 

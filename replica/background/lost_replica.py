@@ -9,17 +9,17 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 
 from coordinator.api import BadVersion, Check, Create, Delete, MultiFailed, NoNode, Operation, Set
-from replica.entry_znode import read_entry
-from replica.errors import AllReplicasLost, ReplicaStatusChanged
-from replica.log_entry import PART_PRODUCING_TYPES, EntryType, LogEntry
-from replica.part_name import PartName
-from replica.part_set import PartSet
+from replica.api.errors import AllReplicasLost, ReplicaStatusChanged
+from replica.keeper.entry_znode import read_entry
+from replica.keeper.session import MAX_MULTI_OPS, ServerSession
+from replica.protocol.log_entry import PART_PRODUCING_TYPES, EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartSet
+from replica.protocol.znodes import ReplicaZnodes, sequence_number
 from replica.quorum.confirm import required_quorums
 from replica.quorum.failure import failed_parts
-from replica.session import MAX_MULTI_OPS, ServerSession
+from replica.state.replicated import TableState
 from replica.storage.part_store import PartState
-from replica.table_state import TableState
-from replica.znodes import ReplicaZnodes, sequence_number
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import logging
 
-from replica.stored_table import StoredTable
+from replica.state.stored_table import StoredTable
 
 log = logging.getLogger(__name__)
 

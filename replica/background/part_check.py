@@ -12,17 +12,17 @@ import logging
 from functools import partial
 
 from coordinator.api import CoordinationError, NoNode, SessionLost
-from replica.errors import ChecksumDoesntMatch, ClickHouseError, CorruptedData, LogicalError, NoSuchDataPart
-from replica.log_entry import MERGE_TYPES
+from replica.api.errors import ChecksumDoesntMatch, ClickHouseError, CorruptedData, LogicalError, NoSuchDataPart
+from replica.keeper.session import ServerSession
 from replica.operations.fetch_again import fetch_again
 from replica.operations.lost_part import replace_by_empty_part
-from replica.part_name import PartName
-from replica.queue import QueuedEntry
-from replica.session import ServerSession
+from replica.protocol.log_entry import MERGE_TYPES
+from replica.protocol.part_name import PartName
+from replica.scheduling.queue import QueuedEntry
+from replica.state.replicated import Puller, TableState
 from replica.storage.checksums import PartHeader, compare
 from replica.storage.part_files import verified_part
 from replica.storage.part_store import PartState, StoredPart
-from replica.table_state import Puller, TableState
 
 log = logging.getLogger(__name__)
 

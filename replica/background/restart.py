@@ -11,24 +11,24 @@ import contextlib
 import logging
 
 from coordinator.api import CoordinationError, Create, MultiFailed, NodeExists, NoNode, Set, Watch
+from replica.api.errors import ClickHouseError, LogicalError, ReplicaIsAlreadyActive
 from replica.background.attach import fetch_missing_parts
 from replica.background.cleanup import clean_up
 from replica.background.lost_replica import clone_if_lost
 from replica.background.part_check import check_parts
 from replica.background.taken_place import TakenPlace
 from replica.background.uncertain_parts import settle_uncertain_parts
-from replica.entry_znode import read_entry
-from replica.errors import ClickHouseError, LogicalError, ReplicaIsAlreadyActive
-from replica.executor import Executor
-from replica.log_puller import LogPuller
-from replica.merge_assigner import MergeAssigner
-from replica.part_name import PartName
+from replica.keeper.entry_znode import read_entry
+from replica.keeper.session import ServerSession
+from replica.membership.restoration import attach_restored_parts, check_registered
+from replica.merges.assigner import MergeAssigner
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import Host
 from replica.quorum.confirm import confirm_own_parts
 from replica.quorum.failure import put_failed_parts_away
-from replica.restoration import attach_restored_parts, check_registered
-from replica.session import ServerSession
-from replica.table_state import TableState
-from replica.znodes import Host
+from replica.replication.executor import Executor
+from replica.replication.log_puller import LogPuller
+from replica.state.replicated import TableState
 
 log = logging.getLogger(__name__)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 
-from replica.znodes import ReplicaZnodes
+from replica.protocol.znodes import ReplicaZnodes
 
 
 class TakenPlace:

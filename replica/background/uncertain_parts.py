@@ -9,9 +9,9 @@ from __future__ import annotations
 import logging
 
 from coordinator.api import SessionLost
-from replica.session import ServerSession
+from replica.keeper.session import ServerSession
+from replica.state.replicated import TableState
 from replica.storage.part_store import StoredPart
-from replica.table_state import TableState
 
 log = logging.getLogger(__name__)
 

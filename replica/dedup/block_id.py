@@ -12,8 +12,8 @@ from collections.abc import Sequence
 import pyarrow as pa
 
 from replica.dedup.column_stream import column_stream
-from replica.dedup.siphash import SipHash128, siphash128
 from replica.dedup.tokens import ViewStep, base_of_data, base_of_token, extension
+from replica.hashing.siphash import SipHash128, siphash128
 from replica.schema.table import TableSchema
 from replica.schema.types import DataType
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pyarrow as pa
 
-from replica.dedup.pieces import Piece
+from replica.hashing.chunks import Piece
 from replica.schema.types import DataType, converted
 
 

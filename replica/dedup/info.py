@@ -13,11 +13,11 @@ from itertools import accumulate
 import numpy as np
 import pyarrow as pa
 
+from replica.api.errors import NotImplementedInModel
 from replica.dedup.block_id import data_hash
 from replica.dedup.hashes import DeduplicationHash, DeduplicationVersion, HashKind
-from replica.dedup.siphash import siphash128
 from replica.dedup.tokens import SourceToken, ViewStep, base_of_data, base_of_token, extension, legacy_extension
-from replica.errors import NotImplementedInModel
+from replica.hashing.siphash import siphash128
 from replica.schema.table import TableSchema
 
 Hash = tuple[int, int]

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
-from replica.part_name import PartName
+from replica.protocol.part_name import PartName
 
 _FILE_NAME = re.compile(r"deduplication_log_([0-9]{1,18})\.txt", re.ASCII)
 _RECORD = re.compile(r"([12])\t([^\t\n]+)\t([^\t\n]+)\n")

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from replica.errors import DecimalOverflow, IllegalDivision, IllegalTypeOfArgument, NotImplementedInModel
+from replica.api.errors import DecimalOverflow, IllegalDivision, IllegalTypeOfArgument, NotImplementedInModel
 from replica.expression.vector import Vector, any_null
 from replica.schema.memory import dtype
 from replica.schema.types import DataType, Kind, integer_type, parse_type

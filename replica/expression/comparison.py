@@ -11,7 +11,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from replica.errors import IllegalTypeOfArgument, NoCommonType
+from replica.api.errors import IllegalTypeOfArgument, NoCommonType
 from replica.expression.dates import midnights
 from replica.expression.vector import Vector, any_null
 from replica.schema.types import DataType, Kind, integer_type

@@ -8,11 +8,11 @@ from enum import Enum
 
 import pyarrow as pa
 
-from replica.errors import ClickHouseError, NotImplementedInModel, TypeMismatch, UnknownIdentifier
+from replica.api.errors import ClickHouseError, NotImplementedInModel, TypeMismatch, UnknownIdentifier
 from replica.expression.functions import Function, function_named
 from replica.expression.syntax import Call, Literal, Name, Node, Parentheses, Tuple, parse, to_text
 from replica.expression.vector import Vector
-from replica.quoting import did_you_mean
+from replica.protocol.quoting import did_you_mean
 from replica.schema.conform import conform
 from replica.schema.table import Column, TableSchema
 from replica.schema.types import NULL_TYPE, DataType, Kind, integer_type, parse_type

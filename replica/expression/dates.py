@@ -10,7 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from replica.errors import CannotParseDate, IllegalTypeOfArgument
+from replica.api.errors import CannotParseDate, IllegalTypeOfArgument
 from replica.expression.vector import Vector
 from replica.schema.memory import dtype
 from replica.schema.types import DataType, Kind, integer_type, parse_type

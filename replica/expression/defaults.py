@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from replica.errors import CyclicAliases, ValueIsOutOfRangeOfDataType
+from replica.api.errors import CyclicAliases, ValueIsOutOfRangeOfDataType
 from replica.expression.compile import Expression, compile_expression
 from replica.expression.vector import Vector
 from replica.schema.conform import conform

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from replica.errors import NotImplementedInModel, NumberOfArgumentsDoesntMatch, UnknownFunction
+from replica.api.errors import NotImplementedInModel, NumberOfArgumentsDoesntMatch, UnknownFunction
 from replica.expression import arithmetic, comparison, dates
 from replica.expression.vector import Vector
-from replica.quoting import did_you_mean
+from replica.protocol.quoting import did_you_mean
 from replica.schema.types import NULL_TYPE, DataType, Kind
 
 _COMPUTED = (Kind.UNSIGNED, Kind.SIGNED, Kind.FLOAT, Kind.BOOL, Kind.DATE, Kind.DATETIME, Kind.STRING)

@@ -9,11 +9,11 @@ from functools import cached_property
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from replica.errors import BadArguments, DataTypeCannotBeUsedInKey, IllegalColumn, NotImplementedInModel
+from replica.api.errors import BadArguments, DataTypeCannotBeUsedInKey, IllegalColumn, NotImplementedInModel
 from replica.expression.compile import Expression, Modulo, compile_node
 from replica.expression.order import sort_columns
 from replica.expression.syntax import parse_list
-from replica.quoting import backquote_if_needed
+from replica.protocol.quoting import backquote_if_needed
 from replica.schema.table import TableSchema
 from replica.schema.types import DataType, Kind
 from replica.schema.types.wrappers import SimpleAggregateFunction

@@ -14,8 +14,8 @@ from sqlglot.dialects.clickhouse import ClickHouse
 from sqlglot.errors import SqlglotError
 from sqlglot.parsers.clickhouse import ClickHouseParser
 
-from replica.errors import NotImplementedInModel, SqlSyntaxError
-from replica.quoting import backquote_if_needed, string_literal
+from replica.api.errors import NotImplementedInModel, SqlSyntaxError
+from replica.protocol.quoting import backquote_if_needed, string_literal
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,26 +12,26 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from coordinator.api import CoordinationError, Create, Delete, MultiFailed, NodeExists, NoNode, Operation, SessionLost
-from replica.commands import InsertStatus, PartOutcome
-from replica.dedup.hashes import DeduplicationHash
-from replica.errors import (
+from replica.api.commands import InsertStatus, PartOutcome
+from replica.api.errors import (
     ClickHouseError,
     QueryWasCancelled,
     TableIsReadOnly,
     UnexpectedZooKeeperError,
     UnknownStatusOfInsert,
 )
-from replica.insert.block_number import BlockNumberLock, Conflict
+from replica.dedup.hashes import DeduplicationHash
 from replica.insert.piece import Piece
 from replica.insert.piece_commit import Known, PieceCommit
 from replica.insert.retries import KeeperRetries
-from replica.log_entry import EntryType, LogEntry
-from replica.part_log import error_code
-from replica.part_name import PartName
+from replica.keeper.block_number import BlockNumberLock, Conflict
+from replica.keeper.session import ServerSession
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
 from replica.quorum.insert_quorum import InsertQuorum, QuorumTerms, is_failed, unsettled
-from replica.session import ServerSession
+from replica.state.replicated import TableState
 from replica.storage.part_store import PartState, StoredPart, TemporaryPart
-from replica.table_state import TableState
+from replica.telemetry.part_log import error_code
 
 # Where the quorum's operations begin among those of the commit; the ids follow.
 _FIRST_OF_QUORUM = 2

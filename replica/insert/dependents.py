@@ -12,14 +12,14 @@ from functools import partial
 
 import pyarrow as pa
 
+from replica.api.errors import ClickHouseError
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import ViewStep
-from replica.environment import PartCodec, QueryEngine
-from replica.errors import ClickHouseError
 from replica.expression import complete
 from replica.insert.piece import Piece, Recipe, pieces_of
+from replica.runtime.environment import PartCodec, QueryEngine
 from replica.schema import TableSchema, conform
-from replica.stored_table import StoredTable
+from replica.state.stored_table import StoredTable
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,14 +6,14 @@ part counts before its ids are in the log: of a crash in between, a retry is not
 
 from __future__ import annotations
 
-from replica.commands import InsertStatus, PartOutcome
-from replica.errors import ClickHouseError
+from replica.api.commands import InsertStatus, PartOutcome
+from replica.api.errors import ClickHouseError
 from replica.insert.piece import Piece
 from replica.insert.piece_commit import Known, PieceCommit
-from replica.part_log import error_code
-from replica.part_name import PartName
-from replica.plain_state import PlainState
+from replica.protocol.part_name import PartName
+from replica.state.non_replicated import PlainState
 from replica.storage.part_store import TemporaryPart
+from replica.telemetry.part_log import error_code
 
 
 class LocalCommit(PieceCommit):

@@ -11,10 +11,10 @@ import pyarrow as pa
 
 from replica.dedup.hashes import DeduplicationHash, HashKind
 from replica.dedup.info import DeduplicationInfo, repeated
-from replica.environment import PartCodec
 from replica.expression import complete, sort_block
+from replica.metadata.table_structure import TableStructure
+from replica.runtime.environment import PartCodec
 from replica.storage.part_files import PartImage, build_part
-from replica.table_structure import TableStructure
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,13 +10,13 @@ from abc import ABC, abstractmethod
 from dataclasses import dataclass
 from functools import partial
 
-from replica.commands import InsertStatus, PartOutcome
+from replica.api.commands import InsertStatus, PartOutcome
 from replica.dedup.hashes import DeduplicationHash
 from replica.insert.piece import Piece
-from replica.profile_events import ProfileEvent
+from replica.state.stored_table import StoredTable
 from replica.storage.file_names import INSERT_PREFIX
 from replica.storage.part_store import TemporaryPart
-from replica.stored_table import StoredTable
+from replica.telemetry.profile_events import ProfileEvent
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from replica.settings import ServerSettings
+from replica.metadata.settings import ServerSettings
 
 
 class KeeperRetries:

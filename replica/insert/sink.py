@@ -12,24 +12,24 @@ from functools import partial
 
 import pyarrow as pa
 
-from replica.async_insert.shares import shares_of
-from replica.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome, ViewOutcome
+from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome, ViewOutcome
+from replica.api.errors import ClickHouseError, InsertWasDeduplicated, TooManyParts, UnknownStatusOfInsert
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken
-from replica.environment import PartCodec
-from replica.errors import ClickHouseError, InsertWasDeduplicated, TooManyParts, UnknownStatusOfInsert
+from replica.insert.batch_outcomes import shares_of
 from replica.insert.dependents import DIRECT, Dependent, Route
 from replica.insert.piece import Piece, Recipe, data_files_hash, pieces_of
 from replica.insert.piece_commit import PieceCommit
 from replica.insert.table_kinds import begin_quorum, commit_of
-from replica.part_log import PartEventType
-from replica.profile_events import ProfileEvent
+from replica.metadata.table_structure import TableStructure
 from replica.quorum.insert_quorum import InsertQuorum
+from replica.runtime.environment import PartCodec
 from replica.schema import conform
+from replica.state.stored_table import StoredTable
 from replica.storage.file_names import INSERT_PREFIX
 from replica.storage.part_store import TemporaryPart
-from replica.stored_table import StoredTable
-from replica.table_structure import TableStructure
+from replica.telemetry.part_log import PartEventType
+from replica.telemetry.profile_events import ProfileEvent
 
 
 @dataclass(frozen=True, slots=True)

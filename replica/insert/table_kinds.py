@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from replica.commands import InsertOptions
-from replica.errors import LogicalError
+from replica.api.commands import InsertOptions
+from replica.api.errors import LogicalError
 from replica.insert.commit import PartCommit
 from replica.insert.local_commit import LocalCommit
 from replica.insert.piece import Piece
 from replica.insert.piece_commit import PieceCommit
-from replica.plain_state import PlainState
 from replica.quorum.insert_quorum import InsertQuorum, asked_quorum
+from replica.state.non_replicated import PlainState
+from replica.state.replicated import TableState
+from replica.state.stored_table import StoredTable
 from replica.storage.part_store import TemporaryPart
-from replica.stored_table import StoredTable
-from replica.table_state import TableState
 
 
 async def begin_quorum(table: StoredTable, options: InsertOptions, *, is_async: bool) -> InsertQuorum | None:

@@ -9,16 +9,16 @@ import asyncio
 import logging
 from functools import partial
 
-from replica.errors import ClickHouseError
-from replica.log_entry import LogEntry
+from replica.api.errors import ClickHouseError
+from replica.keeper.session import ServerSession
 from replica.operations.commit_part import commit_part
 from replica.operations.get_part import get_part
-from replica.queue import QueuedEntry
-from replica.session import ServerSession
+from replica.protocol.log_entry import LogEntry
+from replica.runtime.cancellation import to_the_end
+from replica.scheduling.queue import QueuedEntry
+from replica.state.replicated import TableState
 from replica.storage.part_files import part_header, verified_part
 from replica.storage.part_store import TemporaryPart
-from replica.table_state import TableState
-from replica.to_the_end import to_the_end
 
 log = logging.getLogger(__name__)
 

@@ -9,13 +9,13 @@ from __future__ import annotations
 import contextlib
 
 from coordinator.api import Delete, MultiFailed, NoNode
-from replica.errors import PartIsTemporarilyLocked
-from replica.log_entry import LogEntry
-from replica.part_log import PartEventType
-from replica.part_name import PartName
-from replica.session import MAX_MULTI_OPS, ServerSession
+from replica.api.errors import PartIsTemporarilyLocked
+from replica.keeper.session import MAX_MULTI_OPS, ServerSession
+from replica.protocol.log_entry import LogEntry
+from replica.protocol.part_name import PartName
+from replica.state.replicated import TableState, insert_time_operations
 from replica.storage.part_store import PartState, StoredPart
-from replica.table_state import TableState, insert_time_operations
+from replica.telemetry.part_log import PartEventType
 
 
 def refuse_undecided_parts(state: TableState, drop_range: PartName) -> None:

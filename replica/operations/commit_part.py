@@ -19,15 +19,15 @@ from coordinator.api import (
     Operation,
     SessionLost,
 )
-from replica.environment import shuffled
-from replica.errors import ClickHouseError, NoReplicaHasPart
-from replica.part_name import PartName
+from replica.api.errors import ClickHouseError, NoReplicaHasPart
+from replica.keeper.session import ServerSession
+from replica.protocol.part_name import PartName
 from replica.quorum.insert_quorum import failed_path
-from replica.session import ServerSession
+from replica.runtime.cancellation import to_the_end
+from replica.runtime.environment import shuffled
+from replica.state.replicated import TableState
 from replica.storage.checksums import PartHeader, compare
 from replica.storage.part_store import StoredPart, TemporaryPart
-from replica.table_state import TableState
-from replica.to_the_end import to_the_end
 
 
 async def commit_part(

@@ -5,7 +5,8 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `executeDropRange`.
 
 from __future__ import annotations
 
-from replica.errors import LogicalError
+from replica.api.errors import LogicalError
+from replica.keeper.session import ServerSession
 from replica.operations.clear_range import (
     delete_inside,
     parts_inside,
@@ -13,11 +14,10 @@ from replica.operations.clear_range import (
     remove_covered_entries,
     unregister_inside,
 )
-from replica.queue import QueuedEntry
 from replica.quorum.dropping import end_quorums_inside
-from replica.session import ServerSession
+from replica.scheduling.queue import QueuedEntry
+from replica.state.replicated import TableState
 from replica.storage.part_store import PartState
-from replica.table_state import TableState
 
 
 async def drop_range(state: TableState, session: ServerSession, queued: QueuedEntry) -> None:

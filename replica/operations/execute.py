@@ -5,7 +5,7 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `executeLogEntry`.
 
 from __future__ import annotations
 
-from replica.log_entry import PART_PRODUCING_TYPES, EntryType
+from replica.keeper.session import ServerSession
 from replica.operations.attach_part import attach_part
 from replica.operations.drop_range import drop_range
 from replica.operations.get_part import get_part
@@ -13,9 +13,9 @@ from replica.operations.has_part import has_part
 from replica.operations.merge_parts import merge_parts
 from replica.operations.refused import refusal
 from replica.operations.replace_range import replace_range
-from replica.queue import QueuedEntry
-from replica.session import ServerSession
-from replica.table_state import TableState
+from replica.protocol.log_entry import PART_PRODUCING_TYPES, EntryType
+from replica.scheduling.queue import QueuedEntry
+from replica.state.replicated import TableState
 
 
 async def execute(state: TableState, session: ServerSession, queued: QueuedEntry) -> bool:

@@ -8,13 +8,13 @@ from __future__ import annotations
 import logging
 
 from coordinator.api import BadVersion, Check, Create, Delete, MultiFailed, NoNode, Operation, Set
-from replica.log_entry import EntryType, LogEntry
-from replica.part_name import PartName
-from replica.queue import QueuedEntry
+from replica.keeper.session import ServerSession
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
 from replica.quorum.confirm import required_quorum
-from replica.session import ServerSession
+from replica.scheduling.queue import QueuedEntry
+from replica.state.replicated import Puller, TableState
 from replica.storage.part_store import PartState
-from replica.table_state import Puller, TableState
 
 log = logging.getLogger(__name__)
 

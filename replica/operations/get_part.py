@@ -8,23 +8,23 @@ from __future__ import annotations
 from functools import partial
 
 from coordinator.api import CoordinationError, NoNode
-from replica.commands import Action
-from replica.environment import PartRequest, shuffled
-from replica.errors import BadArguments, ClickHouseError, NoReplicaHasPart, PartIsTemporarilyLocked
+from replica.api.commands import Action
+from replica.api.errors import BadArguments, ClickHouseError, NoReplicaHasPart, PartIsTemporarilyLocked
+from replica.keeper.session import ServerSession
 from replica.operations.commit_part import commit_part
 from replica.operations.not_done import NotDone
-from replica.part_name import PartName
-from replica.queue import QueuedEntry
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import Host, ReplicaZnodes
 from replica.quorum.confirm import confirm_fetched
 from replica.quorum.failure import give_up_quorum
 from replica.quorum.insert_quorum import is_failed
-from replica.running_operations import RunningFetch
-from replica.session import ServerSession
+from replica.runtime.environment import PartRequest, shuffled
+from replica.scheduling.queue import QueuedEntry
+from replica.state.replicated import TableState
 from replica.storage.file_names import FETCH_PREFIX
 from replica.storage.part_files import verified_part
 from replica.storage.part_store import TemporaryPart
-from replica.table_state import TableState
-from replica.znodes import Host, ReplicaZnodes
+from replica.telemetry.running_operations import RunningFetch
 
 
 async def get_part(state: TableState, session: ServerSession, queued: QueuedEntry) -> bool:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from replica.part_name import PartName
-from replica.session import ServerSession
-from replica.table_state import TableState
+from replica.keeper.session import ServerSession
+from replica.protocol.part_name import PartName
+from replica.state.replicated import TableState
 
 
 async def has_part(state: TableState, session: ServerSession, name: PartName) -> bool:

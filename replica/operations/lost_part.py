@@ -22,20 +22,20 @@ from coordinator.api import (
     SessionLost,
     Set,
 )
-from replica.errors import ClickHouseError, NoReplicaHasPart
-from replica.ids_of_blocks import ids_inside
+from replica.api.errors import ClickHouseError, NoReplicaHasPart
+from replica.keeper.dedup_ids import ids_inside
+from replica.keeper.session import ServerSession
 from replica.operations.commit_part import nobody_has
-from replica.part_log import PartEventType
-from replica.part_name import PartName
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import TableZnodes
 from replica.quorum.insert_quorum import failed_path
-from replica.session import ServerSession
+from replica.runtime.cancellation import to_the_end
+from replica.state.replicated import Puller, TableState
 from replica.storage.checksums import PartHeader
 from replica.storage.file_names import EMPTY_PREFIX
 from replica.storage.part_files import build_part
 from replica.storage.part_store import StoredPart, TemporaryPart
-from replica.table_state import Puller, TableState
-from replica.to_the_end import to_the_end
-from replica.znodes import TableZnodes
+from replica.telemetry.part_log import PartEventType
 
 log = logging.getLogger(__name__)
 

@@ -9,21 +9,21 @@ from __future__ import annotations
 import logging
 from functools import partial
 
-from replica.commands import Action
-from replica.environment import PartCodec, PartFiles
-from replica.errors import Aborted, ChecksumDoesntMatch, LogicalError
-from replica.log_entry import LogEntry
+from replica.api.commands import Action
+from replica.api.errors import Aborted, ChecksumDoesntMatch, LogicalError
+from replica.keeper.session import ServerSession
+from replica.metadata.table_structure import TableStructure
 from replica.operations.commit_part import commit_part
 from replica.operations.get_part import get_part
-from replica.part_name import PartName
-from replica.queue import QueuedEntry
-from replica.session import ServerSession
+from replica.protocol.log_entry import LogEntry
+from replica.protocol.part_name import PartName
+from replica.runtime.environment import PartCodec, PartFiles
+from replica.scheduling.queue import QueuedEntry
+from replica.state.replicated import TableState
 from replica.storage.file_names import MERGE_PREFIX
 from replica.storage.merge_rows import merge_rows
 from replica.storage.part_files import PartImage, build_part, read_part
 from replica.storage.part_store import StoredPart
-from replica.table_state import TableState
-from replica.table_structure import TableStructure
 
 log = logging.getLogger(__name__)
 

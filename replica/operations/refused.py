@@ -5,9 +5,9 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `executeLogEntry`, for the two that 
 
 from __future__ import annotations
 
-from replica.errors import ClickHouseError, LogicalError, NotImplementedInModel
-from replica.log_entry import EntryType
-from replica.queue import QueuedEntry
+from replica.api.errors import ClickHouseError, LogicalError, NotImplementedInModel
+from replica.protocol.log_entry import EntryType
+from replica.scheduling.queue import QueuedEntry
 
 _DEPRECATED = (EntryType.CLEAR_COLUMN, EntryType.CLEAR_INDEX)
 _REMEDY = "remove its znode from the queue, and restart the replica, if nobody needs it"

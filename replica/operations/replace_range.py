@@ -9,8 +9,8 @@ import contextlib
 import logging
 
 from coordinator.api import CoordinationError
-from replica.errors import ClickHouseError, LogicalError, NoReplicaHasPart, NoSuchDataPart
-from replica.log_entry import ReplacedPart, ReplaceRange
+from replica.api.errors import ClickHouseError, LogicalError, NoReplicaHasPart, NoSuchDataPart
+from replica.keeper.session import ServerSession
 from replica.operations.clear_range import (
     delete_inside,
     refuse_undecided_parts,
@@ -20,12 +20,12 @@ from replica.operations.clear_range import (
 from replica.operations.commit_part import commit_parts
 from replica.operations.get_part import download, exact_source, find_source
 from replica.operations.has_part import has_part
-from replica.part_name import PartName
-from replica.queue import QueuedEntry
+from replica.protocol.log_entry import ReplacedPart, ReplaceRange
+from replica.protocol.part_name import PartName
 from replica.quorum.dropping import end_quorums_inside
-from replica.session import ServerSession
+from replica.scheduling.queue import QueuedEntry
+from replica.state.replicated import TableState
 from replica.storage.part_store import TemporaryPart
-from replica.table_state import TableState
 
 log = logging.getLogger(__name__)
 

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from replica.commands import AttachPartition, InsertStatus
-from replica.errors import (
+from replica.api.commands import AttachPartition, InsertStatus
+from replica.api.errors import (
     BadDataPartName,
     ClickHouseError,
     IncompatibleColumns,
@@ -17,13 +17,13 @@ from replica.errors import (
 from replica.insert.piece import Piece
 from replica.insert.sink import tell_part_log
 from replica.insert.table_kinds import commit_of
-from replica.part_name import PartName
-from replica.part_set import PartSet
 from replica.partition_commands.meant_partition import meant_partition
+from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartSet
+from replica.runtime.cancellation import to_the_end
+from replica.state.stored_table import StoredTable
 from replica.storage.part_files import COLUMNS_FILE, PartImage, part_columns_text, verified_part
 from replica.storage.part_store import TemporaryPart
-from replica.stored_table import StoredTable
-from replica.to_the_end import to_the_end
 
 
 async def attach_partition(table: StoredTable, command: AttachPartition) -> None:

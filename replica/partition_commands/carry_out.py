@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from replica.commands import (
+from replica.api.commands import (
     AttachPartition,
     DropDetached,
     DropPart,
@@ -19,7 +19,7 @@ from replica.partition_commands.drop_partition import drop_partition
 from replica.partition_commands.forget_partition import forget_partition
 from replica.partition_commands.move_partition import move_partition
 from replica.partition_commands.replace_partition import replace_partition
-from replica.table_state import TableState
+from replica.state.replicated import TableState
 
 
 async def carry_out(state: TableState, command: PartitionCommand) -> None:

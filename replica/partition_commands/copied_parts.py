@@ -9,17 +9,17 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from coordinator.api import BadVersion, CoordinationError, Create, Delete, MultiFailed, Operation, SessionLost, Set
-from replica.errors import ClickHouseError
-from replica.insert.block_number import BlockNumberLock, release_all
-from replica.log_entry import EntryType, LogEntry, ReplacedPart, ReplaceRange
+from replica.api.errors import ClickHouseError
+from replica.keeper.block_number import BlockNumberLock, release_all
+from replica.keeper.session import ServerSession
 from replica.operations.commit_part import activate_all, publish_all, withdraw_all
-from replica.part_log import PartEventType
-from replica.part_name import PartName
 from replica.partition_commands.logged import Logged
-from replica.session import ServerSession
+from replica.protocol.log_entry import EntryType, LogEntry, ReplacedPart, ReplaceRange
+from replica.protocol.part_name import PartName
+from replica.runtime.cancellation import to_the_end
+from replica.state.replicated import TableState
 from replica.storage.part_store import StoredPart, TemporaryPart
-from replica.table_state import TableState
-from replica.to_the_end import to_the_end
+from replica.telemetry.part_log import PartEventType
 
 
 @dataclass(slots=True)

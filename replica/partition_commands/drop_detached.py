@@ -5,12 +5,12 @@ ClickHouse: MergeTreeData.cpp, `dropDetached`.
 
 from __future__ import annotations
 
-from replica.commands import DropDetached
-from replica.errors import SupportIsDisabled
+from replica.api.commands import DropDetached
+from replica.api.errors import SupportIsDisabled
 from replica.partition_commands.meant_partition import meant_partition
+from replica.runtime.cancellation import to_the_end
+from replica.state.stored_table import StoredTable
 from replica.storage.file_names import ATTACHING_PREFIX, DELETING_PREFIX
-from replica.stored_table import StoredTable
-from replica.to_the_end import to_the_end
 
 
 async def drop_detached(table: StoredTable, command: DropDetached) -> None:

@@ -6,16 +6,16 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `dropPartImpl`.
 from __future__ import annotations
 
 from coordinator.api import BadVersion, Check, Create, Delete, MultiFailed, NoNode, Operation, Set
-from replica.commands import DropPart
-from replica.errors import NoSuchDataPart, PartIsTemporarilyLocked
-from replica.ids_of_blocks import ids_inside
-from replica.log_entry import EntryType, LogEntry
-from replica.part_name import PartName
+from replica.api.commands import DropPart
+from replica.api.errors import NoSuchDataPart, PartIsTemporarilyLocked
+from replica.keeper.dedup_ids import ids_inside
 from replica.partition_commands.drop_partition import TRIES, too_many_tries
 from replica.partition_commands.logged import Logged, check_alter_sync, wait_until_done
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
 from replica.quorum.dropping import refuse_quorum_part
+from replica.state.replicated import TableState
 from replica.storage.part_store import PartState
-from replica.table_state import TableState
 
 
 async def drop_part(state: TableState, command: DropPart) -> None:

@@ -6,17 +6,17 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `dropAllPartsInPartitions`.
 from __future__ import annotations
 
 from coordinator.api import BadVersion, Create, Delete, MultiFailed, Operation, Set
-from replica.commands import DropPartition
-from replica.errors import CannotAssignAlter
-from replica.insert.block_number import BlockNumberLock, release_all
-from replica.log_entry import EntryType, LogEntry
-from replica.part_name import PartName
+from replica.api.commands import DropPartition
+from replica.api.errors import CannotAssignAlter
+from replica.keeper.block_number import BlockNumberLock, release_all
+from replica.keeper.session import ServerSession
 from replica.partition_commands.logged import Logged, check_alter_sync, wait_until_done
 from replica.partition_commands.meant_partition import meant_partition
 from replica.partition_commands.range_to_drop import clear_range
-from replica.session import ServerSession
-from replica.table_state import TableState
-from replica.to_the_end import to_the_end
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.runtime.cancellation import to_the_end
+from replica.state.replicated import TableState
 
 TRIES = 1000
 """How often a statement begins anew because another one has changed whole partitions meanwhile."""

@@ -7,16 +7,16 @@ give old names to new parts, so here no replica may have, or still have to do, a
 from __future__ import annotations
 
 from coordinator.api import CheckNotExists, Delete, MultiFailed, NodeExists, NoNode, RequestRefused
-from replica.commands import ForgetPartition
-from replica.errors import CannotForgetPartition
-from replica.log_entry import LogEntry
-from replica.part_name import PartName
+from replica.api.commands import ForgetPartition
+from replica.api.errors import CannotForgetPartition
+from replica.keeper.session import ServerSession
 from replica.partition_commands.drop_partition import TRIES, too_many_tries
 from replica.partition_commands.meant_partition import one_partition
+from replica.protocol.log_entry import LogEntry
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import ReplicaZnodes
 from replica.quorum.failure import failed_parts
-from replica.session import ServerSession
-from replica.table_state import TableState
-from replica.znodes import ReplicaZnodes
+from replica.state.replicated import TableState
 
 
 async def forget_partition(state: TableState, command: ForgetPartition) -> None:

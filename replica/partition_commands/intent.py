@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from replica.part_name import PartName
-from replica.table_state import TableState
+from replica.protocol.part_name import PartName
+from replica.state.replicated import TableState
 
 
 @asynccontextmanager

@@ -10,11 +10,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from coordinator.api import NoNode, Result, SessionLost, Watch
-from replica.errors import BadArguments, TimeoutExceeded, Unfinished
-from replica.log_entry import LogEntry
-from replica.session import ServerSession
-from replica.table_state import TableState
-from replica.znodes import ReplicaZnodes, sequence_number
+from replica.api.errors import BadArguments, TimeoutExceeded, Unfinished
+from replica.keeper.session import ServerSession
+from replica.protocol.log_entry import LogEntry
+from replica.protocol.znodes import ReplicaZnodes, sequence_number
+from replica.state.replicated import TableState
 
 _LONGEST_WAIT_SECONDS = 600.0
 _LOOK_AGAIN_SECONDS = 1.0

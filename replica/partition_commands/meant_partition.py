@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from replica.errors import BadArguments, InvalidPartitionValue
-from replica.partition_id import check_partition_id
-from replica.stored_table import StoredTable
+from replica.api.errors import BadArguments, InvalidPartitionValue
+from replica.metadata.partition_id import check_partition_id
+from replica.state.stored_table import StoredTable
 
 
 def meant_partition(table: StoredTable, value: str, partition_id: str) -> str | None:

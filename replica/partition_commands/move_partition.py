@@ -8,11 +8,10 @@ from __future__ import annotations
 from contextlib import AsyncExitStack
 
 from coordinator.api import BadVersion, CoordinationError, Create, Delete, MultiFailed, Set
-from replica.commands import MovePartition
-from replica.errors import BadArguments, CannotAssignAlter, KeeperException
-from replica.insert.block_number import BlockNumberLock
-from replica.log_entry import EntryType, LogEntry
-from replica.part_name import PartName
+from replica.api.commands import MovePartition
+from replica.api.errors import BadArguments, CannotAssignAlter, KeeperException
+from replica.keeper.block_number import BlockNumberLock
+from replica.keeper.session import ServerSession
 from replica.partition_commands.copied_parts import CopiedParts
 from replica.partition_commands.drop_partition import TRIES, too_many_tries
 from replica.partition_commands.intent import drop_replace_intent
@@ -21,8 +20,9 @@ from replica.partition_commands.meant_partition import one_partition
 from replica.partition_commands.other_table import check_same_structure, other_table
 from replica.partition_commands.range_to_drop import clear_range
 from replica.partition_commands.replace_partition import active_parts, nothing_to_drop, pull_before_the_intent_ends
-from replica.session import ServerSession
-from replica.table_state import TableState
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.state.replicated import TableState
 
 
 async def move_partition(state: TableState, command: MovePartition) -> None:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from replica.errors import BadArguments, IncompatibleColumns, UnknownTable
-from replica.quoting import did_you_mean
-from replica.table_state import TableState
+from replica.api.errors import BadArguments, IncompatibleColumns, UnknownTable
+from replica.protocol.quoting import did_you_mean
+from replica.state.replicated import TableState
 
 
 def other_table(state: TableState, database: str, name: str) -> TableState:

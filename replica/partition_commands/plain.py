@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from replica.commands import (
+from replica.api.commands import (
     AttachPartition,
     DropDetached,
     DropPart,
@@ -19,15 +19,15 @@ from replica.commands import (
     PartitionCommand,
     ReplacePartition,
 )
-from replica.errors import NoSuchDataPart, NotImplementedInModel
-from replica.part_log import PartEventType
-from replica.part_name import PartName
+from replica.api.errors import NoSuchDataPart, NotImplementedInModel
 from replica.partition_commands.attach import attach_partition
 from replica.partition_commands.drop_detached import drop_detached
 from replica.partition_commands.meant_partition import meant_partition
-from replica.plain_state import PlainState
+from replica.protocol.part_name import PartName
+from replica.runtime.cancellation import to_the_end
+from replica.state.non_replicated import PlainState
 from replica.storage.part_store import StoredPart
-from replica.to_the_end import to_the_end
+from replica.telemetry.part_log import PartEventType
 
 
 async def carry_out_plain(state: PlainState, command: PartitionCommand) -> None:

@@ -9,12 +9,12 @@ from __future__ import annotations
 import asyncio
 
 from coordinator.api import Delete, MultiFailed, NoNode, Operation, Watch
-from replica.errors import TimeoutExceeded
-from replica.ids_of_blocks import ids_inside
-from replica.part_name import PartName
-from replica.session import MAX_MULTI_OPS, ServerSession
-from replica.table_state import TableState
-from replica.znodes import TableZnodes, sequence_number
+from replica.api.errors import TimeoutExceeded
+from replica.keeper.dedup_ids import ids_inside
+from replica.keeper.session import MAX_MULTI_OPS, ServerSession
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import TableZnodes, sequence_number
+from replica.state.replicated import TableState
 
 _INSERT_OF_NEWER_RELEASES = b"operation: 1\n"
 

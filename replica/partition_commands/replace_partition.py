@@ -9,9 +9,8 @@ import contextlib
 from contextlib import AsyncExitStack
 
 from coordinator.api import CoordinationError
-from replica.commands import ReplacePartition
-from replica.errors import Aborted, TableIsReadOnly
-from replica.part_name import PartName
+from replica.api.commands import ReplacePartition
+from replica.api.errors import Aborted, TableIsReadOnly
 from replica.partition_commands.copied_parts import CopiedParts
 from replica.partition_commands.drop_partition import TRIES, too_many_tries
 from replica.partition_commands.intent import drop_replace_intent
@@ -19,8 +18,9 @@ from replica.partition_commands.logged import Logged, check_alter_sync, wait_unt
 from replica.partition_commands.meant_partition import one_partition
 from replica.partition_commands.other_table import check_same_structure, other_table
 from replica.partition_commands.range_to_drop import clear_range
+from replica.protocol.part_name import PartName
+from replica.state.replicated import TableState
 from replica.storage.part_store import StoredPart
-from replica.table_state import TableState
 
 
 async def replace_partition(state: TableState, command: ReplacePartition) -> None:

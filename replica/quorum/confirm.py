@@ -8,14 +8,14 @@ whose part has gone meanwhile (it was broken, say) leaves the status, and comes 
 from __future__ import annotations
 
 from coordinator.api import BadVersion, Check, MultiFailed, NodeExists, NoNode, Operation
-from replica.part_name import PartName
+from replica.keeper.session import ServerSession
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import TableZnodes
 from replica.quorum.holders import registered
 from replica.quorum.insert_quorum import status_path
 from replica.quorum.pending import pending_quorum
 from replica.quorum.status import QuorumStatus
-from replica.session import ServerSession
-from replica.table_state import TableState
-from replica.znodes import TableZnodes
+from replica.state.replicated import TableState
 
 
 async def confirm_fetched(state: TableState, session: ServerSession, wanted: PartName, fetched: PartName) -> None:

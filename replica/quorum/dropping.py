@@ -8,13 +8,13 @@ from __future__ import annotations
 import contextlib
 
 from coordinator.api import BadVersion, MultiFailed
-from replica.errors import NotImplementedInModel
-from replica.part_name import PartName
+from replica.api.errors import NotImplementedInModel
+from replica.keeper.session import ServerSession
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import TableZnodes
 from replica.quorum.confirm import parallel_quorum_parts, sequential_quorum_part
 from replica.quorum.pending import pending_quorum
 from replica.quorum.status import LastParts
-from replica.session import ServerSession
-from replica.znodes import TableZnodes
 
 
 async def refuse_quorum_part(session: ServerSession, table: TableZnodes, name: PartName) -> None:

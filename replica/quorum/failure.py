@@ -14,14 +14,14 @@ from __future__ import annotations
 import logging
 
 from coordinator.api import Check, CheckNotExists, Delete, MultiFailed, Operation
-from replica.ids_of_blocks import ids_inside
-from replica.log_entry import LogEntry
-from replica.part_name import PartName
+from replica.keeper.dedup_ids import ids_inside
+from replica.keeper.session import ServerSession
+from replica.protocol.log_entry import LogEntry
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import TableZnodes
 from replica.quorum.insert_quorum import failed_path
 from replica.quorum.pending import pending_quorum
-from replica.session import ServerSession
-from replica.table_state import TableState
-from replica.znodes import TableZnodes
+from replica.state.replicated import TableState
 
 log = logging.getLogger(__name__)
 

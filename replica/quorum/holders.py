@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from coordinator.api import Check, MultiFailed, NoNode
-from replica.part_name import PartName
-from replica.session import ServerSession
-from replica.znodes import ReplicaZnodes, TableZnodes
+from replica.keeper.session import ServerSession
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import ReplicaZnodes, TableZnodes
 
 
 async def registered(session: ServerSession, replica: ReplicaZnodes, part: PartName) -> str | None:

@@ -13,8 +13,8 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from coordinator.api import Check, CoordinationError, Create, NoNode, Operation, SessionLost, Watch, WatchOutcome
-from replica.commands import InsertOptions
-from replica.errors import (
+from replica.api.commands import InsertOptions
+from replica.api.errors import (
     BadArguments,
     ClickHouseError,
     TableIsReadOnly,
@@ -22,12 +22,12 @@ from replica.errors import (
     UnknownStatusOfInsert,
     UnsatisfiedQuorumForPreviousWrite,
 )
-from replica.part_name import PartName
+from replica.keeper.session import ServerSession
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import TableZnodes
 from replica.quorum.holders import holders
 from replica.quorum.status import QuorumStatus
-from replica.session import ServerSession
-from replica.table_state import TableState
-from replica.znodes import TableZnodes
+from replica.state.replicated import TableState
 
 AUTO = "auto"
 _LOOK_AROUND_SECONDS = 1.0

@@ -9,11 +9,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from coordinator.api import Check, CheckNotExists, Create, Delete, Operation, Set
-from replica.part_name import PartName
+from replica.keeper.session import ServerSession
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import TableZnodes
 from replica.quorum.insert_quorum import failed_path, status_path
 from replica.quorum.status import LastParts, QuorumStatus
-from replica.session import ServerSession
-from replica.znodes import TableZnodes
 
 
 @dataclass(frozen=True, slots=True)

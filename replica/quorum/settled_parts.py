@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from replica.errors import Aborted, ReplicaIsNotInQuorum, TableIsReadOnly
-from replica.log_entry import INSERT_TYPES
-from replica.part_name import PartName
-from replica.part_set import PartSet
+from replica.api.errors import Aborted, ReplicaIsNotInQuorum, TableIsReadOnly
+from replica.protocol.log_entry import INSERT_TYPES
+from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartSet
 from replica.quorum.confirm import sequential_quorum_part
 from replica.quorum.status import LastParts
-from replica.scan import Readable
-from replica.table_state import TableState
+from replica.state.replicated import TableState
+from replica.state.scan import Readable
 
 _WHAT_TO_DO = "Send query to another replica or disable 'select_sequential_consistency' setting"
 

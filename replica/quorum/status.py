@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 
-from replica.entry_text import EntryReader, escaped
-from replica.errors import CannotParseText, ClickHouseError
-from replica.part_name import PartName
+from replica.api.errors import CannotParseText, ClickHouseError
+from replica.protocol.entry_text import EntryReader, escaped
+from replica.protocol.part_name import PartName
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from replica.errors import (
+from replica.api.errors import (
     CannotInsertNullInOrdinaryColumn,
     CannotParseText,
     ClickHouseError,

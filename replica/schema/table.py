@@ -9,8 +9,8 @@ from functools import cached_property
 
 import pyarrow as pa
 
-from replica.commands import ColumnDefinition
-from replica.errors import (
+from replica.api.commands import ColumnDefinition
+from replica.api.errors import (
     CannotParseText,
     DuplicateColumn,
     EmptyListOfColumnsPassed,
@@ -18,7 +18,7 @@ from replica.errors import (
     NotImplementedInModel,
     UnknownFormatVersion,
 )
-from replica.quoting import backquote, did_you_mean, escape, unescape
+from replica.protocol.quoting import backquote, did_you_mean, escape, unescape
 from replica.schema.types import DataType, Kind, nested_columns, parse_type
 
 _VERSION_LINE = "columns format version: 1"

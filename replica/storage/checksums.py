@@ -13,9 +13,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import lru_cache
 
-from replica.dedup.pieces import Piece, gathered
-from replica.dedup.siphash import SipHash128
-from replica.errors import ChecksumDoesntMatch, CorruptedData, UnknownFormatVersion
+from replica.api.errors import ChecksumDoesntMatch, CorruptedData, UnknownFormatVersion
+from replica.hashing.chunks import Piece, gathered
+from replica.hashing.siphash import SipHash128
 
 _TEXT_VERSION = "part checksums format version: 1"
 _TEXT_LINE = re.compile(r"(column|file|payload) (0|[1-9][0-9]{0,19}) ([0-9a-f]{32}) (\S+)")

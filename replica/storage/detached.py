@@ -10,9 +10,9 @@ import itertools
 import re
 from dataclasses import dataclass
 
-from replica.environment import Disk, PartFiles
-from replica.errors import BadDataPartName, IncorrectFileName
-from replica.part_name import PartName
+from replica.api.errors import BadDataPartName, IncorrectFileName
+from replica.protocol.part_name import PartName
+from replica.runtime.environment import Disk, PartFiles
 from replica.storage.file_names import ATTACHING_PREFIX, DELETING_PREFIX, DETACHED, make_durable_folder
 from replica.storage.part_files import CHECKSUMS_FILE, load_part
 

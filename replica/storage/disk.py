@@ -19,7 +19,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TypeVar
 
-from replica.errors import BadArguments
+from replica.api.errors import BadArguments
 
 T = TypeVar("T")
 

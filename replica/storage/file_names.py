@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 
-from replica.environment import Disk
-from replica.errors import BadArguments
+from replica.api.errors import BadArguments
+from replica.runtime.environment import Disk
 
 _LONGEST_STEP = 206  # as in ClickHouse: what is appended to it must fit a file name too
 _TO_ESCAPE = re.compile(rb"[^0-9A-Za-z_]")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 
 from replica.dedup.local_log import LocalLog, file_name, file_number
-from replica.environment import Disk
+from replica.runtime.environment import Disk
 from replica.storage.file_names import make_durable_folder
 
 _FOLDER = "deduplication_logs"

@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from replica.expression.key import Key, sort_block
-from replica.quoting import backquote_if_needed
+from replica.protocol.quoting import backquote_if_needed
 
 
 def merge_rows(

@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.ipc as ipc
 import pyarrow.parquet as pq
 
-from replica.errors import CorruptedData
+from replica.api.errors import CorruptedData
 
 _ROWS_PER_GROUP = 1 << 20
 

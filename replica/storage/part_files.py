@@ -13,10 +13,10 @@ from typing import Concatenate, ParamSpec, TypeVar
 
 import pyarrow as pa
 
+from replica.api.errors import ChecksumDoesntMatch, ClickHouseError, CorruptedData, LogicalError
 from replica.dedup.column_stream import column_stream
-from replica.environment import Disk, PartCodec, PartFiles
-from replica.errors import ChecksumDoesntMatch, ClickHouseError, CorruptedData, LogicalError
-from replica.quoting import backquote
+from replica.protocol.quoting import backquote
+from replica.runtime.environment import Disk, PartCodec, PartFiles
 from replica.schema import TableSchema
 from replica.storage.checksums import FileChecksum, PartChecksums, PartHeader
 from replica.storage.file_names import escape_for_file_name

@@ -17,15 +17,15 @@ from enum import StrEnum
 
 import pyarrow as pa
 
-from replica.environment import Disk, PartCodec, PartFiles
-from replica.errors import ClickHouseError, DuplicateDataPart, NoSuchDataPart
-from replica.part_name import PartName
-from replica.part_set import PartSet
+from replica.api.errors import ClickHouseError, DuplicateDataPart, NoSuchDataPart
+from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartSet
+from replica.runtime.cancellation import to_the_end
+from replica.runtime.environment import Disk, PartCodec, PartFiles
 from replica.storage.checksums import PartHeader
 from replica.storage.detached import DetachedParts
 from replica.storage.file_names import CLONE_PREFIX, DELETE_PREFIX, make_durable_folder
 from replica.storage.part_files import CHECKSUMS_FILE, PartImage, load_part, read_part, verified_part, write_part
-from replica.to_the_end import to_the_end
 
 log = logging.getLogger(__name__)
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pyarrow as pa
 
-from replica.errors import UnknownTable
-from replica.quoting import did_you_mean
+from replica.api.errors import UnknownTable
+from replica.protocol.quoting import did_you_mean
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.asynchronous_inserts import ASYNCHRONOUS_INSERT_LOG, ASYNCHRONOUS_INSERTS
 from replica.system_tables.detached_parts import DETACHED_PARTS

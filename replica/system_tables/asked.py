@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 
+from replica.api.commands import ColumnDefinition, Dependent
 from replica.async_insert.queue import AsyncInserts
-from replica.commands import ColumnDefinition, Dependent
-from replica.stored_table import ServerShare, StoredTable
+from replica.state.replicated import TableState
+from replica.state.stored_table import ServerShare, StoredTable
 from replica.system_tables.columns import Columns, Row
-from replica.table_state import TableState
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from replica.errors import LogicalError
+from replica.api.errors import LogicalError
 
 Row = Mapping[str, Any]
 

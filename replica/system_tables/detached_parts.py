@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from replica.state.stored_table import StoredTable
 from replica.storage.detached import DetachedName
 from replica.storage.file_names import DETACHED, table_folder
-from replica.stored_table import StoredTable
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from replica.profile_events import DESCRIPTIONS
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
+from replica.telemetry.profile_events import DESCRIPTIONS
 
 _COLUMNS = Columns.parse("""
     event String

@@ -6,7 +6,7 @@ tables tell the defaults.
 
 from __future__ import annotations
 
-from replica.settings import SETTINGS
+from replica.metadata.settings import SETTINGS
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from replica.running_operations import RunningMerge
+from replica.state.stored_table import StoredTable
 from replica.storage.file_names import table_folder
-from replica.stored_table import StoredTable
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
+from replica.telemetry.running_operations import RunningMerge
 
 _COLUMNS = Columns.parse("""
     database String

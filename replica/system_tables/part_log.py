@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import datetime
 
-from replica.part_log import PartEvent, PartEventType
 from replica.storage.file_names import table_folder
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
+from replica.telemetry.part_log import PartEvent, PartEventType
 
 _MERGES = (PartEventType.MERGE_PARTS_START, PartEventType.MERGE_PARTS)
 

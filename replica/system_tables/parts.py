@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from replica.state.stored_table import StoredTable
 from replica.storage.file_names import table_folder
 from replica.storage.part_files import FILES_IN_A_PART
 from replica.storage.part_store import PartState, StoredPart
-from replica.stored_table import StoredTable
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import NO_UUID, Columns, Row
 

@@ -6,13 +6,13 @@ from collections.abc import Iterable
 from typing import Any
 
 from coordinator.api import CoordinationError, NoNode
-from replica.errors import UnexpectedNodeInZooKeeper
-from replica.log_entry import INSERT_TYPES, EntryType
-from replica.queue import QueuedEntry
+from replica.api.errors import UnexpectedNodeInZooKeeper
+from replica.protocol.log_entry import INSERT_TYPES, EntryType
+from replica.protocol.znodes import sequence_number
+from replica.scheduling.queue import QueuedEntry
+from replica.state.replicated import TableState
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
-from replica.table_state import TableState
-from replica.znodes import sequence_number
 
 _COLUMNS = Columns.parse("""
     database String

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from replica.running_operations import RunningFetch
+from replica.state.replicated import TableState
 from replica.storage.file_names import table_folder
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
-from replica.table_state import TableState
+from replica.telemetry.running_operations import RunningFetch
 
 _COLUMNS = Columns.parse("""
     database String

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from replica.log_entry import EntryType
+from replica.protocol.log_entry import EntryType
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
 

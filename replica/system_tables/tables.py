@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from replica.commands import ColumnDefinition, CreateView, Dependent
-from replica.create_dependent import alias_engine, create_dependent_query, engine_of
-from replica.create_statement import create_table_query, engine_full
+from replica.api.commands import ColumnDefinition, CreateView, Dependent
+from replica.metadata.create_statement import create_table_query, engine_full
+from replica.metadata.create_view import alias_engine, create_dependent_query, engine_of
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
 

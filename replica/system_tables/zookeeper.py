@@ -7,9 +7,9 @@ that one query works on every shard. The column `path` shows the path as the que
 from __future__ import annotations
 
 from coordinator.api import CoordinationError, NoNode, Stat
-from replica.errors import BadArguments, KeeperException
-from replica.macros import expanded_where_known
-from replica.session import ServerSession
+from replica.api.errors import BadArguments, KeeperException
+from replica.keeper.session import ServerSession
+from replica.protocol.macros import expanded_where_known
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
 

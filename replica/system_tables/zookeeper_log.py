@@ -26,7 +26,7 @@ from coordinator.api import (
 )
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
-from replica.zookeeper_log import Children, Exists, Failure, Get, Message, MessageType, Multi, Outcome
+from replica.telemetry.zookeeper_log import Children, Exists, Failure, Get, Message, MessageType, Multi, Outcome
 
 _COLUMNS = Columns.parse("""
     hostname LowCardinality(String)

@@ -1,1 +1,1 @@
-"""Parts between replicas, over Arrow Flight; the clients' door (`replica.endpoint`) shares its foundations."""
+"""Parts between replicas, over Arrow Flight; the clients' door (`replica.service.flight_endpoint`) shares its foundations."""

@@ -10,8 +10,8 @@ from threading import Event
 import pyarrow as pa
 import pyarrow.flight as flight
 
-from replica.environment import PartFiles, PartRequest
-from replica.errors import NetworkError
+from replica.api.errors import NetworkError
+from replica.runtime.environment import PartFiles, PartRequest
 from replica.transfer.flight_errors import received_as_clickhouse_errors
 from replica.transfer.part_stream import join
 

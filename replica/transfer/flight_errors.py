@@ -11,7 +11,7 @@ from contextlib import contextmanager
 import pyarrow as pa
 import pyarrow.flight as flight
 
-from replica.errors import ClickHouseError, NetworkError, error_from_json
+from replica.api.errors import ClickHouseError, NetworkError, error_from_json
 
 # gRPC refuses to carry more than 16 KiB of details and decorations.
 _LARGEST_JSON = 4096

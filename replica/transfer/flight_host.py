@@ -19,7 +19,7 @@ from typing import Any, TypeVar
 
 import pyarrow.flight as flight
 
-from replica.errors import Aborted, BadArguments, ClickHouseError, TimeoutExceeded
+from replica.api.errors import Aborted, BadArguments, ClickHouseError, TimeoutExceeded
 
 T = TypeVar("T")
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pyarrow as pa
 import pyarrow.flight as flight
 
-from replica.environment import PartRequest, PartSource
-from replica.errors import BadArguments
+from replica.api.errors import BadArguments
+from replica.runtime.environment import PartRequest, PartSource
 from replica.transfer.flight_errors import sent_as_flight_errors
 from replica.transfer.flight_host import HostedFlightServer, request_record, text_of
 from replica.transfer.part_stream import SCHEMA, cut

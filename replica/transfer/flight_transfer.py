@@ -6,8 +6,8 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 
-from replica.environment import PartFiles, PartRequest, PartSource
-from replica.errors import NetworkError
+from replica.api.errors import NetworkError
+from replica.runtime.environment import PartFiles, PartRequest, PartSource
 from replica.transfer.flight_client import PartClients
 from replica.transfer.flight_server import PartServer
 

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator
 
 import pyarrow as pa
 
-from replica.environment import PartFiles
-from replica.errors import CorruptedData, NetworkError
+from replica.api.errors import CorruptedData, NetworkError
+from replica.runtime.environment import PartFiles
 
 SCHEMA = pa.schema([("file", pa.string()), ("size", pa.uint64()), ("piece", pa.binary())])
 

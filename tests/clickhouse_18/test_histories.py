@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from replica.errors import BadDataPartName, LogicalError
-from replica.log_entry import EntryType, LogEntry
-from replica.merge_limits import max_bytes_to_merge
-from replica.part_name import PartName
-from replica.queue import ReplicationQueue
-from replica.selection import Limits, select, why_postponed
-from replica.settings import MergeTreeSettings
+from replica.api.errors import BadDataPartName, LogicalError
+from replica.metadata.settings import MergeTreeSettings
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.scheduling.merge_limits import max_bytes_to_merge
+from replica.scheduling.queue import ReplicationQueue
+from replica.scheduling.selection import Limits, select, why_postponed
 from tests.clickhouse_18.histories import ExpectedParts, History, Moment, every_entry_text, histories, history
 from tests.clickhouse_18.version_differences import (
     MONTH_SYNTAX,

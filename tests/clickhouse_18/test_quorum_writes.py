@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from replica.commands import Action, InsertStatus, SwitchAction
+from replica.api.commands import Action, InsertStatus, SwitchAction
 from tests.clickhouse_18.histories import history
 from tests.clickhouse_18.test_writes import after_start, our_writes, real_writes
 from tests.clickhouse_18.version_differences import Change, comparable_quorum_write

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from coordinator.api import Check, CheckNotExists, Create, Delete, Operation, Set
-from replica.commands import DeduplicateInsert, OptimizeTable
-from replica.zookeeper_log import Failure, MessageType, Multi
+from replica.api.commands import DeduplicateInsert, OptimizeTable
+from replica.telemetry.zookeeper_log import Failure, MessageType, Multi
 from tests.clickhouse_18.histories import History, histories, history
 from tests.clickhouse_18.version_differences import Change, comparable_writes
 from tests.replica.cluster import QUICK_CLEANUP, ROOT, Cluster, Replica, eventually, rows

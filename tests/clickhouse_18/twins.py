@@ -16,17 +16,17 @@ from kazoo.client import KazooClient
 from benchmarks.clickhouse_server import ClickHouseServer
 from benchmarks.processes import NotMeasured
 from benchmarks.zookeeper import ZooKeeper
+from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster.cluster import Cluster
-from clickhouse_sim.cluster.endpoint_client import EndpointClient
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.sql.insert import InsertValues
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.run import optimize, schema_of
 from clickhouse_sim.sql.statements import parse_statements
-from replica.commands import InsertStatus
-from replica.errors import ClickHouseError, UnknownStatusOfInsert
-from replica.log_entry import LogEntry
-from replica.part_log import error_code
+from replica.api.commands import InsertStatus
+from replica.api.errors import ClickHouseError, UnknownStatusOfInsert
+from replica.protocol.log_entry import LogEntry
+from replica.telemetry.part_log import error_code
 from tests.clickhouse_18.twin_script import REPLICAS, Act, Step
 from tests.clickhouse_18.version_differences import setting_here
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from itertools import groupby
 
-from replica.log_entry import EntryType, LogEntry
+from replica.protocol.log_entry import EntryType, LogEntry
 
 # --- what an entry waits for ---------------------------------------------------------------------------------
 

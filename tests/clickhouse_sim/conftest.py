@@ -20,9 +20,8 @@ from click.testing import CliRunner, Result
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.cluster.folder import COORDINATOR, ClusterFolder, Settings
 from clickhouse_sim.cluster.processes import ProcessId, start_of
-from coordinator.server import CoordinatorServer
-from replica.alter_settings import altered
-from replica.commands import (
+from coordinator.service.server import CoordinatorServer
+from replica.api.commands import (
     AlterSettings,
     BlockOutcome,
     Command,
@@ -42,11 +41,12 @@ from replica.commands import (
     SwitchAction,
     SyncReplica,
 )
-from replica.create_statement import create_statement
-from replica.endpoint import Endpoint
-from replica.errors import TableAlreadyExists, UnknownTable
+from replica.api.errors import TableAlreadyExists, UnknownTable
+from replica.metadata.alter_settings import altered
+from replica.metadata.create_statement import create_statement
+from replica.metadata.table_structure import TableStructure
 from replica.schema import TableSchema, conform
-from replica.table_structure import TableStructure
+from replica.service.flight_endpoint import Endpoint
 
 _QUEUE = pa.schema(
     [

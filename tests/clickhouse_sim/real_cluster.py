@@ -12,14 +12,14 @@ from pathlib import Path
 import pyarrow as pa
 import pytest
 
-from clickhouse_sim.cli.ask import system_rows
+from clickhouse_sim.cli.actions.system_tables import system_rows
+from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.coordination import Coordination
-from clickhouse_sim.cluster.endpoint_client import EndpointClient
 from clickhouse_sim.cluster.errors import ClusterUnreachable
 from clickhouse_sim.cluster.folder import Backend, ClusterFolder
-from replica.commands import InsertStatus
-from replica.errors import ClickHouseError
+from replica.api.commands import InsertStatus
+from replica.api.errors import ClickHouseError
 from tests.clickhouse_sim.test_cluster_of_processes import Chsim
 
 REPLICAS = ("r1", "r2", "r3")

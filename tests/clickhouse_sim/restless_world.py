@@ -18,8 +18,8 @@ from clickhouse_sim.simulation.world.network import Weather
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import COORDINATOR, World
 from coordinator.api import CoordinationError, Create, MultiFailed, NodeExists, Watch
-from replica.environment import Environment, PartFiles, PartRequest
-from replica.errors import NetworkError, NoSuchDataPart
+from replica.api.errors import NetworkError, NoSuchDataPart
+from replica.runtime.environment import Environment, PartFiles, PartRequest
 
 NAMES = ("r1", "r2", "r3")
 

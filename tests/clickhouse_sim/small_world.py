@@ -9,19 +9,19 @@ from typing import Any, TypeVar
 
 from clickhouse_sim.simulation.faults.destruction import Destruction
 from clickhouse_sim.simulation.model.client_history import block_of
-from clickhouse_sim.simulation.standard_table import DEFINITION, TABLE
+from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
 from coordinator.api import Session
-from coordinator.delivery import Delivery, Message
-from coordinator.local_client import LocalCoordinator
-from replica.commands import Action, BlockOutcome, Command, InsertOptions, InsertStatus, SwitchAction
-from replica.environment import Environment
-from replica.errors import ClickHouseError
-from replica.server import Server, ServerConfig
+from coordinator.clients.delivery import Delivery, Message
+from coordinator.clients.local_client import LocalCoordinator
+from replica.api.commands import Action, BlockOutcome, Command, InsertOptions, InsertStatus, SwitchAction
+from replica.api.errors import ClickHouseError
+from replica.runtime.environment import Environment
+from replica.service.server import Server, ServerConfig
+from replica.state.replicated import TableState
 from replica.storage.file_names import table_folder
-from replica.table_state import TableState
 
 T = TypeVar("T")
 FOLDER = table_folder("default", "t")

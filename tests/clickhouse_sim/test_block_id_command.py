@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from clickhouse_sim.cluster.cluster import Cluster
-from coordinator.kazoo_client import KazooCoordinator
+from coordinator.clients.kazoo_client import KazooCoordinator
 from replica.dedup.block_id import block_id
 from scripts.check_block_ids import main as check
 

@@ -8,10 +8,10 @@ from dataclasses import replace
 
 import pytest
 
-from clickhouse_sim.simulation.standard_table import DEFINITION, TABLE
+from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.world.gate import context_of
-from replica.catalog import Catalog
-from replica.commands import Action, AlterSettings, Command, DropPartition, DropTable, RestartReplica
+from replica.api.commands import Action, AlterSettings, Command, DropPartition, DropTable, RestartReplica
+from replica.service.catalog import Catalog
 from tests.clickhouse_sim.small_world import SmallWorld, keys_of, play
 
 

@@ -16,8 +16,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from replica.commands import InsertOptions
-from replica.errors import Aborted, KeeperException, NetworkError, TableIsReadOnly, TypeMismatch
+from replica.api.commands import InsertOptions
+from replica.api.errors import Aborted, KeeperException, NetworkError, TableIsReadOnly, TypeMismatch
 
 CREATE = (
     "CREATE TABLE t (id UInt64, name Nullable(String), day Date) "

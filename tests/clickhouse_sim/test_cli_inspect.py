@@ -17,7 +17,7 @@ from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.cluster.cluster import Cluster
-from coordinator.kazoo_client import KazooCoordinator
+from coordinator.clients.kazoo_client import KazooCoordinator
 
 _GET = "format version: 4\ncreate_time: 2024-01-01 10:00:00\nsource replica: r1\nblock_id: all_123\nget\nall_0_0_0\n"
 _MERGE = (

@@ -15,7 +15,8 @@ from typing import Any
 
 import pytest
 
-from clickhouse_sim.cli import cluster_status, writable
+from clickhouse_sim.cli.actions import status as cluster_status
+from clickhouse_sim.cli.actions import writable
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
 from clickhouse_sim.cluster.folder import COORDINATOR

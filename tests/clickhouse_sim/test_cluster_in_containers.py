@@ -16,7 +16,7 @@ from typing import Any
 import docker
 import pytest
 
-from clickhouse_sim.cli.ask import system_rows
+from clickhouse_sim.cli.actions.system_tables import system_rows
 from clickhouse_sim.cluster.coordination import OwnKeeper, OwnZooKeeper
 from clickhouse_sim.cluster.folder import Backend
 from tests.clickhouse_sim.real_cluster import CREATE, Client, RealCluster, wear

@@ -32,8 +32,8 @@ from clickhouse_sim.cluster.coordination import (
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
 from clickhouse_sim.cluster.folder import Backend, ClusterFolder, Settings
 from clickhouse_sim.cluster.runtime import Condition
-from coordinator.server import CoordinatorServer
-from replica.endpoint import Endpoint
+from coordinator.service.server import CoordinatorServer
+from replica.service.flight_endpoint import Endpoint
 from tests.clickhouse_sim.fake_engine import FakeEngine
 
 _COMPOSE = Path(__file__).parents[2] / "compose"

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from clickhouse_sim.cli.ask import system_rows
+from clickhouse_sim.cli.actions.system_tables import system_rows
 from clickhouse_sim.cluster.folder import Backend
 from tests.clickhouse_sim.real_cluster import REPLICAS, Client, RealCluster, wear
 

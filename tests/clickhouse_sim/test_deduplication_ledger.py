@@ -7,10 +7,10 @@ import pytest
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.deduplication_ledger import DeduplicationLedger
 from clickhouse_sim.simulation.properties.ids_stay_in_the_window import check_forgotten
-from coordinator.processor import Transaction
-from coordinator.tree import NodeCreated, NodeDeleted
-from replica.settings import MergeTreeSettings
-from replica.znodes import TableZnodes
+from coordinator.core.processor import Transaction
+from coordinator.core.tree import NodeCreated, NodeDeleted
+from replica.metadata.settings import MergeTreeSettings
+from replica.protocol.znodes import TableZnodes
 
 TABLE = TableZnodes("/t")
 

@@ -23,9 +23,9 @@ from types import FrameType
 
 import pytest
 
-from clickhouse_sim.simulation.history import simulate
-from clickhouse_sim.simulation.plain_history import simulate_plain
-from clickhouse_sim.simulation.plans import PLAIN, PLANS
+from clickhouse_sim.simulation.model.plans import PLAIN, PLANS
+from clickhouse_sim.simulation.runners.non_replicated import simulate_plain
+from clickhouse_sim.simulation.runners.replicated import simulate
 
 ROOT = Path(__file__).parents[2]
 PROGRAM = Path(__file__).with_name("histories_of_plans.py")

@@ -18,8 +18,8 @@ from clickhouse_sim.simulation.world.disk_image import DiskImage
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.trace import Trace
-from replica.environment import Disk
-from replica.errors import BadArguments
+from replica.api.errors import BadArguments
+from replica.runtime.environment import Disk
 from replica.storage.disk import LocalDisk
 
 BLANK = Tape.replaying([])

@@ -7,17 +7,17 @@ import asyncio
 import pytest
 
 from clickhouse_sim.simulation.model.client_history import block_of
-from clickhouse_sim.simulation.standard_table import DEFINITION, TABLE
+from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.world.gate import context_of
 from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
-from coordinator.delivery import Delivery, Message
-from coordinator.local_client import LocalCoordinator
-from replica.commands import DropTable, InsertOptions, InsertStatus
-from replica.environment import Environment
-from replica.errors import ClickHouseError
-from replica.server import Server, ServerConfig
+from coordinator.clients.delivery import Delivery, Message
+from coordinator.clients.local_client import LocalCoordinator
+from replica.api.commands import DropTable, InsertOptions, InsertStatus
+from replica.api.errors import ClickHouseError
+from replica.runtime.environment import Environment
+from replica.service.server import Server, ServerConfig
 
 NAMES = ["r1", "r2"]
 

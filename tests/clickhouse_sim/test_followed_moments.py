@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from clickhouse_sim.simulation.model.places import TableTransaction
 from clickhouse_sim.simulation.properties import (
     clones_begin_anew,
     log_is_kept,
@@ -20,17 +21,16 @@ from clickhouse_sim.simulation.properties.followed import Follower
 from clickhouse_sim.simulation.properties.log_is_kept import LogIsKept
 from clickhouse_sim.simulation.properties.merges_pass_no_lock import MergesPassNoLock
 from clickhouse_sim.simulation.properties.part_holders import PartHolders
-from clickhouse_sim.simulation.properties.places import TableTransaction
 from clickhouse_sim.simulation.properties.quorum_is_told import QuorumIsTold
 from clickhouse_sim.simulation.properties.registered_is_expected import RegisteredIsExpected
 from clickhouse_sim.simulation.properties.registered_keeps_its_files import RegisteredKeepsItsFiles
-from coordinator.processor import Transaction
-from coordinator.tree import Change, DataSet, NodeCreated, NodeDeleted
-from replica.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
-from replica.log_entry import EntryType, LogEntry
-from replica.part_name import PartName
+from coordinator.core.processor import Transaction
+from coordinator.core.tree import Change, DataSet, NodeCreated, NodeDeleted
+from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import TableZnodes
 from replica.quorum.status import QuorumStatus
-from replica.znodes import TableZnodes
 
 TABLE = TableZnodes("/t")
 R1 = TABLE.replica("r1")

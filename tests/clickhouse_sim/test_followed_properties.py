@@ -13,11 +13,11 @@ from clickhouse_sim.simulation.properties import (
 )
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.followed import FollowedProperties
-from coordinator.processor import Transaction
-from coordinator.tree import Change, DataSet, NodeCreated, NodeDeleted
-from replica.log_entry import EntryType, LogEntry, ReplacedPart, ReplaceRange
-from replica.part_name import PartName
-from replica.znodes import TableZnodes
+from coordinator.core.processor import Transaction
+from coordinator.core.tree import Change, DataSet, NodeCreated, NodeDeleted
+from replica.protocol.log_entry import EntryType, LogEntry, ReplacedPart, ReplaceRange
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import TableZnodes
 
 TABLE = TableZnodes("/t")
 R1 = TABLE.replica("r1")

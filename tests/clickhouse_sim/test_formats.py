@@ -19,8 +19,8 @@ from hypothesis import strategies as st
 from clickhouse_sim.formats import csv_file, csv_quotes
 from clickhouse_sim.formats.blocks import cut
 from clickhouse_sim.formats.files import STDIN, Reading, read_blocks
-from replica.commands import ColumnDefinition
-from replica.errors import ClickHouseError
+from replica.api.commands import ColumnDefinition
+from replica.api.errors import ClickHouseError
 from replica.schema import TableSchema
 
 

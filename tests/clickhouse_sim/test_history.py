@@ -9,9 +9,16 @@ from pathlib import Path
 import pytest
 
 from clickhouse_sim.simulation.faults.kinds import KINDS
-from clickhouse_sim.simulation.history import simulate
-from clickhouse_sim.simulation.plans import CHANGING_MEMBERS, DESTRUCTIVE, DROPPING, FORGETFUL, LEFT_BEHIND, Plan
+from clickhouse_sim.simulation.model.plans import (
+    CHANGING_MEMBERS,
+    DESTRUCTIVE,
+    DROPPING,
+    FORGETFUL,
+    LEFT_BEHIND,
+    Plan,
+)
 from clickhouse_sim.simulation.properties.sometimes import LEFT, WENT_TOGETHER
+from clickhouse_sim.simulation.runners.replicated import simulate
 
 ROOT = Path(__file__).parent.parent.parent
 

@@ -8,15 +8,15 @@ from typing import Any
 
 import pytest
 
-from clickhouse_sim.simulation.plain_history import simulate_plain
-from clickhouse_sim.simulation.plans import PLAIN
+from clickhouse_sim.simulation.model.plans import PLAIN
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.plain import parts_book
 from clickhouse_sim.simulation.properties.plain.followed import FollowedTable
 from clickhouse_sim.simulation.properties.plain.nothing_left_on_disk import left_over
 from clickhouse_sim.simulation.properties.plain.parts_are_disjoint import check_shown
+from clickhouse_sim.simulation.runners.non_replicated import simulate_plain
 from clickhouse_sim.simulation.world.disk_image import DiskImage
-from replica.commands import (
+from replica.api.commands import (
     AttachPartition,
     BlockOutcome,
     DropDetached,
@@ -25,7 +25,7 @@ from replica.commands import (
     PartitionCommand,
     PartOutcome,
 )
-from replica.part_name import PartName
+from replica.protocol.part_name import PartName
 
 SMALL = replace(PLAIN, blocks_per_client=8, statements=15, faults=12, restarts=2)
 

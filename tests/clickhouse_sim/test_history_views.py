@@ -6,12 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from clickhouse_sim.simulation.history import simulate
-from clickhouse_sim.simulation.plans import PLANS
+from clickhouse_sim.simulation.model.plans import PLANS
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.derived_once import NAME
+from clickhouse_sim.simulation.runners.replicated import simulate
+from replica.engines.views import Views
 from replica.insert.dependents import Route
-from replica.views import Views
 
 SHORT = replace(PLANS["changing-views"], blocks_per_client=8, view_changes=8)
 

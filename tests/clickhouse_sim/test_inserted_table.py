@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from clickhouse_sim.sql.inserted_table import parse_inserted_table
-from replica.commands import ColumnDefinition
-from replica.errors import ClickHouseError
-from replica.table_structure import TableStructure
+from replica.api.commands import ColumnDefinition
+from replica.api.errors import ClickHouseError
+from replica.metadata.table_structure import TableStructure
 
 SHOWN = r"""
 CREATE TABLE d.a UUID '00000000-0000-4000-8000-000000000001' ON CLUSTER '{cluster}'

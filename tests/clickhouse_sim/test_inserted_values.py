@@ -15,8 +15,8 @@ import pytest
 from clickhouse_sim.sql.run import blocks_of
 from clickhouse_sim.sql.statements import parse_statements
 from clickhouse_sim.sql.view_select import DuckDbEngine
-from replica.commands import ColumnDefinition, DescribeTable
-from replica.errors import NotImplementedInModel
+from replica.api.commands import ColumnDefinition, DescribeTable
+from replica.api.errors import NotImplementedInModel
 from replica.schema import TableSchema, conform
 
 

@@ -7,20 +7,20 @@ from collections import Counter
 import pytest
 
 from clickhouse_sim.simulation.model.client_history import InsertHistory, Way, rows_of
+from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.properties.block_ids import ids_of_blocks
 from clickhouse_sim.simulation.properties.log_ledger import LogContradiction, LogLedger
-from clickhouse_sim.simulation.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.workloads.inserts import token_of
-from coordinator.processor import Transaction
-from coordinator.tree import Change, NodeCreated
+from coordinator.core.processor import Transaction
+from coordinator.core.tree import Change, NodeCreated
 from replica.dedup.hashes import HashKind
-from replica.log_entry import EntryType, LogEntry
-from replica.part_name import PartName
+from replica.metadata.table_structure import TableStructure
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
 from replica.schema import conform
 from replica.storage.checksums import PartHeader
 from replica.storage.part_codec import ArrowCodec
 from replica.storage.part_files import build_part
-from replica.table_structure import TableStructure
 
 STRUCTURE = TableStructure.from_definition(DEFINITION)
 EVEN = {5: (20, 22), 0: (0, 2), 2: (8, 10)}

@@ -13,8 +13,8 @@ import pytest
 from clickhouse_sim.cluster.folder import Settings
 from clickhouse_sim.cluster.network_process import Network, listening
 from coordinator.api import CoordinatorUnreachable
-from coordinator.kazoo_client import KazooCoordinator
-from coordinator.server import CoordinatorServer
+from coordinator.clients.kazoo_client import KazooCoordinator
+from coordinator.service.server import CoordinatorServer
 
 OK = b"HTTP/1.1 200 connected\r\n\r\n"
 

@@ -6,10 +6,10 @@ import pytest
 
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.nothing_is_asked_twice import NothingIsAskedTwice
-from coordinator import requests as ask
-from coordinator.local_service import Exchange
-from coordinator.requests import ErrorCode, Reply
-from replica.znodes import TableZnodes
+from coordinator.clients.local_service import Exchange
+from coordinator.core import requests as ask
+from coordinator.core.requests import ErrorCode, Reply
+from replica.protocol.znodes import TableZnodes
 
 TABLE = TableZnodes("/t")
 R1 = TABLE.replica("r1")

@@ -9,13 +9,13 @@ from dataclasses import replace
 import pytest
 
 from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK, block_of
-from clickhouse_sim.simulation.standard_table import DEFINITION
+from clickhouse_sim.simulation.model.standard_table import DEFINITION
 from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
-from replica.commands import Engine, InsertOptions, InsertStatus
-from replica.environment import Environment
-from replica.server import Server, ServerConfig
+from replica.api.commands import Engine, InsertOptions, InsertStatus
+from replica.runtime.environment import Environment
+from replica.service.server import Server, ServerConfig
 
 WINDOW = 5
 PLAIN = replace(

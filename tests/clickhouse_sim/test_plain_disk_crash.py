@@ -14,14 +14,14 @@ from typing import Any
 import pytest
 
 from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK, block_of
-from clickhouse_sim.simulation.standard_table import DEFINITION
+from clickhouse_sim.simulation.model.standard_table import DEFINITION
 from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
-from replica.commands import AttachPartition, DropPartition, Engine, InsertOptions, InsertStatus
+from replica.api.commands import AttachPartition, DropPartition, Engine, InsertOptions, InsertStatus
 from replica.dedup.local_log import records_of
-from replica.environment import Environment
-from replica.server import Server, ServerConfig
+from replica.runtime.environment import Environment
+from replica.service.server import Server, ServerConfig
 
 _STRIDE = 97
 WINDOW = 8  # ids; a block has two, so the log rotates after eight blocks, within the story

@@ -13,16 +13,16 @@ from typing import Any
 import numpy as np
 import pytest
 
-from clickhouse_sim.block_ids import ids_of_block
 from clickhouse_sim.formats.files import Reading, read_blocks
+from clickhouse_sim.inspector.block_ids import ids_of_block
 from clickhouse_sim.sql.insert import InsertValues
 from clickhouse_sim.sql.inserted_table import parse_inserted_table
 from clickhouse_sim.sql.statements import parse_statements
-from replica.commands import CreateTable
+from replica.api.commands import CreateTable
 from replica.expression import sort_block
+from replica.metadata.table_structure import TableStructure
 from replica.schema import conform
 from replica.schema.types import DataType, Kind, parse_type
-from replica.table_structure import TableStructure
 from scripts.check_block_ids import mismatch, structure_and_block
 
 pytestmark = pytest.mark.real

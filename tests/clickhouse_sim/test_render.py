@@ -13,11 +13,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from clickhouse_sim.cli.listing import Branch, Listing
-from clickhouse_sim.cli.options import FORMATS
-from clickhouse_sim.cli.pretty import console_of, picture
-from clickhouse_sim.cli.record_formats import RECORD_FORMATS
-from clickhouse_sim.cli.render import Renderer
+from clickhouse_sim.cli.commands.options import FORMATS
+from clickhouse_sim.cli.output.listing import Branch, Listing
+from clickhouse_sim.cli.output.pretty import console_of, picture
+from clickhouse_sim.cli.output.record_formats import RECORD_FORMATS
+from clickhouse_sim.cli.output.render import Renderer
 
 _COLUMNS = ("n", "text", "nothing", "yes", "day", "whole", "list", "map", "nan")
 _ROW = (1, "x\ty\\\n\"z'", None, True, datetime.date(2024, 1, 1), 1.0, ["a", "b'c"], {"k": 1}, float("nan"))

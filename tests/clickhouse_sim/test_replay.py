@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from clickhouse_sim.cli.simulation_reports import compared_lines
+from clickhouse_sim.cli.output.simulation_reports import compared_lines
 from clickhouse_sim.simulation.reports.replay import Replay
 from clickhouse_sim.simulation.reports.run_folder import RecordedRun
 from clickhouse_sim.simulation.reports.verdict import Ending, Verdict

@@ -7,10 +7,10 @@ import contextlib
 
 import pytest
 
-from clickhouse_sim.simulation.standard_table import TABLE
+from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.workloads.operator import lose_tree
-from replica.commands import Command, DropTable, RestartReplica, RestoreReplica
-from replica.errors import UnknownTable
+from replica.api.commands import Command, DropTable, RestartReplica, RestoreReplica
+from replica.api.errors import UnknownTable
 from tests.clickhouse_sim.small_world import SmallWorld, keys_of, play
 
 RESTART = RestartReplica("default", "t")

@@ -6,23 +6,23 @@ import asyncio
 
 import pytest
 
-from clickhouse_sim.simulation.history import simulate
 from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK, block_of
-from clickhouse_sim.simulation.plans import TREE_LOST
+from clickhouse_sim.simulation.model.plans import TREE_LOST
+from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.properties.equal_parts import check_equal_parts
 from clickhouse_sim.simulation.properties.registered_on_disk import check_parts_on_disk
-from clickhouse_sim.simulation.standard_table import DEFINITION, TABLE
+from clickhouse_sim.simulation.runners.replicated import simulate
 from clickhouse_sim.simulation.workloads.operator import lose_tree
 from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
 from coordinator.api import Session
-from coordinator.delivery import Delivery, Message
-from coordinator.local_client import LocalCoordinator
-from replica.commands import Command, InsertOptions, InsertStatus, RestoreReplica
-from replica.environment import Environment
-from replica.errors import ClickHouseError
-from replica.server import Server, ServerConfig
+from coordinator.clients.delivery import Delivery, Message
+from coordinator.clients.local_client import LocalCoordinator
+from replica.api.commands import Command, InsertOptions, InsertStatus, RestoreReplica
+from replica.api.errors import ClickHouseError
+from replica.runtime.environment import Environment
+from replica.service.server import Server, ServerConfig
 
 NAMES = ["r1", "r2"]
 BLOCKS = 4

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from clickhouse_sim.cli.outcomes import retry_advice
-from replica.commands import BlockOutcome, DeduplicateInsert, InsertOptions, RowSource, ViewOutcome
-from replica.insert.deduplication_mode import deduplication_of
+from clickhouse_sim.cli.output.outcomes import retry_advice
+from replica.api.commands import BlockOutcome, DeduplicateInsert, InsertOptions, RowSource, ViewOutcome
+from replica.dedup.mode import deduplication_of
 
 ON = deduplication_of(InsertOptions())
 OFF = ON.in_table(0, "non_replicated_deduplication_window")

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
-from clickhouse_sim.simulation.errors import ScenarioError
+from clickhouse_sim.simulation.model.errors import ScenarioError
 from clickhouse_sim.simulation.scenarios.scenario import Scenario
 
 STORIES = sorted((Path(__file__).parent.parent.parent / "scenarios").glob("*.txt"))

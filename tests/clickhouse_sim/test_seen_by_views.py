@@ -10,15 +10,15 @@ from dataclasses import dataclass, field
 import pyarrow as pa
 import pytest
 
+from clickhouse_sim.simulation.harness.client import InsertClient
+from clickhouse_sim.simulation.harness.seen_by_views import SeenByViews
 from clickhouse_sim.simulation.model.client_history import block_of
-from clickhouse_sim.simulation.workloads.client import InsertClient
-from clickhouse_sim.simulation.workloads.seen_by_views import SeenByViews
 from clickhouse_sim.simulation.world.ailments import Habits
 from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
-from replica.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome, ViewOutcome
+from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome, ViewOutcome
+from replica.api.errors import NetworkError
 from replica.dedup.tokens import SourceToken
-from replica.errors import NetworkError
 
 STORED = (PartOutcome(partition_id="0", status=InsertStatus.STORED, rows=4),)
 

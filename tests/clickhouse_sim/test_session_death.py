@@ -11,11 +11,11 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from clickhouse_sim.simulation.standard_table import DEFINITION, TABLE
+from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.workloads.operator import lose_tree
-from coordinator.delivery import Message
-from replica.commands import OptimizeTable, RestoreReplica
-from replica.errors import ClickHouseError
+from coordinator.clients.delivery import Message
+from replica.api.commands import OptimizeTable, RestoreReplica
+from replica.api.errors import ClickHouseError
 from tests.clickhouse_sim.small_world import SmallWorld, keys_of, play
 
 WRITABLE_WITHIN_SECONDS = 20

@@ -10,16 +10,16 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from clickhouse_sim.cli.commands.simulate import PLAN_NAMES
 from clickhouse_sim.cli.main import main
-from clickhouse_sim.cli.simulate_commands import PLAN_NAMES
-from clickhouse_sim.simulation import plays
-from clickhouse_sim.simulation.errors import DidNotConverge
-from clickhouse_sim.simulation.plays import ALL_PLANS
+from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.model.errors import DidNotConverge
+from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.properties import at_rest
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.reports.recording import Recording
 from clickhouse_sim.simulation.reports.verdict import judge
-from clickhouse_sim.simulation.standard_table import TABLE
+from clickhouse_sim.simulation.runners import registry as plays
+from clickhouse_sim.simulation.runners.registry import ALL_PLANS
 from clickhouse_sim.simulation.world.loop import SimulationError
 from clickhouse_sim.simulation.world.marks import Mark
 

@@ -20,10 +20,10 @@ from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.trace import Trace, fingerprint
 from clickhouse_sim.simulation.world.transfer import SimulatedTransfer, part_from_bytes, part_to_bytes
 from clickhouse_sim.simulation.world.workers import SimulatedWorkers
-from coordinator.delivery import Message
-from coordinator.requests import Check, Create, Event, EventKind, Exists, Multi, Request
-from replica.environment import PartFiles, PartRequest
-from replica.errors import ClickHouseError, NetworkError, NoSuchDataPart
+from coordinator.clients.delivery import Message
+from coordinator.core.requests import Check, Create, Event, EventKind, Exists, Multi, Request
+from replica.api.errors import ClickHouseError, NetworkError, NoSuchDataPart
+from replica.runtime.environment import PartFiles, PartRequest
 
 
 class Stage:

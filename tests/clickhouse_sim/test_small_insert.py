@@ -6,7 +6,7 @@ import pyarrow as pa
 import pytest
 
 from clickhouse_sim.sql.small_insert import queued_only_if_small
-from replica.commands import InsertOptions
+from replica.api.commands import InsertOptions
 
 BLOCKS = [pa.table({"k": [number]}) for number in range(3)]
 

@@ -16,8 +16,8 @@ import pyarrow as pa
 import pytest
 
 from clickhouse_sim.sql.select import parse_select, scanned
-from replica.commands import ColumnDefinition
-from replica.errors import ClickHouseError
+from replica.api.commands import ColumnDefinition
+from replica.api.errors import ClickHouseError
 from replica.schema import TableSchema
 
 SCHEMA = TableSchema.from_definitions(

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from clickhouse_sim.sql.statements import parse_statements
-from replica.commands import AlterSettings, Command, from_json, to_json
-from replica.errors import BadArguments, ClickHouseError, NotImplementedInModel, SqlSyntaxError
+from replica.api.commands import AlterSettings, Command, from_json, to_json
+from replica.api.errors import BadArguments, ClickHouseError, NotImplementedInModel, SqlSyntaxError
 
 STATEMENTS = [
     ("ALTER TABLE t MODIFY SETTING a = 1", AlterSettings("default", "t", {"a": "1"})),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from clickhouse_sim.sql.statements import parse_statements
-from replica.commands import (
+from replica.api.commands import (
     AttachPartition,
     DropDetached,
     DropPart,
@@ -17,7 +17,7 @@ from replica.commands import (
     from_json,
     to_json,
 )
-from replica.errors import BadArguments, NotImplementedInModel, SqlSyntaxError, UnknownSetting
+from replica.api.errors import BadArguments, NotImplementedInModel, SqlSyntaxError, UnknownSetting
 
 D = "default"
 

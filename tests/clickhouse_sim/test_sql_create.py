@@ -6,8 +6,8 @@ import pytest
 
 from clickhouse_sim.sql.show import ShowTables
 from clickhouse_sim.sql.statements import parse_statements, parse_table_name
-from replica.commands import ColumnDefinition, CreateTable, DescribeTable, Engine
-from replica.errors import ClickHouseError
+from replica.api.commands import ColumnDefinition, CreateTable, DescribeTable, Engine
+from replica.api.errors import ClickHouseError
 
 
 def create(text: str) -> CreateTable:

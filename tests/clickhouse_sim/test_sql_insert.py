@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 
 from clickhouse_sim.sql.insert import InsertValues
 from clickhouse_sim.sql.statements import parse_statements
-from replica.commands import ColumnDefinition, InsertOptions
-from replica.errors import ClickHouseError
-from replica.quoting import literal_bytes
+from replica.api.commands import ColumnDefinition, InsertOptions
+from replica.api.errors import ClickHouseError
+from replica.protocol.quoting import literal_bytes
 from replica.schema import TableSchema
 
 SCHEMA = TableSchema.from_definitions(

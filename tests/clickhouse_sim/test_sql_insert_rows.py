@@ -11,8 +11,14 @@ from clickhouse_sim.sql.inline_data import without_inline_data
 from clickhouse_sim.sql.insert import InsertFormat, InsertSelect, InsertValues
 from clickhouse_sim.sql.selected import Selected, selected_blocks
 from clickhouse_sim.sql.statements import first_words, parse_statements
-from replica.commands import ColumnDefinition, DeduplicateInsert, DeduplicateInsertSelect, InsertOptions, RowSource
-from replica.errors import NumberOfColumnsDoesntMatch, SqlSyntaxError
+from replica.api.commands import (
+    ColumnDefinition,
+    DeduplicateInsert,
+    DeduplicateInsertSelect,
+    InsertOptions,
+    RowSource,
+)
+from replica.api.errors import NumberOfColumnsDoesntMatch, SqlSyntaxError
 from replica.schema import TableSchema
 
 CREATE = (

@@ -8,8 +8,8 @@ import pytest
 
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.statements import parse_statements
-from replica.commands import ColumnDefinition, OptimizeTable
-from replica.errors import BadArguments, ClickHouseError, NoSuchColumnInTable
+from replica.api.commands import ColumnDefinition, OptimizeTable
+from replica.api.errors import BadArguments, ClickHouseError, NoSuchColumnInTable
 from replica.schema import TableSchema
 
 SCHEMA = TableSchema.from_definitions([ColumnDefinition(name, "UInt8") for name in ("a", "b", "c")])

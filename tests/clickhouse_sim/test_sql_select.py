@@ -10,8 +10,8 @@ import pytest
 
 from clickhouse_sim.sql.select import Answer, Query, TableName, parse_select, scanned
 from clickhouse_sim.sql.statements import parse_statements
-from replica.commands import ColumnDefinition
-from replica.errors import ClickHouseError
+from replica.api.commands import ColumnDefinition
+from replica.api.errors import ClickHouseError
 from replica.schema import TableSchema
 
 SCHEMA = TableSchema.from_definitions(

@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 
 from clickhouse_sim.sql.show import ExistsTable
 from clickhouse_sim.sql.statements import parse_statements
-from replica.commands import ColumnDefinition, Command, CreateTable, ShowCreateTable, from_json, to_json
-from replica.create_statement import create_statement, create_table_query, engine_full
-from replica.errors import NotImplementedInModel, SqlSyntaxError
-from replica.table_structure import TableStructure
+from replica.api.commands import ColumnDefinition, Command, CreateTable, ShowCreateTable, from_json, to_json
+from replica.api.errors import NotImplementedInModel, SqlSyntaxError
+from replica.metadata.create_statement import create_statement, create_table_query, engine_full
+from replica.metadata.table_structure import TableStructure
 
 CREATE = "CREATE TABLE t (a UInt64) ENGINE = ReplicatedMergeTree('/t', '{replica}') ORDER BY a"
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from clickhouse_sim.sql.statements import parse_statements
-from replica.commands import (
+from replica.api.commands import (
     Action,
     Command,
     DropReplica,
@@ -20,7 +20,7 @@ from replica.commands import (
     from_json,
     to_json,
 )
-from replica.errors import NotImplementedInModel, SqlSyntaxError
+from replica.api.errors import NotImplementedInModel, SqlSyntaxError
 
 CREATE = "CREATE TABLE t (a UInt64) ENGINE = ReplicatedMergeTree('/t', '{replica}') ORDER BY a"
 
@@ -113,7 +113,7 @@ def test_system_is_for_the_one_server_that_is_asked(toy_cluster: Any) -> None:
 
 
 def test_a_sync_that_takes_long_says_where_to_look(toy_cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("clickhouse_sim.cli.narration._QUIET_SECONDS", 0.0)
+    monkeypatch.setattr("clickhouse_sim.cli.output.messages._QUIET_SECONDS", 0.0)
     toy_cluster.servers["r1"].delay = 0.5
     result = toy_cluster.chsim("sql", "SYSTEM SYNC REPLICA t")
     assert result.exit_code == 0

@@ -10,21 +10,21 @@ import pytest
 from clickhouse_sim.simulation.properties import sometimes as states
 from clickhouse_sim.simulation.properties.sometimes import NAMES, Sometimes
 from clickhouse_sim.simulation.world.marks import Mark
-from coordinator import requests as ask
-from coordinator.local_service import Exchange
-from coordinator.processor import Transaction
-from coordinator.requests import ErrorCode, Reply
-from coordinator.tree import Change, DataSet, NodeCreated, NodeDeleted
-from replica.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
-from replica.errors import InsertWasDeduplicated, TooManyParts
+from coordinator.clients.local_service import Exchange
+from coordinator.core import requests as ask
+from coordinator.core.processor import Transaction
+from coordinator.core.requests import ErrorCode, Reply
+from coordinator.core.tree import Change, DataSet, NodeCreated, NodeDeleted
+from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
+from replica.api.errors import InsertWasDeduplicated, TooManyParts
 from replica.expression.key import Key
-from replica.log_entry import EntryType, LogEntry
-from replica.part_log import PartEvent, PartEventType, TableOfEvents
-from replica.part_name import PartName
-from replica.partition import PartitionKey
+from replica.keeper.session import SESSIONS_PATH
+from replica.metadata.partition import PartitionKey
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import TableZnodes
 from replica.quorum.status import QuorumStatus
-from replica.session import SESSIONS_PATH
-from replica.znodes import TableZnodes
+from replica.telemetry.part_log import PartEvent, PartEventType, TableOfEvents
 
 TABLE = TableZnodes("/t")
 LOG = "/t/log/log-0000000001"

@@ -8,20 +8,20 @@ from pathlib import Path
 
 import pytest
 
-from clickhouse_sim.simulation.reports.protocol_events import ProtocolReader
-from clickhouse_sim.simulation.reports.recording import Event, Recording
+from clickhouse_sim.simulation.harness.client import SimulatedClient
+from clickhouse_sim.simulation.harness.protocol_events import ProtocolReader
+from clickhouse_sim.simulation.harness.recording import Event, Recording
 from clickhouse_sim.simulation.reports.run_folder import write_run
 from clickhouse_sim.simulation.reports.story.path import path_to
 from clickhouse_sim.simulation.reports.verdict import Ending, Verdict
-from clickhouse_sim.simulation.workloads.client import SimulatedClient
 from clickhouse_sim.simulation.world.ailments import Habits
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Tape
-from coordinator import requests as ask
-from coordinator.local_service import Exchange
-from coordinator.requests import ErrorCode, Reply
-from replica.commands import DropTable
-from replica.znodes import TableZnodes
+from coordinator.clients.local_service import Exchange
+from coordinator.core import requests as ask
+from coordinator.core.requests import ErrorCode, Reply
+from replica.api.commands import DropTable
+from replica.protocol.znodes import TableZnodes
 
 TABLE = TableZnodes("/t")
 PART = "/t/replicas/r2/parts/p_1_1_0"

@@ -20,10 +20,10 @@ from click.testing import CliRunner
 from hypothesis import given
 from hypothesis import strategies as st
 
-from clickhouse_sim.cli import watch
-from clickhouse_sim.cli.listing import Listing
 from clickhouse_sim.cli.main import main
-from clickhouse_sim.cli.render import Renderer
+from clickhouse_sim.cli.output import watch
+from clickhouse_sim.cli.output.listing import Listing
+from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
 
 _ROOT = Path(__file__).parents[2]

@@ -15,8 +15,8 @@ from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.trace import first_difference
 from clickhouse_sim.simulation.world.world import COORDINATOR, World
 from coordinator.api import CoordinationError, NodeExists, Session, SessionLost
-from replica.environment import Environment, PartFiles, PartRequest
-from replica.errors import NetworkError
+from replica.api.errors import NetworkError
+from replica.runtime.environment import Environment, PartFiles, PartRequest
 
 Toy = Callable[[str, Environment], Coroutine[Any, Any, None]]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from clickhouse_sim.sql.select import parse_select
-from replica.errors import BadArguments
+from replica.api.errors import BadArguments
 
 
 @pytest.mark.parametrize(

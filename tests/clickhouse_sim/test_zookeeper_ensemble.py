@@ -16,10 +16,10 @@ import pytest
 from clickhouse_sim.cluster import zookeeper
 from clickhouse_sim.cluster.processes import ProcessId, spawn
 from coordinator.api import Create, Operation, Result
-from replica.commands import InsertStatus
-from replica.errors import ClickHouseError
-from replica.session import ServerSession
-from replica.settings import ServerSettings
+from replica.api.commands import InsertStatus
+from replica.api.errors import ClickHouseError
+from replica.keeper.session import ServerSession
+from replica.metadata.settings import ServerSettings
 from tests.replica.cluster import Cluster, Replica, rows
 from tests.replica.zookeeper_cluster import SESSION_TIMEOUT_SECONDS, SeverableKazooCoordinator, ZooKeeperCluster
 

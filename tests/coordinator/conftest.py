@@ -12,13 +12,13 @@ from typing import Protocol
 
 import pytest
 
-from coordinator import features
 from coordinator.api import Session
-from coordinator.delivery import Delivery, Message
-from coordinator.kazoo_client import KazooCoordinator
-from coordinator.local_client import LocalCoordinator
-from coordinator.local_service import LocalService
-from coordinator.server import CoordinatorServer
+from coordinator.clients.delivery import Delivery, Message
+from coordinator.clients.kazoo_client import KazooCoordinator
+from coordinator.clients.local_client import LocalCoordinator
+from coordinator.clients.local_service import LocalService
+from coordinator.primitives import features
+from coordinator.service.server import CoordinatorServer
 
 TICK_SECONDS = 0.2
 SESSION_TIMEOUT_SECONDS = 2.0

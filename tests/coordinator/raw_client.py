@@ -6,8 +6,8 @@ import asyncio
 import struct
 from dataclasses import dataclass, field
 
-from coordinator.access import OPEN_TO_ALL, Acl
-from coordinator.jute import Reader, Writer
+from coordinator.primitives.acl import OPEN_TO_ALL, Acl
+from coordinator.wire.jute import Reader, Writer
 
 PATIENCE_SECONDS = 10
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from coordinator.access import Acl, Identity
 from coordinator.api import Stat
-from coordinator.jute import Writer
-from coordinator.server import CoordinatorServer
+from coordinator.primitives.acl import Acl, Identity
+from coordinator.service.server import CoordinatorServer
+from coordinator.wire.jute import Writer
 from tests.coordinator.raw_client import (
     RawClient,
     create,

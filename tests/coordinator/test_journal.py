@@ -13,14 +13,14 @@ from pathlib import Path
 
 import pytest
 
-from coordinator import journal as journal_module
-from coordinator import requests as ask
-from coordinator.access import OPEN_TO_ALL, READ_ONLY_TO_ALL
-from coordinator.journal import Journal, JournalDamaged, JournalInUse, Recovered, recover
-from coordinator.log_records import decode_transaction, encode_transaction
-from coordinator.processor import Processor, SessionClosed, SessionOpened, State, Transaction
-from coordinator.server import CoordinatorServer
-from coordinator.tree import AclSet, DataSet, NodeCreated, NodeDeleted, Tree
+from coordinator.core import requests as ask
+from coordinator.core.processor import Processor, SessionClosed, SessionOpened, State, Transaction
+from coordinator.core.tree import AclSet, DataSet, NodeCreated, NodeDeleted, Tree
+from coordinator.primitives.acl import OPEN_TO_ALL, READ_ONLY_TO_ALL
+from coordinator.service import journal as journal_module
+from coordinator.service.journal import Journal, JournalDamaged, JournalInUse, Recovered, recover
+from coordinator.service.log_records import decode_transaction, encode_transaction
+from coordinator.service.server import CoordinatorServer
 from tests.coordinator.raw_client import RawClient, create, handshake_frame, multi, set_data, versioned, watched
 
 TRANSACTIONS = [
@@ -352,7 +352,7 @@ def test_replaying_gives_the_state_that_was(tmp_path: Path) -> None:
 _SERVE = """
 import asyncio, sys
 from pathlib import Path
-from coordinator.server import serve
+from coordinator.service.server import serve
 asyncio.run(serve("127.0.0.1:0", Path(sys.argv[1]), tick_ms=200, snapshot_every=int(sys.argv[2]),
                   on_ready=lambda address: print(address, flush=True)))
 """

@@ -15,8 +15,8 @@ from kazoo.exceptions import BadVersionError, RolledBackError, RuntimeInconsiste
 from kazoo.security import make_digest_acl
 
 from coordinator.api import CheckNotExists, CoordinatorUnreachable, Create, MultiFailed, SessionLost, Watch
-from coordinator.kazoo_client import KazooCoordinator, KazooSession
-from coordinator.server import CoordinatorServer
+from coordinator.clients.kazoo_client import KazooCoordinator, KazooSession
+from coordinator.service.server import CoordinatorServer
 
 
 @pytest.fixture

@@ -18,9 +18,9 @@ from coordinator.api import (
     Watch,
     WatchOutcome,
 )
-from coordinator.delivery import Delivery, Message
-from coordinator.local_client import LocalCoordinator
-from coordinator.local_service import LocalService
+from coordinator.clients.delivery import Delivery, Message
+from coordinator.clients.local_client import LocalCoordinator
+from coordinator.clients.local_service import LocalService
 
 STARTED = 1_700_000_000.0
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coordinator import requests as ask
-from coordinator.features import ANNOUNCED, CHECK_NOT_EXISTS, announces, feature_flags
-from coordinator.processor import Attached, Processor, SessionClosed, SessionOpened
-from coordinator.protocol import Inbound, ProtocolViolation
-from coordinator.requests import ErrorCode, Event, EventKind
-from coordinator.sessions import SessionTable
-from coordinator.tree import NodeDeleted
+from coordinator.core import requests as ask
+from coordinator.core.processor import Attached, Processor, SessionClosed, SessionOpened
+from coordinator.core.requests import ErrorCode, Event, EventKind
+from coordinator.core.sessions import SessionTable
+from coordinator.core.tree import NodeDeleted
+from coordinator.primitives.features import ANNOUNCED, CHECK_NOT_EXISTS, announces, feature_flags
+from coordinator.wire.protocol import Inbound, ProtocolViolation
 
 PASSWORD = b"p" * 16
 

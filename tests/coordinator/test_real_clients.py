@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from coordinator.server import CoordinatorServer
+from coordinator.service.server import CoordinatorServer
 
 pytestmark = pytest.mark.real
 

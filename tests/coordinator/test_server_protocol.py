@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from coordinator.jute import Reader, Writer
-from coordinator.server import CoordinatorServer
+from coordinator.service.server import CoordinatorServer
+from coordinator.wire.jute import Reader, Writer
 from tests.coordinator.raw_client import (
     RawClient,
     ask_word,

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from coordinator.shielded import shielded
+from coordinator.primitives.shielded import shielded
 
 
 async def work(ends: asyncio.Event, failure: Exception | None = None) -> str:

@@ -9,8 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from coordinator.access import OPEN_TO_ALL, READ_ONLY_TO_ALL, Acl, Identity, Permission
-from coordinator.requests import (
+from coordinator.core.requests import (
     Check,
     CheckNotExists,
     Create,
@@ -22,7 +21,8 @@ from coordinator.requests import (
     SetData,
     WriteOperation,
 )
-from coordinator.tree import Caller, Change, NodeCreated, OperationRefused, Tree
+from coordinator.core.tree import Caller, Change, NodeCreated, OperationRefused, Tree
+from coordinator.primitives.acl import OPEN_TO_ALL, READ_ONLY_TO_ALL, Acl, Identity, Permission
 
 PATHS = ["/a", "/b", "/a/a", "/a/b", "/a/a/a", "/a/b0000000001"]
 

@@ -12,23 +12,23 @@ from pathlib import Path
 import pyarrow as pa
 
 from clickhouse_sim.sql.view_select import DuckDbEngine
-from coordinator import delivery
 from coordinator.api import Session
-from coordinator.delivery import Message
-from coordinator.local_client import LocalCoordinator
-from coordinator.local_service import LocalService
-from replica.chance import SystemChance
-from replica.clock import WallClock
-from replica.commands import BlockOutcome, ColumnDefinition, CreateTable, InsertOptions
-from replica.environment import Environment, PartFiles, PartRequest, PartSource
-from replica.errors import NetworkError
-from replica.server import Server, ServerConfig
-from replica.settings import ServerSettings
+from coordinator.clients import delivery
+from coordinator.clients.delivery import Message
+from coordinator.clients.local_client import LocalCoordinator
+from coordinator.clients.local_service import LocalService
+from replica.api.commands import BlockOutcome, ColumnDefinition, CreateTable, InsertOptions
+from replica.api.errors import NetworkError
+from replica.engines.replicated_merge_tree import ReplicatedTable
+from replica.metadata.settings import ServerSettings
+from replica.protocol.znodes import sequence_number
+from replica.runtime.clock import WallClock
+from replica.runtime.environment import Environment, PartFiles, PartRequest, PartSource
+from replica.runtime.randomness import SystemChance
+from replica.runtime.workers import ThreadWorkers
+from replica.service.server import Server, ServerConfig
 from replica.storage.disk import LocalDisk
 from replica.storage.part_codec import ArrowCodec
-from replica.table import ReplicatedTable
-from replica.workers import ThreadWorkers
-from replica.znodes import sequence_number
 
 ROOT = "/clickhouse/tables/01/t"
 

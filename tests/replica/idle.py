@@ -9,25 +9,25 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from coordinator.api import Operation, Result
-from coordinator.local_client import LocalCoordinator
+from coordinator.clients.local_client import LocalCoordinator
+from replica.api.commands import BlockOutcome
 from replica.async_insert.queue import AsyncInserts
-from replica.commands import BlockOutcome
 from replica.dedup.tokens import SourceToken
-from replica.environment import Environment
+from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.insert.piece import Piece
 from replica.insert.sink import prepare_block
-from replica.log_entry import EntryType, LogEntry
-from replica.log_puller import LogPuller
-from replica.merge_assigner import MergeAssigner
-from replica.part_name import PartName
-from replica.pools import Pools
-from replica.session import ServerSession, SessionKeeper, open_server_session
-from replica.stored_table import ServerShare
+from replica.keeper.session import ServerSession, SessionKeeper, open_server_session
+from replica.merges.assigner import MergeAssigner
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import Host
+from replica.replication.log_puller import LogPuller
+from replica.runtime.environment import Environment
+from replica.scheduling.pools import Pools
+from replica.state.replicated import TableState
+from replica.state.stored_table import ServerShare
 from replica.system_tables import Asked, scan_system_table
-from replica.table import ReplicatedTable
-from replica.table_state import TableState
-from replica.znodes import Host
-from replica.zookeeper_log import ZooKeeperLog
+from replica.telemetry.zookeeper_log import ZooKeeperLog
 from tests.replica.cluster import Cluster, definition, rows
 
 HOST = Host("r", 9009, 0, "default", "t")

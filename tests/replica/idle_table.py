@@ -9,10 +9,10 @@ from typing import Any
 
 import pyarrow as pa
 
-from replica.commands import BlockOutcome, InsertOptions
+from replica.api.commands import BlockOutcome, InsertOptions
 from replica.dedup.tokens import SourceToken
 from replica.insert.sink import insert_block, insert_tokens
-from replica.profile_events import ProfileEvent
+from replica.telemetry.profile_events import ProfileEvent
 from tests.replica.cluster import ROOT, Cluster, rows
 from tests.replica.idle import IdleReplica, activate, idle_replica
 

@@ -7,9 +7,8 @@ from collections.abc import Mapping
 
 import pytest
 
-from replica.alter_settings import altered
-from replica.commands import AlterSettings
-from replica.errors import (
+from replica.api.commands import AlterSettings
+from replica.api.errors import (
     BadArguments,
     ClickHouseError,
     ReadonlySetting,
@@ -18,7 +17,8 @@ from replica.errors import (
     UnknownSetting,
     UnknownTable,
 )
-from replica.settings import SETTINGS, MergeTreeSettings
+from replica.metadata.alter_settings import altered
+from replica.metadata.settings import SETTINGS, MergeTreeSettings
 from tests.replica.cluster import Cluster, definition, eventually, rows
 
 CALM = {"merge_selecting_sleep_ms": "3600000", "max_merge_selecting_sleep_ms": "3600000"}

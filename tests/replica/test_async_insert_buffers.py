@@ -9,8 +9,8 @@ import pyarrow as pa
 from hypothesis import given
 from hypothesis import strategies as st
 
+from replica.api.commands import DeduplicateInsert, InsertOptions
 from replica.async_insert.buffers import Buffer, Buffers, QueuedInsert, Shape
-from replica.commands import DeduplicateInsert, InsertOptions
 
 OPTIONS = InsertOptions(
     async_insert=True,

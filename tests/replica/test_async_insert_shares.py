@@ -7,12 +7,12 @@ from itertools import chain
 
 import pytest
 
-from replica.async_insert.shares import _share, shares_of
-from replica.commands import InsertStatus, PartOutcome
+from replica.api.commands import InsertStatus, PartOutcome
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken
+from replica.insert.batch_outcomes import _share, shares_of
+from replica.metadata.table_structure import TableStructure
 from replica.schema import conform
-from replica.table_structure import TableStructure
 from tests.replica.cluster import definition, rows
 
 

@@ -9,8 +9,7 @@ from dataclasses import replace
 import pyarrow as pa
 import pytest
 
-from replica.async_insert.queue import MOST_FLUSHED, AsyncInserts, _exception
-from replica.commands import (
+from replica.api.commands import (
     BlockOutcome,
     DeduplicateInsert,
     DropTable,
@@ -21,10 +20,11 @@ from replica.commands import (
     RowSource,
     ViewOutcome,
 )
-from replica.errors import Aborted, ClickHouseError, InvalidSettingValue, UnknownStatusOfInsert, UnknownTable
-from replica.insert.deduplication_mode import Deduplication
+from replica.api.errors import Aborted, ClickHouseError, InvalidSettingValue, UnknownStatusOfInsert, UnknownTable
+from replica.async_insert.queue import MOST_FLUSHED, AsyncInserts, _exception
+from replica.dedup.mode import Deduplication
+from replica.metadata.table_structure import TableStructure
 from replica.schema import conform
-from replica.table_structure import TableStructure
 from tests.replica.cluster import ROOT, Cluster, Replica, definition, eventually, rows
 
 SLOW = 60_000

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from replica.commands import (
+from replica.api.commands import (
     Action,
     AttachPartition,
     DropDetached,
@@ -13,10 +13,10 @@ from replica.commands import (
     InsertStatus,
     SwitchAction,
 )
-from replica.errors import BadDataPartName, IncorrectFileName, KeeperException, SupportIsDisabled
-from replica.log_entry import EntryType, LogEntry
+from replica.api.errors import BadDataPartName, IncorrectFileName, KeeperException, SupportIsDisabled
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.znodes import TableZnodes
 from replica.storage.detached import DetachedName
-from replica.znodes import TableZnodes
 from tests.replica.cluster import ROOT, Cluster, Replica, eventually, rows
 
 TABLE = TableZnodes(ROOT)

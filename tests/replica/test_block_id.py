@@ -18,9 +18,9 @@ from hypothesis import strategies as st
 from replica.dedup import block_id as block_id_module
 from replica.dedup.block_id import data_hash, insert_extension
 from replica.dedup.column_stream import column_stream
-from replica.dedup.pieces import gathered
-from replica.dedup.siphash import SipHash128, siphash128
 from replica.dedup.tokens import ViewStep, extension
+from replica.hashing.chunks import gathered
+from replica.hashing.siphash import SipHash128, siphash128
 from replica.schema import Column, TableSchema, conform, parse_type
 from replica.schema.types import converted
 from scripts.check_block_ids import mismatch, structure_and_block

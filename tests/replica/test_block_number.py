@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from replica.errors import TableIsReadOnly
-from replica.insert.block_number import BlockNumberLock, BlockNumbers, Conflict
+from replica.api.errors import TableIsReadOnly
+from replica.keeper.block_number import BlockNumberLock, BlockNumbers, Conflict
 from tests.replica.cluster import ROOT, Cluster
 from tests.replica.idle import idle_replica
 

@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from replica.api.commands import InsertOptions
+from replica.api.errors import InvalidSettingValue
 from replica.async_insert.busy_timeout import BusyTimeout, require_usable
-from replica.commands import InsertOptions
-from replica.errors import InvalidSettingValue
 
 OPTIONS = InsertOptions(async_insert=True)
 FIXED = replace(OPTIONS, async_insert_use_adaptive_busy_timeout=False)

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replica.dedup.siphash import siphash128
-from replica.errors import ChecksumDoesntMatch, CorruptedData, UnknownFormatVersion
+from replica.api.errors import ChecksumDoesntMatch, CorruptedData, UnknownFormatVersion
+from replica.hashing.siphash import siphash128
 from replica.storage.checksums import FileChecksum, PartChecksums, PartHeader, compare, hash_of_files
 
 HASHES = st.binary(min_size=16, max_size=16)

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from replica.background.cleanup_period import Cleaned, CleanupPeriod
-from replica.settings import MergeTreeSettings
+from replica.metadata.settings import MergeTreeSettings
 
 
 def periods(*cleaned: Cleaned, random_seconds: float = 0, **settings: int) -> list[float]:

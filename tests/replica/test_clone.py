@@ -8,12 +8,12 @@ from dataclasses import dataclass
 import pytest
 
 from coordinator.api import Create
+from replica.api.errors import AllReplicasLost, ReplicaStatusChanged
 from replica.background.lost_replica import clone_if_lost
-from replica.errors import AllReplicasLost, ReplicaStatusChanged
-from replica.log_entry import EntryType, LogEntry, ReplacedPart, ReplaceRange
-from replica.part_name import PartName
+from replica.keeper.session import ensure_path
+from replica.protocol.log_entry import EntryType, LogEntry, ReplacedPart, ReplaceRange
+from replica.protocol.part_name import PartName
 from replica.quorum.status import QuorumStatus
-from replica.session import ensure_path
 from tests.replica.cluster import ROOT, Cluster
 from tests.replica.idle import IdleReplica, fetch_of, idle_replica, piece_of
 

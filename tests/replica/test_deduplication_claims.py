@@ -15,15 +15,15 @@ import pyarrow as pa
 import pytest
 
 from clickhouse_sim.sql.statements import parse_statements
-from replica.commands import ColumnDefinition, DeduplicateInsert, InsertOptions, InsertStatus
+from replica.api.commands import ColumnDefinition, DeduplicateInsert, InsertOptions, InsertStatus
 from replica.dedup import block_id
 from replica.dedup.column_stream import column_stream
-from replica.dedup.siphash import siphash128
 from replica.dedup.tokens import SourceToken
+from replica.hashing.siphash import siphash128
 from replica.insert.sink import insert_tokens
-from replica.profile_events import ProfileEvent
 from replica.schema.table import TableSchema
 from replica.schema.types import DataType
+from replica.telemetry.profile_events import ProfileEvent
 from tests.replica.cluster import Cluster, Replica, definition, eventually, rows
 from tests.replica.idle_table import IdleTable, idle_table
 

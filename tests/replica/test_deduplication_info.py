@@ -8,13 +8,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replica.commands import ColumnDefinition
+from replica.api.commands import ColumnDefinition
+from replica.api.errors import NotImplementedInModel
 from replica.dedup.block_id import block_id, data_hash, insert_extension
 from replica.dedup.hashes import DeduplicationHash, DeduplicationVersion, HashKind
 from replica.dedup.info import DeduplicationInfo, repeated
-from replica.dedup.siphash import siphash128
 from replica.dedup.tokens import SourceToken, ViewStep
-from replica.errors import NotImplementedInModel
+from replica.hashing.siphash import siphash128
 from replica.schema import TableSchema
 from tests.replica.cluster import rows
 

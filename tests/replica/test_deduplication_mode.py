@@ -6,9 +6,9 @@ from itertools import product
 
 import pytest
 
-from replica.commands import DeduplicateInsert, DeduplicateInsertSelect, InsertOptions, RowSource
-from replica.errors import DeduplicationIsNotPossible
-from replica.insert.deduplication_mode import Deduplication, deduplication_of
+from replica.api.commands import DeduplicateInsert, DeduplicateInsertSelect, InsertOptions, RowSource
+from replica.api.errors import DeduplicationIsNotPossible
+from replica.dedup.mode import Deduplication, deduplication_of
 
 WINDOW = "replicated_deduplication_window"
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from replica.api.commands import AlterSettings, InsertOptions, InsertStatus
+from replica.api.errors import BadArguments
 from replica.background.deduplication_window import DeduplicationWindows
-from replica.commands import AlterSettings, InsertOptions, InsertStatus
 from replica.dedup.tokens import SourceToken
-from replica.errors import BadArguments
 from replica.insert.sink import insert_tokens
-from replica.settings import MergeTreeSettings
+from replica.metadata.settings import MergeTreeSettings
 from tests.replica.cluster import ROOT, Cluster, definition, rows
 from tests.replica.idle import activate, idle_replica
 

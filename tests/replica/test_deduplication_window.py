@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from coordinator.api import RequestRefused
 from replica.background.deduplication_window import DeduplicationId, DeduplicationWindow, outside_window
-from replica.settings import MergeTreeSettings
+from replica.metadata.settings import MergeTreeSettings
 from tests.replica.cluster import QUICK_CLEANUP, ROOT, Cluster, rows
 from tests.replica.idle import IdleReplica, idle_replica
 

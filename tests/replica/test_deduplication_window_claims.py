@@ -12,12 +12,12 @@ from typing import Any
 
 import pytest
 
-from coordinator.local_service import LocalService
+from coordinator.clients.local_service import LocalService
+from replica.api.commands import Engine, InsertStatus
 from replica.background.deduplication_window import DeduplicationId, DeduplicationWindows, outside_window
-from replica.commands import Engine, InsertStatus
 from replica.dedup.local_log import LocalLog
-from replica.part_name import MAX_LEVEL, PartName
-from replica.settings import MergeTreeSettings
+from replica.metadata.settings import MergeTreeSettings
+from replica.protocol.part_name import MAX_LEVEL, PartName
 from tests.replica.cluster import Cluster, Replica, definition, rows
 from tests.replica.idle_table import IdleTable, idle_table
 

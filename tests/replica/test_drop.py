@@ -10,18 +10,18 @@ from pathlib import Path
 import pytest
 
 from coordinator.api import Create, Delete, Operation, Session
-from replica.commands import DropReplica, DropTable, InsertStatus, ListTables, SyncReplica
-from replica.errors import (
+from replica.api.commands import DropReplica, DropTable, InsertStatus, ListTables, SyncReplica
+from replica.api.errors import (
     Aborted,
     BadArguments,
     TableIsDropped,
     TableWasNotDropped,
     UnknownTable,
 )
-from replica.registration import add_later_znodes
-from replica.session import SessionKeeper
-from replica.unregistration import unregister_replica
-from replica.znodes import TableZnodes
+from replica.keeper.session import SessionKeeper
+from replica.membership.registration import add_later_znodes
+from replica.membership.unregistration import unregister_replica
+from replica.protocol.znodes import TableZnodes
 from tests.replica.cluster import ROOT, Cluster, Replica, definition, eventually, rows
 from tests.replica.idle import fetch_of, idle_replica
 
@@ -295,7 +295,7 @@ async def test_until_then_create_says_what_is_missing(cluster: Cluster, monkeypa
         await never.wait()
 
     monkeypatch.setattr(SessionKeeper, "live", live)
-    monkeypatch.setattr("replica.drop.PATIENCE_SECONDS", 0.1)
+    monkeypatch.setattr("replica.service.drop_table.PATIENCE_SECONDS", 0.1)
     r1 = await cluster.start("r1")
     with pytest.raises(TableIsDropped, match="not all of it is gone yet"):
         await r1.server.execute(definition())

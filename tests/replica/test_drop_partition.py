@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from coordinator.api import Create, Delete, Operation, Set
-from replica.commands import Action, DropPart, DropPartition, InsertStatus, OptimizeTable, SwitchAction
-from replica.errors import (
+from replica.api.commands import Action, DropPart, DropPartition, InsertStatus, OptimizeTable, SwitchAction
+from replica.api.errors import (
     BadArguments,
     BadDataPartName,
     CannotAssignAlter,
@@ -17,12 +17,12 @@ from replica.errors import (
     PartIsTemporarilyLocked,
     Unfinished,
 )
-from replica.log_entry import EntryType, LogEntry
-from replica.part_name import PartName
+from replica.metadata.settings import ServerSettings
 from replica.partition_commands import drop_partition as drop_partition_module
-from replica.settings import ServerSettings
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import TableZnodes
 from replica.storage.part_store import StoredPart
-from replica.znodes import TableZnodes
 from tests.replica.cluster import ROOT, Cluster, Replica, eventually, rows
 
 TABLE = TableZnodes(ROOT)

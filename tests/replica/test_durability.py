@@ -14,11 +14,11 @@ from clickhouse_sim.simulation.world.disk import SimulatedDisk
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.trace import Trace
-from replica.catalog import Catalog
-from replica.commands import InsertStatus, ListTables, to_json
-from replica.errors import CorruptedData, TableAlreadyExists
-from replica.part_name import PartName
-from replica.server import Server, ServerConfig
+from replica.api.commands import InsertStatus, ListTables, to_json
+from replica.api.errors import CorruptedData, TableAlreadyExists
+from replica.protocol.part_name import PartName
+from replica.service.catalog import Catalog
+from replica.service.server import Server, ServerConfig
 from replica.storage.part_store import PartStore
 from tests.replica.cluster import Cluster, Replica, definition, eventually, rows
 from tests.replica.idle import idle_replica, piece_of

@@ -19,8 +19,8 @@ import pyarrow as pa
 import pyarrow.flight as flight
 import pytest
 
-from clickhouse_sim.cluster.endpoint_client import EndpointClient, _interruptibly
-from replica.commands import (
+from clickhouse_sim.client.flight import EndpointClient, _interruptibly
+from replica.api.commands import (
     BlockOutcome,
     ColumnDefinition,
     Command,
@@ -32,8 +32,7 @@ from replica.commands import (
     PartOutcome,
     to_json,
 )
-from replica.endpoint import Endpoint
-from replica.errors import (
+from replica.api.errors import (
     Aborted,
     BadArguments,
     ClickHouseError,
@@ -43,6 +42,7 @@ from replica.errors import (
     TypeMismatch,
     UnknownTable,
 )
+from replica.service.flight_endpoint import Endpoint
 
 T = TypeVar("T")
 
@@ -445,8 +445,8 @@ async def test_malformed_requests_are_refused_by_name(endpoint: Endpoint, server
 SERVER_PROCESS = textwrap.dedent(
     """
     import asyncio
-    from replica.commands import BlockOutcome
-    from replica.endpoint import Endpoint
+    from replica.api.commands import BlockOutcome
+    from replica.service.flight_endpoint import Endpoint
 
     class Server:
         async def insert(self, database, table, options, source_number, block):
@@ -507,7 +507,7 @@ def test_ctrl_c_ends_the_wait_for_a_slow_answer() -> None:
     """In a process of its own: the call never ends, the wait for it does."""
     program = """
 import _thread, threading, time
-from clickhouse_sim.cluster.endpoint_client import _interruptibly
+from clickhouse_sim.client.flight import _interruptibly
 threading.Timer(0.3, _thread.interrupt_main).start()
 try:
     _interruptibly(lambda: time.sleep(3600))

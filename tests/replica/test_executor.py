@@ -12,16 +12,16 @@ from typing import Any
 import pytest
 
 from coordinator.api import SessionLost
-from replica import executor
-from replica.errors import Aborted, ChecksumDoesntMatch, NoReplicaHasPart, PartIsTemporarilyLocked
-from replica.executor import Executor
-from replica.log_entry import EntryType, LogEntry
-from replica.log_puller import LogPuller
+from replica.api.errors import Aborted, ChecksumDoesntMatch, NoReplicaHasPart, PartIsTemporarilyLocked
+from replica.metadata.settings import ServerSettings
 from replica.operations.not_done import NotDone
-from replica.part_name import PartName
-from replica.pools import Pool, Pools
-from replica.queue import QueuedEntry
-from replica.settings import ServerSettings
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.replication import executor
+from replica.replication.executor import Executor
+from replica.replication.log_puller import LogPuller
+from replica.scheduling.pools import Pool, Pools
+from replica.scheduling.queue import QueuedEntry
 from tests.replica.cluster import ROOT, Cluster, eventually
 from tests.replica.idle import IdleReplica, fetch_of, idle_replica, piece_of, system_rows
 

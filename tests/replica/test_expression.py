@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replica.errors import (
+from replica.api.errors import (
     CannotParseDate,
     ClickHouseError,
     DecimalOverflow,

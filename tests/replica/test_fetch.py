@@ -9,9 +9,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from coordinator.api import SessionLost
-from replica.background.uncertain_parts import settle_uncertain_parts
-from replica.environment import PartFiles, PartRequest
-from replica.errors import (
+from replica.api.errors import (
     ChecksumDoesntMatch,
     ClickHouseError,
     CorruptedData,
@@ -20,15 +18,17 @@ from replica.errors import (
     NoReplicaHasPart,
     PartIsTemporarilyLocked,
 )
-from replica.log_entry import EntryType, LogEntry
+from replica.background.uncertain_parts import settle_uncertain_parts
 from replica.operations import execute
 from replica.operations.commit_part import commit_part
 from replica.operations.not_done import NotDone
-from replica.part_name import PartName
-from replica.queue import QueuedEntry
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import Host
+from replica.runtime.environment import PartFiles, PartRequest
+from replica.scheduling.queue import QueuedEntry
 from replica.storage.part_files import PartImage
 from replica.storage.part_store import PartState
-from replica.znodes import Host
 from tests.replica.cluster import ROOT, Cluster, eventually
 from tests.replica.idle import IdleReplica, fetch_of, idle_replica, piece_of
 

@@ -11,14 +11,14 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 import pyarrow.flight as flight
 import pytest
 
-from replica.environment import PartFiles, PartRequest
-from replica.errors import (
+from replica.api.errors import (
     Aborted,
     BadArguments,
     ClickHouseError,
     NetworkError,
     NoSuchDataPart,
 )
+from replica.runtime.environment import PartFiles, PartRequest
 from replica.transfer import flight_client
 from replica.transfer.flight_client import connect
 from replica.transfer.flight_transfer import FlightTransfer

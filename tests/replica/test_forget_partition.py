@@ -6,10 +6,10 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from replica.commands import Action, DropPartition, ForgetPartition, InsertStatus, SwitchAction
-from replica.errors import BadArguments, CannotForgetPartition
-from replica.part_name import PartName
-from replica.znodes import TableZnodes
+from replica.api.commands import Action, DropPartition, ForgetPartition, InsertStatus, SwitchAction
+from replica.api.errors import BadArguments, CannotForgetPartition
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import TableZnodes
 from tests.replica.cluster import ROOT, Cluster, Replica, eventually, rows
 from tests.replica.zookeeper_cluster import ANYWHERE
 

@@ -8,9 +8,9 @@ import pyarrow as pa
 import pytest
 
 from coordinator.api import Create
-from replica.commands import DeduplicateInsert, InsertOptions, InsertStatus
-from replica.errors import ClickHouseError, NoSuchColumnInTable, TooManyParts
-from replica.log_entry import EntryType, LogEntry
+from replica.api.commands import DeduplicateInsert, InsertOptions, InsertStatus
+from replica.api.errors import ClickHouseError, NoSuchColumnInTable, TooManyParts
+from replica.protocol.log_entry import EntryType, LogEntry
 from tests.replica.cluster import IMPATIENT, ROOT, Cluster, Replica, eventually, rows
 from tests.replica.zookeeper_cluster import ANYWHERE, LOCAL
 

@@ -12,12 +12,12 @@ from typing import Any
 import pyarrow as pa
 import pytest
 
+from replica.api.commands import InsertOptions, InsertStatus, PartOutcome
 from replica.background.uncertain_parts import settle_uncertain_parts
-from replica.commands import InsertOptions, InsertStatus, PartOutcome
 from replica.insert.commit import PartCommit
 from replica.insert.sink import insert_block
-from replica.log_entry import LogEntry
-from replica.part_name import PartName
+from replica.protocol.log_entry import LogEntry
+from replica.protocol.part_name import PartName
 from replica.storage.part_store import PartState
 from tests.replica.cluster import IMPATIENT, PATIENT, ROOT, Cluster, eventually, rows
 from tests.replica.idle import IdleReplica, activate, idle_replica, piece_of

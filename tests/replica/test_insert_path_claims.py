@@ -12,14 +12,14 @@ from typing import Any
 import pytest
 
 from coordinator.api import CheckNotExists, Create, Delete, MultiFailed, NodeExists
-from replica.commands import DeduplicateInsert, InsertStatus
-from replica.insert import block_number
-from replica.insert.block_number import LAST_BLOCK_NUMBER, BlockNumberLock, BlockNumbers
-from replica.log_entry import LogEntry
-from replica.part_name import PartName
-from replica.profile_events import ProfileEvent
+from replica.api.commands import DeduplicateInsert, InsertStatus
+from replica.keeper import block_number
+from replica.keeper.block_number import LAST_BLOCK_NUMBER, BlockNumberLock, BlockNumbers
+from replica.protocol.log_entry import LogEntry
+from replica.protocol.part_name import PartName
 from replica.storage.part_files import PartImage
 from replica.storage.part_store import TemporaryPart
+from replica.telemetry.profile_events import ProfileEvent
 from tests.replica.cluster import ROOT, Cluster
 from tests.replica.idle import system_rows
 from tests.replica.idle_table import IDS, IdleTable, idle_table

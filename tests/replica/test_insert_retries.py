@@ -6,7 +6,7 @@ import pytest
 
 from replica.insert import retries
 from replica.insert.retries import KeeperRetries
-from replica.settings import ServerSettings
+from replica.metadata.settings import ServerSettings
 
 
 async def waits_of(settings: ServerSettings, monkeypatch: pytest.MonkeyPatch) -> list[float]:

@@ -1,4 +1,4 @@
-from replica.insert_times import InsertTimeChanges, InsertTimes
+from replica.scheduling.insert_times import InsertTimeChanges, InsertTimes
 
 
 def changes(times: InsertTimes) -> tuple[int | None, int | None]:

@@ -12,15 +12,15 @@ import pyarrow as pa
 import pytest
 
 from coordinator.api import CheckNotExists
-from replica.commands import BlockOutcome, DeduplicateInsert, InsertOptions, InsertStatus, PartOutcome
+from replica.api.commands import BlockOutcome, DeduplicateInsert, InsertOptions, InsertStatus, PartOutcome
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken
 from replica.expression import complete
 from replica.insert.commit import PartCommit
 from replica.insert.piece import Recipe, pieces_of
 from replica.insert.sink import insert_tokens
-from replica.log_entry import LogEntry
-from replica.profile_events import ProfileEvent
+from replica.protocol.log_entry import LogEntry
+from replica.telemetry.profile_events import ProfileEvent
 from tests.replica.cluster import ROOT, Cluster, eventually, rows
 from tests.replica.idle import IdleReplica, activate, idle_replica, system_rows
 

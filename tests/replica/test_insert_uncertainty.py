@@ -9,9 +9,9 @@ from itertools import product
 
 import pytest
 
-from replica.commands import BlockOutcome, DeduplicateInsert, InsertStatus, OptimizeTable
+from replica.api.commands import BlockOutcome, DeduplicateInsert, InsertStatus, OptimizeTable
 from replica.insert.retries import KeeperRetries
-from replica.settings import ServerSettings
+from replica.metadata.settings import ServerSettings
 from tests.replica.cluster import IMPATIENT, PATIENT, ROOT, Cluster, Replica, eventually, rows
 
 # What the replica asks for on the way, by how its request begins.

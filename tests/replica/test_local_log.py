@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from replica.dedup.local_log import Change, KnownIds, LocalLog, Record, Unsaved, file_name, file_number, records_of
-from replica.part_name import MAX_LEVEL, PartName
+from replica.protocol.part_name import MAX_LEVEL, PartName
 
 
 @dataclass

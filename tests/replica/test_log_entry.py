@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replica.errors import (
+from replica.api.errors import (
     BadDataPartName,
     CannotParseText,
     ClickHouseError,
@@ -12,8 +12,8 @@ from replica.errors import (
     NotImplementedInModel,
     UnknownFormatVersion,
 )
-from replica.log_entry import AlterMetadata, EntryType, LogEntry, MergeType, ReplacedPart, ReplaceRange
-from replica.part_name import PartName
+from replica.protocol.log_entry import AlterMetadata, EntryType, LogEntry, MergeType, ReplacedPart, ReplaceRange
+from replica.protocol.part_name import PartName
 from tests.clickhouse_18.histories import every_entry_text
 
 HEAD = "format version: 4\ncreate_time: 2026-01-15 10:20:30\nsource replica: r1\nblock_id: \n"

@@ -9,9 +9,9 @@ from dataclasses import replace
 import pytest
 
 from coordinator.api import Create, MultiFailed, NoNode, Operation, Set, Watch
-from replica import log_puller
-from replica.errors import UnexpectedNodeInZooKeeper
-from replica.log_puller import LogPuller
+from replica.api.errors import UnexpectedNodeInZooKeeper
+from replica.replication import log_puller
+from replica.replication.log_puller import LogPuller
 from tests.replica.cluster import ROOT, Cluster, eventually
 from tests.replica.idle import IdleReplica, fetch_of, idle_replica, system_rows
 

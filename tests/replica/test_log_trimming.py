@@ -10,9 +10,9 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from coordinator.api import BadVersion, Check, Create, Delete
+from replica.api.errors import AllReplicasLost, BadArguments, ReplicaStatusChanged
 from replica.background.log_trimming import LogReader, Trimming, plan_trimming, trim_log
-from replica.errors import AllReplicasLost, BadArguments, ReplicaStatusChanged
-from replica.settings import MergeTreeSettings
+from replica.metadata.settings import MergeTreeSettings
 from tests.replica.cluster import ROOT, Cluster
 from tests.replica.idle import IdleReplica, idle_replica
 

@@ -10,12 +10,12 @@ import pytest
 
 import replica.operations.merge_parts as operation
 from coordinator.api import Create, Set
-from replica.commands import OptimizeTable
-from replica.errors import BadArguments, NoSuchColumnInTable, TableIsReadOnly, ThereIsNoColumn
-from replica.log_entry import EntryType, LogEntry
-from replica.log_puller import LogPuller
-from replica.merge_assigner import MergeAssigner
-from replica.part_name import PartName
+from replica.api.commands import OptimizeTable
+from replica.api.errors import BadArguments, NoSuchColumnInTable, TableIsReadOnly, ThereIsNoColumn
+from replica.merges.assigner import MergeAssigner
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.replication.log_puller import LogPuller
 from tests.replica.cluster import QUICK_CLEANUP, ROOT, Cluster, Replica, eventually, rows
 from tests.replica.idle import fetch_of, idle_replica
 

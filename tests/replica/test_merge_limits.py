@@ -1,7 +1,7 @@
 import pytest
 
-from replica.merge_limits import max_bytes_to_merge, max_bytes_to_mutate
-from replica.settings import MergeTreeSettings
+from replica.metadata.settings import MergeTreeSettings
+from replica.scheduling.merge_limits import max_bytes_to_merge, max_bytes_to_mutate
 
 MIB = 1 << 20
 GIB = 1 << 30

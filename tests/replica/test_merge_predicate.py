@@ -5,16 +5,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replica.merge_predicate import (
+from replica.merges.predicate import (
     KeeperMergePredicate,
     LocalMergePredicate,
     parse_block_number_locks,
     ranges,
     whole_partition,
 )
-from replica.merge_selector import PartToMerge
-from replica.part_name import PartName
-from replica.part_set import PartSet
+from replica.merges.selector import PartToMerge
+from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartSet
 
 RANGE = "all_0_9_999999999_999999999"
 

@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replica.merge_selector import PartRange, PartToMerge, Run, allowed, max_parts_to_merge, score, select_merge
-from replica.part_name import PartName
-from replica.settings import MergeTreeSettings
+from replica.merges.selector import PartRange, PartToMerge, Run, allowed, max_parts_to_merge, score, select_merge
+from replica.metadata.settings import MergeTreeSettings
+from replica.protocol.part_name import PartName
 
 MIB = 1 << 20
 GIB = 1 << 30

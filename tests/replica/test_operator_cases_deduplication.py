@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from clickhouse_sim.sql.statements import parse_statements
-from replica.commands import (
+from replica.api.commands import (
     BlockOutcome,
     DeduplicateInsert,
     DropPartition,
@@ -19,7 +19,7 @@ from replica.commands import (
     InsertStatus,
     RowSource,
 )
-from replica.part_log import PartEventType
+from replica.telemetry.part_log import PartEventType
 from tests.replica.cluster import IMPATIENT, ROOT, Cluster, Replica, definition, eventually, rows
 
 STORED, DUPLICATE, UNKNOWN = InsertStatus.STORED, InsertStatus.DUPLICATE, InsertStatus.UNKNOWN

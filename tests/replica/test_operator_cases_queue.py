@@ -13,13 +13,13 @@ from clickhouse_sim.simulation.world.loop import SimulatedLoop, run
 from clickhouse_sim.simulation.world.network import CALM, Weather
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
-from replica import executor
-from replica.commands import Action, InsertOptions, OptimizeTable, SwitchAction, SyncMode, SyncReplica
-from replica.environment import Environment, PartFiles, PartRequest
-from replica.queue import QueuedEntry
-from replica.server import Server, ServerConfig
-from replica.settings import ServerSettings
-from replica.table_state import TableState
+from replica.api.commands import Action, InsertOptions, OptimizeTable, SwitchAction, SyncMode, SyncReplica
+from replica.metadata.settings import ServerSettings
+from replica.replication import executor
+from replica.runtime.environment import Environment, PartFiles, PartRequest
+from replica.scheduling.queue import QueuedEntry
+from replica.service.server import Server, ServerConfig
+from replica.state.replicated import TableState
 from replica.transfer.flight_transfer import FlightTransfer
 from tests.replica.cluster import Cluster, Replica, definition, eventually, rows
 

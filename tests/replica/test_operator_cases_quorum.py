@@ -8,8 +8,8 @@ from dataclasses import dataclass
 
 import pytest
 
-from replica.commands import Action, BlockOutcome, DropPartition, InsertStatus, SwitchAction
-from replica.errors import TooFewLiveReplicas, UnsatisfiedQuorumForPreviousWrite
+from replica.api.commands import Action, BlockOutcome, DropPartition, InsertStatus, SwitchAction
+from replica.api.errors import TooFewLiveReplicas, UnsatisfiedQuorumForPreviousWrite
 from replica.insert.retries import KeeperRetries
 from replica.quorum import insert_quorum
 from tests.replica.cluster import IMPATIENT, ROOT, Cluster, Replica, eventually, rows

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from replica.commands import (
+from replica.api.commands import (
     Action,
     DropPart,
     DropPartition,
@@ -18,10 +18,10 @@ from replica.commands import (
     ReplacePartition,
     SwitchAction,
 )
-from replica.errors import CannotForgetPartition, ClickHouseError
-from replica.part_name import PartName
-from replica.part_set import PartSet
-from replica.znodes import TableZnodes
+from replica.api.errors import CannotForgetPartition, ClickHouseError
+from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartSet
+from replica.protocol.znodes import TableZnodes
 from tests.replica.cluster import ROOT, Cluster, Replica, definition, eventually, rows
 
 TABLE = TableZnodes(ROOT)

@@ -9,14 +9,14 @@ import asyncio
 
 import pytest
 
-from clickhouse_sim.simulation.standard_table import TABLE
+from clickhouse_sim.simulation.model.standard_table import TABLE
 from coordinator.api import Create
-from coordinator.delivery import Message
+from coordinator.clients.delivery import Message
+from replica.api.commands import Action, InsertStatus, OptimizeTable, SwitchAction
 from replica.background.attach import FORCE_FILE
 from replica.background.log_trimming import trim_log
-from replica.commands import Action, InsertStatus, OptimizeTable, SwitchAction
-from replica.log_entry import EntryType
-from replica.part_name import PartName
+from replica.protocol.log_entry import EntryType
+from replica.protocol.part_name import PartName
 from tests.clickhouse_sim.small_world import FOLDER, SESSION_SECONDS, SmallWorld, keys_of, play
 from tests.replica.cluster import ROOT, Cluster
 from tests.replica.idle import fetch_of, idle_replica

@@ -15,17 +15,17 @@ from typing import Any
 import pytest
 
 from clickhouse_sim.simulation.model.client_history import block_of
-from clickhouse_sim.simulation.standard_table import DEFINITION, TABLE
+from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import COORDINATOR, World
 from coordinator.api import Session
-from coordinator.delivery import Delivery, Message
-from coordinator.local_client import LocalCoordinator
-from replica.commands import InsertOptions, InsertStatus, OptimizeTable
-from replica.errors import ClickHouseError, KeeperException, NoReplicaHasPart
-from replica.server import Server, ServerConfig
-from replica.table_state import TableState
+from coordinator.clients.delivery import Delivery, Message
+from coordinator.clients.local_client import LocalCoordinator
+from replica.api.commands import InsertOptions, InsertStatus, OptimizeTable
+from replica.api.errors import ClickHouseError, KeeperException, NoReplicaHasPart
+from replica.service.server import Server, ServerConfig
+from replica.state.replicated import TableState
 
 ONE_PARTITION = replace(DEFINITION, partition_by="")
 NO_MERGES = {
@@ -287,7 +287,7 @@ def test_a_week_with_three_lost_sessions_a_day_has_few_messages_each() -> None:
         errors, exceptions = simulated(3, story)
     finally:
         logging.getLogger().removeHandler(causes)
-    assert set(causes.seen) <= {"replica.session: session %#x is lost"}, causes.seen
+    assert set(causes.seen) <= {"replica.keeper.session: session %#x is lost"}, causes.seen
     assert causes.seen.total() <= losses
     assert errors[NoReplicaHasPart.code] == 0
     assert errors.total() <= losses, errors

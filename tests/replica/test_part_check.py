@@ -8,12 +8,12 @@ import pytest
 
 from coordinator.api import Check, CheckNotExists, Create, Delete, Set
 from replica.background.part_check import YOUNG_PART_SECONDS, check_part
-from replica.log_entry import EntryType, LogEntry
-from replica.log_puller import LogPuller
-from replica.part_name import PartName
-from replica.parts_to_check import PartsToCheck
-from replica.registration import add_later_znodes
-from replica.session import SESSIONS_PATH
+from replica.keeper.session import SESSIONS_PATH
+from replica.membership.registration import add_later_znodes
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.replication.log_puller import LogPuller
+from replica.state.parts_to_check import PartsToCheck
 from replica.storage.part_store import PartState, StoredPart
 from tests.replica.cluster import ROOT, Cluster
 from tests.replica.idle import IdleReplica, activate, fetch_of, idle_replica, piece_of, system_rows

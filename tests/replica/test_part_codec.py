@@ -12,8 +12,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from replica.environment import PartCodec
-from replica.errors import CorruptedData
+from replica.api.errors import CorruptedData
+from replica.runtime.environment import PartCodec
 from replica.storage.part_codec import ArrowCodec, ParquetCodec
 
 CODECS: dict[str, PartCodec] = {"parquet": ParquetCodec(), "arrow": ArrowCodec()}

@@ -14,9 +14,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from replica.dedup.siphash import siphash128
-from replica.environment import PartCodec, PartFiles
-from replica.errors import BadArguments, ChecksumDoesntMatch, CorruptedData, LogicalError
+from replica.api.errors import BadArguments, ChecksumDoesntMatch, CorruptedData, LogicalError
+from replica.hashing.siphash import siphash128
+from replica.runtime.environment import PartCodec, PartFiles
 from replica.schema import Column, TableSchema, parse_type
 from replica.storage.checksums import FileChecksum, PartChecksums, compare
 from replica.storage.disk import LocalDisk

@@ -2,8 +2,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replica.errors import BadDataPartName, LogicalError
-from replica.part_name import LEGACY_MAX_LEVEL, MAX_LEVEL, PartName
+from replica.api.errors import BadDataPartName, LogicalError
+from replica.protocol.part_name import LEGACY_MAX_LEVEL, MAX_LEVEL, PartName
 
 blocks = st.integers(0, 8)
 levels = st.integers(0, 3) | st.just(MAX_LEVEL)

@@ -2,9 +2,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replica.errors import LogicalError
-from replica.part_name import PartName
-from replica.part_set import PartSet
+from replica.api.errors import LogicalError
+from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartSet
 
 
 def name(text: str) -> PartName:

@@ -8,8 +8,8 @@ from pathlib import Path
 import pyarrow as pa
 import pytest
 
-from replica.errors import DuplicateDataPart, NoSuchDataPart
-from replica.part_name import PartName
+from replica.api.errors import DuplicateDataPart, NoSuchDataPart
+from replica.protocol.part_name import PartName
 from replica.schema import TableSchema
 from replica.storage.disk import LocalDisk
 from replica.storage.part_codec import ArrowCodec

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replica.environment import PartFiles
-from replica.errors import CorruptedData, NetworkError
+from replica.api.errors import CorruptedData, NetworkError
+from replica.runtime.environment import PartFiles
 from replica.transfer import part_stream
 from replica.transfer.part_stream import SCHEMA, cut, join
 

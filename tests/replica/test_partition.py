@@ -14,10 +14,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replica.errors import BadArguments, ClickHouseError, IllegalColumn
+from replica.api.errors import BadArguments, ClickHouseError, IllegalColumn
 from replica.expression import compile_partition_key
-from replica.partition import PartitionKey
-from replica.partition_id import check_partition_id, partition_id
+from replica.metadata.partition import PartitionKey
+from replica.metadata.partition_id import check_partition_id, partition_id
 from replica.schema import Column, DataType, TableSchema, conform, parse_type
 from replica.schema.memory import dtype, from_stored, is_numeric
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from replica.commands import CreateTable
+from replica.api.commands import CreateTable
 from replica.dedup.hashes import DeduplicationHash
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken
 from replica.insert.piece import Piece, Recipe, pieces_of
+from replica.metadata.table_structure import TableStructure
 from replica.storage.part_codec import ArrowCodec
 from replica.storage.part_files import read_part
-from replica.table_structure import TableStructure
 from tests.replica.cluster import definition, rows
 
 TABLE: CreateTable = definition(partition_by="k % 3")

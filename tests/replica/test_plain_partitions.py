@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from replica.commands import (
+from replica.api.commands import (
     AttachPartition,
     DropDetached,
     DropPart,
@@ -21,8 +21,8 @@ from replica.commands import (
     PartitionCommand,
     ReplacePartition,
 )
+from replica.api.errors import ClickHouseError
 from replica.dedup.local_log import LocalLog
-from replica.errors import ClickHouseError
 from replica.storage.local_log_files import LocalLogFiles
 from replica.storage.part_store import PartStore
 from tests.replica.cluster import Cluster, eventually

@@ -11,7 +11,7 @@ from typing import Any
 import pyarrow as pa
 import pytest
 
-from replica.commands import (
+from replica.api.commands import (
     Action,
     AlterSettings,
     BlockOutcome,
@@ -37,9 +37,9 @@ from replica.commands import (
     from_json,
     to_json,
 )
+from replica.api.errors import BadArguments, ClickHouseError, DeduplicationIsNotPossible, TooManyParts
 from replica.dedup.tokens import SourceToken
-from replica.errors import BadArguments, ClickHouseError, DeduplicationIsNotPossible, TooManyParts
-from replica.plain_table import PlainTable
+from replica.engines.merge_tree import PlainTable
 from tests.replica.cluster import Cluster, Replica, definition, eventually, rows
 
 LOGS = "data/default/t/deduplication_logs"

@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
-from replica.errors import BadArguments, UnknownSetting
-from replica.pools import NoFreeSlot, Pool, Pools, Slot
-from replica.settings import ServerSettings
+from replica.api.errors import BadArguments, UnknownSetting
+from replica.metadata.settings import ServerSettings
+from replica.scheduling.pools import NoFreeSlot, Pool, Pools, Slot
 
 
 def taken(pool: Pool) -> Slot:

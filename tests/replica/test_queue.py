@@ -1,9 +1,9 @@
 import pytest
 
-from replica.errors import LogicalError
-from replica.log_entry import EntryType, LogEntry, ReplacedPart, ReplaceRange
-from replica.part_name import PartName
-from replica.queue import QueuedEntry, ReplicationQueue
+from replica.api.errors import LogicalError
+from replica.protocol.log_entry import EntryType, LogEntry, ReplacedPart, ReplaceRange
+from replica.protocol.part_name import PartName
+from replica.scheduling.queue import QueuedEntry, ReplicationQueue
 
 
 def name(text: str) -> PartName:

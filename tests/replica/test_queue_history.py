@@ -10,11 +10,11 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from replica.log_entry import EntryType, LogEntry, ReplacedPart, ReplaceRange
-from replica.part_name import PartName
-from replica.part_set import PartSet
-from replica.queue import QueuedEntry, ReplicationQueue
-from replica.selection import Limits, select
+from replica.protocol.log_entry import EntryType, LogEntry, ReplacedPart, ReplaceRange
+from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartSet
+from replica.scheduling.queue import QueuedEntry, ReplicationQueue
+from replica.scheduling.selection import Limits, select
 
 T = TypeVar("T")
 

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import pytest
 
 from coordinator.api import Check, Create, Delete, MultiFailed, Operation, Result
-from replica.commands import (
+from replica.api.commands import (
     Action,
     BlockOutcome,
     DropPart,
@@ -18,8 +18,7 @@ from replica.commands import (
     OptimizeTable,
     SwitchAction,
 )
-from replica.environment import PartFiles, PartRequest
-from replica.errors import (
+from replica.api.errors import (
     BadArguments,
     NotImplementedInModel,
     ReplicaIsNotInQuorum,
@@ -27,10 +26,11 @@ from replica.errors import (
     UnsatisfiedQuorumForPreviousWrite,
 )
 from replica.operations.fetch_again import fetch_again
-from replica.part_name import PartName
+from replica.protocol.part_name import PartName
 from replica.quorum.failure import give_up_quorum
 from replica.quorum.insert_quorum import asked_quorum
 from replica.quorum.pending import pending_quorum
+from replica.runtime.environment import PartFiles, PartRequest
 from tests.replica.cluster import ROOT, Cluster, Replica, eventually, rows
 
 STATUS, LAST_PART = f"{ROOT}/quorum/status", f"{ROOT}/quorum/last_part"

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 import pytest
 
 from coordinator.api import Create, Delete, Operation, Result
-from replica.commands import Action, BlockOutcome, DropPartition, InsertStatus, OptimizeTable, SwitchAction
-from replica.part_name import PartName
+from replica.api.commands import Action, BlockOutcome, DropPartition, InsertStatus, OptimizeTable, SwitchAction
+from replica.protocol.part_name import PartName
 from replica.quorum.holders import holders
 from tests.replica.cluster import QUICK_CLEANUP, ROOT, Cluster, Replica, eventually, rows
 

@@ -8,9 +8,17 @@ from collections.abc import Sequence
 import pytest
 
 from coordinator.api import Create, Operation, Result
-from replica.commands import Action, BlockOutcome, DropPart, DropPartition, InsertOptions, InsertStatus, SwitchAction
-from replica.errors import NotImplementedInModel, UnsatisfiedQuorumForPreviousWrite
-from replica.part_name import PartName
+from replica.api.commands import (
+    Action,
+    BlockOutcome,
+    DropPart,
+    DropPartition,
+    InsertOptions,
+    InsertStatus,
+    SwitchAction,
+)
+from replica.api.errors import NotImplementedInModel, UnsatisfiedQuorumForPreviousWrite
+from replica.protocol.part_name import PartName
 from replica.quorum.confirm import confirm_fetched, confirm_own_parts
 from replica.quorum.failure import give_up_quorum
 from replica.quorum.insert_quorum import asked_quorum, unsettled

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replica.errors import BadArguments, CannotParseText, ReplicaIsNotInQuorum
-from replica.part_name import PartName
+from replica.api.errors import BadArguments, CannotParseText, ReplicaIsNotInQuorum
+from replica.protocol.part_name import PartName
 from replica.quorum.insert_quorum import quorum_size
 from replica.quorum.settled_parts import settled
 from replica.quorum.status import LastParts, QuorumStatus

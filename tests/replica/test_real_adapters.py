@@ -8,11 +8,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from replica.chance import SystemChance
-from replica.clock import WallClock
-from replica.environment import shuffled
-from replica.errors import CorruptedData
-from replica.workers import ThreadWorkers
+from replica.api.errors import CorruptedData
+from replica.runtime.clock import WallClock
+from replica.runtime.environment import shuffled
+from replica.runtime.randomness import SystemChance
+from replica.runtime.workers import ThreadWorkers
 
 
 @pytest.fixture

@@ -13,13 +13,13 @@ from typing import Any
 import pyarrow as pa
 import pytest
 
+from replica.api.errors import ClickHouseError
 from replica.dedup.block_id import block_id, insert_extension
-from replica.errors import ClickHouseError
 from replica.expression import compile_expression, compile_key, compile_partition_key, complete, sort_block
 from replica.expression.dates import OF_DAYS
 from replica.expression.syntax import parse, to_text
-from replica.partition import PartitionKey
-from replica.quoting import string_literal
+from replica.metadata.partition import PartitionKey
+from replica.protocol.quoting import string_literal
 from replica.schema import Column, DataType, Kind, TableSchema, parse_type
 
 pytestmark = pytest.mark.real

@@ -10,11 +10,11 @@ import pyarrow as pa
 import pytest
 
 from replica.expression import compile_key, sort_block
-from replica.merge_selector import PartToMerge, select_merge
-from replica.part_name import PartName
-from replica.quoting import readable_size
+from replica.merges.selector import PartToMerge, select_merge
+from replica.metadata.settings import MergeTreeSettings
+from replica.protocol.part_name import PartName
+from replica.protocol.quoting import readable_size
 from replica.schema import Column, TableSchema, parse_type
-from replica.settings import MergeTreeSettings
 from replica.storage.merge_rows import merge_rows
 
 pytestmark = pytest.mark.real

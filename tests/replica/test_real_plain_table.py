@@ -10,7 +10,7 @@ from pathlib import Path
 import pyarrow as pa
 import pytest
 
-from replica.commands import (
+from replica.api.commands import (
     Action,
     AttachPartition,
     DropPartition,

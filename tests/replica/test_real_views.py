@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from clickhouse_sim.sql.statements import parse_statements
-from replica.commands import Engine, InsertOptions
+from replica.api.commands import Engine, InsertOptions
 from tests.replica.cluster import Cluster, definition, rows
 
 pytestmark = pytest.mark.real

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from replica.log_entry import EntryType, LogEntry
+from replica.protocol.log_entry import EntryType, LogEntry
 from tests.replica.cluster import ROOT, Cluster, eventually, rows
 
 CLEAR = "format version: 4\ncreate_time: 2019-05-01 00:00:00\nsource replica: r1\nblock_id: \n"

@@ -8,14 +8,14 @@ from dataclasses import replace
 import pytest
 
 from coordinator.api import NoNode
-from replica.clock import WallClock
-from replica.errors import AllReplicasLost, BadArguments, ClickHouseError, KeeperException, ReplicaAlreadyExists
-from replica.registration import add_later_znodes, create_or_join
-from replica.session import ServerSession, open_server_session
-from replica.table import replica_znodes
-from replica.table_structure import TableStructure
-from replica.znodes import Host, ReplicaZnodes, TableZnodes, later_additions
-from replica.zookeeper_log import ZooKeeperLog
+from replica.api.errors import AllReplicasLost, BadArguments, ClickHouseError, KeeperException, ReplicaAlreadyExists
+from replica.engines.replicated_merge_tree import replica_znodes
+from replica.keeper.session import ServerSession, open_server_session
+from replica.membership.registration import add_later_znodes, create_or_join
+from replica.metadata.table_structure import TableStructure
+from replica.protocol.znodes import Host, ReplicaZnodes, TableZnodes, later_additions
+from replica.runtime.clock import WallClock
+from replica.telemetry.zookeeper_log import ZooKeeperLog
 from tests.replica.cluster import IMPATIENT, ROOT, Cluster, definition
 
 OF_A_TABLE = [

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from coordinator.api import Create, Delete, Operation, Set
-from replica.commands import (
+from replica.api.commands import (
     Action,
     ColumnDefinition,
     DropTable,
@@ -17,11 +17,11 @@ from replica.commands import (
     ReplacePartition,
     SwitchAction,
 )
-from replica.errors import BadArguments, CannotAssignAlter, IncompatibleColumns, UnknownTable
-from replica.log_entry import EntryType, LogEntry
-from replica.part_name import PartName
+from replica.api.errors import BadArguments, CannotAssignAlter, IncompatibleColumns, UnknownTable
 from replica.partition_commands import move_partition as move_partition_module
-from replica.znodes import TableZnodes
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import TableZnodes
 from tests.replica.cluster import ROOT, Cluster, Replica, definition, eventually, rows
 from tests.replica.zookeeper_cluster import ANYWHERE
 

@@ -13,15 +13,15 @@ from collections.abc import AsyncIterator
 import pytest
 
 from coordinator.api import Create
-from replica import executor
-from replica.commands import Action, DropPartition, InsertStatus, OptimizeTable, RestartReplica, SwitchAction
-from replica.errors import CannotParseText
-from replica.executor import Executor
-from replica.log_entry import EntryType, LogEntry
-from replica.log_puller import LogPuller
-from replica.merge_assigner import MergeAssigner
-from replica.part_name import PartName
-from replica.queue import QueuedEntry
+from replica.api.commands import Action, DropPartition, InsertStatus, OptimizeTable, RestartReplica, SwitchAction
+from replica.api.errors import CannotParseText
+from replica.merges.assigner import MergeAssigner
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.replication import executor
+from replica.replication.executor import Executor
+from replica.replication.log_puller import LogPuller
+from replica.scheduling.queue import QueuedEntry
 from tests.replica.cluster import ROOT, Cluster, Replica, eventually, rows
 from tests.replica.idle import IdleReplica, fetch_of
 from tests.replica.idle_table import IdleTable, idle_table

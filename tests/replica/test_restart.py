@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from coordinator.api import Create
+from replica.api.errors import ReplicaIsAlreadyActive
 from replica.background import restart
 from replica.background.attach import check_up_parts, fetch_missing_parts
 from replica.background.restart import keep_active
-from replica.errors import ReplicaIsAlreadyActive
-from replica.log_entry import LogEntry
-from replica.part_name import PartName
+from replica.protocol.log_entry import LogEntry
+from replica.protocol.part_name import PartName
 from tests.replica.cluster import ROOT, Cluster, eventually, rows
 from tests.replica.idle import HOST, IdleReplica, fetch_of, idle_replica, piece_of, system_rows
 

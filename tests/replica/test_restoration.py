@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from coordinator.api import Session
-from replica.commands import OptimizeTable, RestartReplica, RestoreReplica
-from replica.errors import BadArguments, KeeperException, TableIsReadOnly
-from replica.restoration import put_parts_aside
+from replica.api.commands import OptimizeTable, RestartReplica, RestoreReplica
+from replica.api.errors import BadArguments, KeeperException, TableIsReadOnly
+from replica.membership.restoration import put_parts_aside
 from tests.replica.cluster import ROOT, Cluster, Replica, eventually, rows
 
 RESTORE = RestoreReplica("default", "t")

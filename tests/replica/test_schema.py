@@ -12,8 +12,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replica.commands import ColumnDefinition
-from replica.errors import (
+from replica.api.commands import ColumnDefinition
+from replica.api.errors import (
     BadArguments,
     CannotInsertNullInOrdinaryColumn,
     CannotParseText,

@@ -2,10 +2,10 @@ from dataclasses import replace
 
 import pytest
 
-from replica.log_entry import EntryType, LogEntry, ReplacedPart, ReplaceRange
-from replica.part_name import PartName
-from replica.queue import QueuedEntry, ReplicationQueue
-from replica.selection import Limits, backoff_ms, select, why_postponed
+from replica.protocol.log_entry import EntryType, LogEntry, ReplacedPart, ReplaceRange
+from replica.protocol.part_name import PartName
+from replica.scheduling.queue import QueuedEntry, ReplicationQueue
+from replica.scheduling.selection import Limits, backoff_ms, select, why_postponed
 
 NOW = 1_000_000.0
 FREE = Limits()

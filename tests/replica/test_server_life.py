@@ -7,9 +7,8 @@ import contextlib
 
 import pytest
 
-from replica.commands import ColumnDefinition, ListTables
-from replica.environment import PartRequest
-from replica.errors import (
+from replica.api.commands import ColumnDefinition, ListTables
+from replica.api.errors import (
     BadArguments,
     BadDataPartName,
     ClickHouseError,
@@ -20,10 +19,11 @@ from replica.errors import (
     TableAlreadyExists,
     UnknownSetting,
 )
-from replica.server import Server, ServerConfig
-from replica.session import SESSIONS_PATH
-from replica.settings import MergeTreeSettings, ServerSettings
-from replica.table_structure import TableStructure
+from replica.keeper.session import SESSIONS_PATH
+from replica.metadata.settings import MergeTreeSettings, ServerSettings
+from replica.metadata.table_structure import TableStructure
+from replica.runtime.environment import PartRequest
+from replica.service.server import Server, ServerConfig
 from tests.replica.cluster import IMPATIENT, ROOT, Cluster, Replica, definition, eventually, rows
 
 

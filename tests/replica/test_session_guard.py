@@ -8,18 +8,18 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from coordinator.api import Create, MultiFailed, NodeExists, SessionLost
+from replica.api.commands import InsertStatus
 from replica.background.attach import fetch_missing_parts
 from replica.background.lost_replica import clone_if_lost
 from replica.background.restart import _announce
-from replica.clock import WallClock
-from replica.commands import InsertStatus
+from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.insert.commit import PartCommit
-from replica.log_puller import LogPuller
+from replica.keeper.session import SESSIONS_PATH, SessionKeeper, open_server_session
 from replica.operations.commit_part import commit_part
-from replica.part_name import PartName
-from replica.session import SESSIONS_PATH, SessionKeeper, open_server_session
-from replica.table import ReplicatedTable
-from replica.zookeeper_log import ZooKeeperLog
+from replica.protocol.part_name import PartName
+from replica.replication.log_puller import LogPuller
+from replica.runtime.clock import WallClock
+from replica.telemetry.zookeeper_log import ZooKeeperLog
 from tests.replica.cluster import IMPATIENT, ROOT, Cluster, definition
 from tests.replica.idle import HOST, IdleReplica, activate, fetch_of, idle_replica, piece_of
 

@@ -8,10 +8,10 @@ import logging
 import pytest
 
 from coordinator.api import CoordinatorUnreachable, Session
-from replica import session as session_module
-from replica.clock import WallClock
-from replica.session import SessionKeeper
-from replica.zookeeper_log import ZooKeeperLog
+from replica.keeper import session as session_module
+from replica.keeper.session import SessionKeeper
+from replica.runtime.clock import WallClock
+from replica.telemetry.zookeeper_log import ZooKeeperLog
 
 
 class Unreachable:

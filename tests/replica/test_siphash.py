@@ -14,9 +14,9 @@ import siphash24
 from hypothesis import given
 from hypothesis import strategies as st
 
-from replica.dedup import siphash
-from replica.dedup.pieces import Bits, Piece, WithNulls, gathered, zeros
-from replica.dedup.siphash import SipHash128, siphash128
+from replica.hashing import siphash
+from replica.hashing.chunks import Bits, Piece, WithNulls, gathered, zeros
+from replica.hashing.siphash import SipHash128, siphash128
 
 ROOT = Path(__file__).parents[2]
 
@@ -165,7 +165,7 @@ def run_python(code: str, folder: Path, **environment: str) -> str:
     return done.stdout
 
 
-LARGE = "from replica.dedup.siphash import siphash128; print(siphash128(bytes(100_000)))"
+LARGE = "from replica.hashing.siphash import siphash128; print(siphash128(bytes(100_000)))"
 
 
 def test_small_hashes_and_imports_do_not_load_numba() -> None:

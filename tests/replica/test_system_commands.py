@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 import replica.operations.merge_parts as merging
-from replica.commands import (
+from replica.api.commands import (
     Action,
     InsertStatus,
     OptimizeTable,
@@ -18,17 +18,17 @@ from replica.commands import (
     SyncMode,
     SyncReplica,
 )
-from replica.errors import (
+from replica.api.errors import (
     Aborted,
     TableIsBeingRestarted,
     TableIsReadOnly,
     TimeoutExceeded,
     UnknownTable,
 )
-from replica.log_entry import EntryType, LogEntry
-from replica.part_name import PartName
-from replica.queue import ReplicationQueue
-from replica.sync import everything, those_of_now
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.replication.sync import everything, those_of_now
+from replica.scheduling.queue import ReplicationQueue
 from tests.replica.cluster import PATIENT, ROOT, Cluster, Replica, definition, eventually, rows
 from tests.replica.idle import fetch_of
 

@@ -11,14 +11,20 @@ from typing import Any
 import pytest
 
 from coordinator.api import SessionLost
-from replica.commands import AlterSettings, CreateTable, DescribeTable, OptimizeTable, ShowCreateTable
-from replica.errors import BadArguments, CannotGetCreateTableQuery, ChecksumDoesntMatch, KeeperException, UnknownTable
-from replica.part_log import MOST_EVENTS, PartEventType
-from replica.partition import PartitionKey
+from replica.api.commands import AlterSettings, CreateTable, DescribeTable, OptimizeTable, ShowCreateTable
+from replica.api.errors import (
+    BadArguments,
+    CannotGetCreateTableQuery,
+    ChecksumDoesntMatch,
+    KeeperException,
+    UnknownTable,
+)
+from replica.metadata.partition import PartitionKey
+from replica.metadata.settings import SETTINGS
 from replica.schema import TableSchema
-from replica.settings import SETTINGS
 from replica.system_tables import SYSTEM_TABLES
-from replica.zookeeper_log import MOST_CHILDREN, MOST_ROWS, Children, Get, Multi, ZooKeeperLog
+from replica.telemetry.part_log import MOST_EVENTS, PartEventType
+from replica.telemetry.zookeeper_log import MOST_CHILDREN, MOST_ROWS, Children, Get, Multi, ZooKeeperLog
 from tests.replica.cluster import QUICK_CLEANUP, ROOT, Cluster, DirectTransfer, Replica, eventually, rows
 
 DATA = Path(__file__).parent.parent / "data/clickhouse-26.9"

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from replica.commands import ColumnDefinition, DescribeTable, InsertStatus, ListTables
-from replica.errors import (
+from replica.api.commands import ColumnDefinition, DescribeTable, InsertStatus, ListTables
+from replica.api.errors import (
     IncompatibleColumns,
     MetadataMismatch,
     NoSuchColumnInTable,

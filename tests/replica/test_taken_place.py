@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from replica.background.taken_place import TakenPlace
-from replica.znodes import TableZnodes
+from replica.protocol.znodes import TableZnodes
 
 
 @pytest.mark.parametrize(

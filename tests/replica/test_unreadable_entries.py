@@ -10,12 +10,8 @@ from dataclasses import replace
 import pytest
 
 from coordinator.api import Session
-from replica import log_puller
-from replica.background import restart
-from replica.background.lost_replica import clone_if_lost
-from replica.catalog import Catalog
-from replica.commands import DeduplicateInsert, OptimizeTable
-from replica.errors import (
+from replica.api.commands import DeduplicateInsert, OptimizeTable
+from replica.api.errors import (
     BadArguments,
     BadDataPartName,
     CannotParseText,
@@ -24,10 +20,14 @@ from replica.errors import (
     UnexpectedNodeInZooKeeper,
     UnknownFormatVersion,
 )
-from replica.log_entry import EntryType, LogEntry
-from replica.log_puller import LogPuller
-from replica.part_name import PartName
-from replica.settings import MergeTreeSettings
+from replica.background import restart
+from replica.background.lost_replica import clone_if_lost
+from replica.metadata.settings import MergeTreeSettings
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.replication import log_puller
+from replica.replication.log_puller import LogPuller
+from replica.service.catalog import Catalog
 from replica.storage.disk import LocalDisk
 from tests.replica.cluster import ROOT, Cluster, Replica, definition, eventually, rows
 from tests.replica.idle import HOST, IdleReplica, fetch_of, idle_replica

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pytest
 
 from clickhouse_sim.sql.statements import parse_statements
-from replica.commands import (
+from replica.api.commands import (
     BlockOutcome,
     ColumnDefinition,
     CreateTable,
@@ -22,9 +22,7 @@ from replica.commands import (
     from_json,
     to_json,
 )
-from replica.dedup.siphash import siphash128
-from replica.dedup.tokens import SourceToken
-from replica.errors import (
+from replica.api.errors import (
     BadArguments,
     IncorrectQuery,
     NotImplementedInModel,
@@ -35,6 +33,8 @@ from replica.errors import (
     UnknownIdentifier,
     UnknownTable,
 )
+from replica.dedup.tokens import SourceToken
+from replica.hashing.siphash import siphash128
 from tests.replica.cluster import Cluster, Replica, definition, eventually, rows
 
 STORED, DUPLICATE, NOT_STORED = InsertStatus.STORED, InsertStatus.DUPLICATE, InsertStatus.NOT_STORED

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from clickhouse_sim.sql.statements import parse_statements
-from replica.commands import CreateTable, DeduplicateInsert, Engine, InsertOptions
+from replica.api.commands import CreateTable, DeduplicateInsert, Engine, InsertOptions
 from tests.replica.cluster import Cluster, definition, rows
 
 Cell = tuple[DeduplicateInsert, bool, bool, int, int]

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from coordinator.api import Session
-from coordinator.kazoo_client import KazooCoordinator, KazooSession
+from coordinator.clients.kazoo_client import KazooCoordinator, KazooSession
 from tests.replica.cluster import Cluster
 
 SESSION_TIMEOUT_SECONDS = 2.0

@@ -77,9 +77,9 @@ def main(file: str, plan: str, first: str, last: str) -> None:
     breaker = _Breaker(broken)
     sys.meta_path.insert(0, breaker)
     sys.path.insert(0, str(ROOT))
-    from clickhouse_sim.simulation.plays import ALL_PLANS
     from clickhouse_sim.simulation.reports.batch import prepare
     from clickhouse_sim.simulation.reports.verdict import Ending, judge
+    from clickhouse_sim.simulation.runners.registry import ALL_PLANS
 
     prepare()
     for seed in range(int(first), int(last) + 1):

@@ -9,11 +9,11 @@ from dataclasses import replace
 
 import pytest
 
-from clickhouse_sim.simulation.history import simulate
 from clickhouse_sim.simulation.ingest.dedupe_scenario import simulate_dedupe
 from clickhouse_sim.simulation.ingest.partition_log_scenario import simulate_partition_log
-from clickhouse_sim.simulation.plain_history import simulate_plain
-from clickhouse_sim.simulation.plans import PLAIN, PLANS, Plan
+from clickhouse_sim.simulation.model.plans import PLAIN, PLANS, Plan
+from clickhouse_sim.simulation.runners.non_replicated import simulate_plain
+from clickhouse_sim.simulation.runners.replicated import simulate
 
 SEEDS = range(1, 16)
 

@@ -6,7 +6,7 @@ from collections import Counter
 
 from clickhouse_sim.simulation.faults.at_a_moment import CRASH, FULL_DISK, AtAMoment
 from clickhouse_sim.simulation.faults.kinds import Scene
-from replica.part_name import PartName
+from replica.protocol.part_name import PartName
 from replica.storage.file_names import DETACHED
 
 # At once, or before the next operations of the same statement are over.

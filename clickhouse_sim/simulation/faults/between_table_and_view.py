@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from clickhouse_sim.simulation.faults.at_a_moment import CRASH, AtAMoment
 from clickhouse_sim.simulation.faults.kinds import Scene
-from clickhouse_sim.simulation.properties.places import entry_of, place
-from coordinator.processor import Transaction
-from coordinator.tree import NodeCreated
-from replica.log_entry import EntryType
-from replica.znodes import TableZnodes
+from clickhouse_sim.simulation.model.places import entry_of, place
+from coordinator.core.processor import Transaction
+from coordinator.core.tree import NodeCreated
+from replica.protocol.log_entry import EntryType
+from replica.protocol.znodes import TableZnodes
 
 _ONE_OF = 12
 _AFTER = tuple(milliseconds / 1000 for milliseconds in range(120))

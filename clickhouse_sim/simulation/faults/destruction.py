@@ -11,17 +11,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from clickhouse_sim.simulation.standard_table import FOLDER, keys_in
+from clickhouse_sim.simulation.model.standard_table import FOLDER, keys_in
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from clickhouse_sim.simulation.world.world import World
 from coordinator.api import Session
-from coordinator.processor import Transaction
-from coordinator.tree import NodeDeleted
-from replica.environment import Chance
-from replica.part_name import PartName
-from replica.part_set import PartSet
-from replica.server import Server
-from replica.znodes import TableZnodes
+from coordinator.core.processor import Transaction
+from coordinator.core.tree import NodeDeleted
+from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartSet
+from replica.protocol.znodes import TableZnodes
+from replica.runtime.environment import Chance
+from replica.service.server import Server
 
 
 class Destruction:

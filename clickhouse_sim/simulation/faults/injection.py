@@ -17,7 +17,7 @@ from clickhouse_sim.simulation.faults.kinds import (
     Scene,
 )
 from clickhouse_sim.simulation.faults.swarm import drawn_rates
-from clickhouse_sim.simulation.report import Course
+from clickhouse_sim.simulation.harness.report import Course
 
 
 class Faults:

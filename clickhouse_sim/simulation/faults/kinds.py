@@ -15,8 +15,8 @@ from clickhouse_sim.simulation.world.ailments import Habits
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.network import CALM, Weather
 from clickhouse_sim.simulation.world.world import COORDINATOR, World
-from replica.environment import Chance, PartFiles
-from replica.server import Server
+from replica.runtime.environment import Chance, PartFiles
+from replica.service.server import Server
 
 End = Callable[[], None]
 

@@ -11,12 +11,12 @@ import asyncio
 from contextvars import copy_context
 
 from clickhouse_sim.simulation.faults.kinds import Scene
-from clickhouse_sim.simulation.properties.places import place
-from coordinator import requests as ask
-from coordinator.local_service import Exchange
-from coordinator.processor import Transaction
-from coordinator.tree import NodeCreated, NodeDeleted
-from replica.znodes import TableZnodes
+from clickhouse_sim.simulation.model.places import place
+from coordinator.clients.local_service import Exchange
+from coordinator.core import requests as ask
+from coordinator.core.processor import Transaction
+from coordinator.core.tree import NodeCreated, NodeDeleted
+from replica.protocol.znodes import TableZnodes
 
 _EVERY_OTHER = (False, True)
 _AFTER_MS = range(50)

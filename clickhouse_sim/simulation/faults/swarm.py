@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from replica.environment import Chance
+from replica.runtime.environment import Chance
 
 _RATES = (0, 0, 1, 1, 4)
 _OFTEN = 8

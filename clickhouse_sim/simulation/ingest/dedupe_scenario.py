@@ -26,17 +26,17 @@ from clickhouse_sim.ingest.gateway import (
     Routed,
     deliver,
 )
-from clickhouse_sim.simulation.errors import DidNotConverge
+from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.ingest.dedupe_properties import EMPTIES, DedupeRecord, check_record, check_statistics
 from clickhouse_sim.simulation.ingest.front_door import DEADLINE_SECONDS, Asker, door_of, first_of
+from clickhouse_sim.simulation.model.errors import DidNotConverge
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.reports.recording import Recording
 from clickhouse_sim.simulation.world.loop import SimulatedLoop, run
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.network import CALM, Weather
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
-from replica.environment import Chance, Clock, Environment
+from replica.runtime.environment import Chance, Clock, Environment
 
 WINDOW_SECONDS = 20
 CLEANUP_SECONDS = 5

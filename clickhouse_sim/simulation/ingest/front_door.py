@@ -7,10 +7,10 @@ import json
 from dataclasses import dataclass
 from typing import Any
 
+from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.reports.recording import Recording
 from clickhouse_sim.simulation.world.world import World
-from replica.errors import ClickHouseError
+from replica.api.errors import ClickHouseError
 
 DEADLINE_SECONDS = 3
 

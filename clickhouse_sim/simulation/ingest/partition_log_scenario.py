@@ -29,18 +29,18 @@ from clickhouse_sim.ingest.partition_log import (
     wire,
 )
 from clickhouse_sim.ingest.partition_log.broker import Broker
-from clickhouse_sim.simulation.errors import DidNotConverge
+from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.ingest.front_door import Asker, door_of, first_of
 from clickhouse_sim.simulation.ingest.judged_log import JudgedLog
 from clickhouse_sim.simulation.ingest.partition_log_properties import Books, WatchedStorage
-from clickhouse_sim.simulation.reports.recording import Recording
+from clickhouse_sim.simulation.model.errors import DidNotConverge
 from clickhouse_sim.simulation.world.clock import SimulatedClock
 from clickhouse_sim.simulation.world.loop import SimulatedLoop, run
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.network import CALM, Weather
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
-from replica.environment import Chance, Environment
+from replica.runtime.environment import Chance, Environment
 
 WINDOW_SECONDS = 20
 LEASE_SECONDS = 8

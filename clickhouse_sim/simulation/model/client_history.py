@@ -8,7 +8,7 @@ from enum import StrEnum
 
 import pyarrow as pa
 
-from replica.commands import InsertStatus
+from replica.api.commands import InsertStatus
 from replica.dedup.tokens import SourceToken
 
 ROWS_PER_BLOCK = 4

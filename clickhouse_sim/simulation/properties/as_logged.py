@@ -10,8 +10,8 @@ from clickhouse_sim.simulation.properties.block_ids import BlockIds, Id, most_co
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.deduplication_ledger import DeduplicationLedger
 from clickhouse_sim.simulation.properties.log_ledger import LogContradiction, LogLedger, Replay
-from replica.part_name import PartName
-from replica.server import DEFAULT_DATABASE, Server
+from replica.protocol.part_name import PartName
+from replica.service.server import DEFAULT_DATABASE, Server
 
 AS_LOGGED = "what is there is what the log says"
 

@@ -6,7 +6,10 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from clickhouse_sim.simulation.faults.destruction import Destruction
+from clickhouse_sim.simulation.harness.seen_by_views import SeenByViews
+from clickhouse_sim.simulation.harness.views import ViewShape
 from clickhouse_sim.simulation.model.client_history import InsertHistory, PartitionHistory
+from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.properties.acknowledged_once import check_every_acknowledged_block_once
 from clickhouse_sim.simulation.properties.as_logged import check_against_log
 from clickhouse_sim.simulation.properties.block_ids import BlockIds, Id, ids_of_blocks
@@ -22,11 +25,8 @@ from clickhouse_sim.simulation.properties.queue_adds_up import check_queue
 from clickhouse_sim.simulation.properties.registered_on_disk import check_parts_on_disk
 from clickhouse_sim.simulation.properties.settings_come_back import check_settings
 from clickhouse_sim.simulation.properties.views_are_as_told import check_views
-from clickhouse_sim.simulation.standard_table import TABLE
-from clickhouse_sim.simulation.workloads.seen_by_views import SeenByViews
-from clickhouse_sim.simulation.workloads.views import ViewShape
 from coordinator.api import Session
-from replica.server import DEFAULT_DATABASE, Server
+from replica.service.server import DEFAULT_DATABASE, Server
 
 
 @dataclass(slots=True)

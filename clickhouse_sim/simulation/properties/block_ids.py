@@ -11,9 +11,9 @@ from replica.dedup.hashes import DeduplicationVersion, HashKind
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken
 from replica.insert.piece import Recipe, pieces_of
+from replica.metadata.table_structure import TableStructure
 from replica.schema import conform
 from replica.storage.part_codec import ArrowCodec
-from replica.table_structure import TableStructure
 
 Id = tuple[HashKind, str]
 """A deduplication id: its generation, which is its directory, and its name there."""

@@ -6,9 +6,9 @@ take its place.
 
 from __future__ import annotations
 
+from clickhouse_sim.simulation.model.places import TableTransaction
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.properties.places import TableTransaction
-from coordinator.tree import NodeCreated, NodeDeleted
+from coordinator.core.tree import NodeCreated, NodeDeleted
 
 NAME = "a block number is taken once"
 

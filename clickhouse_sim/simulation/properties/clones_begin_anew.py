@@ -5,9 +5,9 @@ What its old entries say may have been done, merged and dropped since; carried o
 
 from __future__ import annotations
 
+from clickhouse_sim.simulation.model.places import TableTransaction
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.properties.places import TableTransaction
-from coordinator.tree import DataSet, NodeCreated, NodeDeleted
+from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 
 NAME = "a clone has nothing of its old queue"
 

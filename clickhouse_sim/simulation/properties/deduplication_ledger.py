@@ -10,12 +10,12 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from coordinator.processor import Transaction
-from coordinator.tree import NodeCreated, NodeDeleted
+from coordinator.core.processor import Transaction
+from coordinator.core.tree import NodeCreated, NodeDeleted
 from replica.background.deduplication_window import window_of
 from replica.dedup.hashes import HashKind
-from replica.settings import MergeTreeSettings
-from replica.znodes import TableZnodes
+from replica.metadata.settings import MergeTreeSettings
+from replica.protocol.znodes import TableZnodes
 
 # As long as a session lives without an answer.
 _LONGEST_REQUEST_MS = 30_000

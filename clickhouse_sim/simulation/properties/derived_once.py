@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from collections import Counter
 
+from clickhouse_sim.simulation.harness.seen_by_views import SeenByViews
+from clickhouse_sim.simulation.harness.views import ViewShape
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.workloads.seen_by_views import SeenByViews
-from clickhouse_sim.simulation.workloads.views import ViewShape
-from replica.server import DEFAULT_DATABASE, Server
+from replica.service.server import DEFAULT_DATABASE, Server
 
 NAME = "what views make of a block is there exactly once"
 

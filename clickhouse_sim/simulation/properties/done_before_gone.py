@@ -7,11 +7,11 @@ something leaves only when nothing of it is registered there, unless a wider one
 
 from __future__ import annotations
 
+from clickhouse_sim.simulation.model.places import TableTransaction, entry_of
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.properties.places import TableTransaction, entry_of
-from coordinator.tree import DataSet, NodeCreated, NodeDeleted
-from replica.log_entry import LogEntry
-from replica.part_name import PartName
+from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
+from replica.protocol.log_entry import LogEntry
+from replica.protocol.part_name import PartName
 
 NAME = "an entry is done before it is gone"
 

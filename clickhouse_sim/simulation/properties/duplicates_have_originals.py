@@ -5,10 +5,10 @@ A duplicate that names nothing, or what was never committed, sends its client aw
 
 from __future__ import annotations
 
+from clickhouse_sim.simulation.model.places import TableTransaction, entry_of
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.properties.places import TableTransaction, entry_of
-from coordinator.tree import NodeCreated
-from replica.commands import BlockOutcome, InsertStatus, PartOutcome
+from coordinator.core.tree import NodeCreated
+from replica.api.commands import BlockOutcome, InsertStatus, PartOutcome
 
 NAME = "a duplicate has an original"
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from coordinator.api import Session
-from replica.part_name import PartName
-from replica.part_set import PartSet
-from replica.znodes import TableZnodes
+from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartSet
+from replica.protocol.znodes import TableZnodes
 
 NAME = "replicas have equal parts"
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from clickhouse_sim.simulation.model.places import TableTransaction, entry_of
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.properties.places import TableTransaction, entry_of
-from coordinator.tree import NodeCreated, NodeDeleted
-from replica.errors import TableIsBeingRestarted, TableIsReadOnly, UnknownTable
-from replica.part_name import PartName
-from replica.server import DEFAULT_DATABASE, Server
+from coordinator.core.tree import NodeCreated, NodeDeleted
+from replica.api.errors import TableIsBeingRestarted, TableIsReadOnly, UnknownTable
+from replica.protocol.part_name import PartName
+from replica.service.server import DEFAULT_DATABASE, Server
 
 NAME = "what failed its quorum is not shown"
 

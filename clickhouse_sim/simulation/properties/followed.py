@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
+from clickhouse_sim.simulation.model.places import TableTransaction
+from clickhouse_sim.simulation.model.standard_table import FOLDER
 from clickhouse_sim.simulation.properties.block_numbers_are_new import BlockNumbersAreNew
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.clones_begin_anew import ClonesBeginAnew
@@ -23,17 +25,15 @@ from clickhouse_sim.simulation.properties.log_is_kept import LogIsKept
 from clickhouse_sim.simulation.properties.merges_pass_no_lock import MergesPassNoLock
 from clickhouse_sim.simulation.properties.nothing_is_asked_twice import NothingIsAskedTwice
 from clickhouse_sim.simulation.properties.part_holders import PartHolders
-from clickhouse_sim.simulation.properties.places import TableTransaction
 from clickhouse_sim.simulation.properties.quorum_has_holders import QuorumHasHolders
 from clickhouse_sim.simulation.properties.quorum_is_told import QuorumIsTold
 from clickhouse_sim.simulation.properties.registered_is_expected import RegisteredIsExpected
 from clickhouse_sim.simulation.properties.registered_keeps_its_files import RegisteredKeepsItsFiles
-from clickhouse_sim.simulation.standard_table import FOLDER
-from coordinator.local_service import Exchange
-from coordinator.processor import Transaction
-from replica.commands import BlockOutcome, InsertOptions
-from replica.server import Server
-from replica.znodes import TableZnodes
+from coordinator.clients.local_service import Exchange
+from coordinator.core.processor import Transaction
+from replica.api.commands import BlockOutcome, InsertOptions
+from replica.protocol.znodes import TableZnodes
+from replica.service.server import Server
 
 
 class Follower(Protocol):

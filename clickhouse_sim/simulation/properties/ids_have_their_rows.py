@@ -8,8 +8,8 @@ from clickhouse_sim.simulation.properties.block_ids import BlockIds
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from coordinator.api import Session
 from replica.dedup.hashes import HashKind
-from replica.server import DEFAULT_DATABASE, Server
-from replica.znodes import TableZnodes
+from replica.protocol.znodes import TableZnodes
+from replica.service.server import DEFAULT_DATABASE, Server
 
 NAME = "no id is there without its rows"
 

@@ -6,13 +6,13 @@ trip costs twice as much. Only an id that came between the number and the commit
 
 from __future__ import annotations
 
+from clickhouse_sim.simulation.model.places import ID_DIRECTORIES, TableTransaction, place
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.properties.places import ID_DIRECTORIES, TableTransaction, place
-from coordinator import requests as ask
-from coordinator.local_service import Exchange
-from coordinator.requests import ErrorCode
-from coordinator.tree import NodeCreated
-from replica.znodes import TableZnodes
+from coordinator.clients.local_service import Exchange
+from coordinator.core import requests as ask
+from coordinator.core.requests import ErrorCode
+from coordinator.core.tree import NodeCreated
+from replica.protocol.znodes import TableZnodes
 
 NAME = "a known block takes no number"
 

@@ -7,13 +7,13 @@ the range that drops it: replicas would differ in whether they have it. One part
 
 from __future__ import annotations
 
+from clickhouse_sim.simulation.model.places import TableTransaction, entry_of
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.properties.places import TableTransaction, entry_of
-from coordinator.tree import NodeCreated, NodeDeleted
-from replica.errors import LogicalError
-from replica.log_entry import MERGE_TYPES, EntryType, LogEntry
-from replica.part_name import PartName
-from replica.part_set import PartSet
+from coordinator.core.tree import NodeCreated, NodeDeleted
+from replica.api.errors import LogicalError
+from replica.protocol.log_entry import MERGE_TYPES, EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartSet
 
 NAME = "the log is a legal history"
 

@@ -5,9 +5,9 @@ Otherwise a server that dies in the middle of an insert holds merges back for ev
 
 from __future__ import annotations
 
+from clickhouse_sim.simulation.model.places import TableTransaction
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.properties.places import TableTransaction
-from coordinator.tree import NodeCreated
+from coordinator.core.tree import NodeCreated
 
 NAME = "locks go with their session"
 

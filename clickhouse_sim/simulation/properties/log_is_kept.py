@@ -6,10 +6,10 @@ left behind must be marked lost first, and who has cloned another one must stand
 
 from __future__ import annotations
 
+from clickhouse_sim.simulation.model.places import TableTransaction
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.properties.places import TableTransaction
-from coordinator.tree import DataSet, NodeCreated, NodeDeleted
-from replica.znodes import sequence_number
+from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
+from replica.protocol.znodes import sequence_number
 
 NAME = "the log waits for whoever is not lost"
 

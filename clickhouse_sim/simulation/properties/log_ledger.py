@@ -13,20 +13,20 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from clickhouse_sim.simulation.model.client_history import InsertHistory, block_of, rows_of
+from clickhouse_sim.simulation.model.places import ID_DIRECTORIES, place
 from clickhouse_sim.simulation.properties.block_ids import Id, ids_of_blocks
-from clickhouse_sim.simulation.properties.places import ID_DIRECTORIES, place
-from coordinator.processor import Transaction
-from coordinator.tree import NodeCreated
+from coordinator.core.processor import Transaction
+from coordinator.core.tree import NodeCreated
 from replica.dedup.hashes import HashKind
-from replica.log_entry import EntryType, LogEntry
-from replica.part_name import PartName
-from replica.part_set import PartSet
+from replica.metadata.table_structure import TableStructure
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartSet
+from replica.protocol.znodes import TableZnodes, sequence_number
 from replica.schema import conform
 from replica.storage.checksums import PartHeader
 from replica.storage.part_codec import ArrowCodec
 from replica.storage.part_files import build_part
-from replica.table_structure import TableStructure
-from replica.znodes import TableZnodes, sequence_number
 
 Keys = tuple[int, ...]
 """The rows of a part, by their keys in order."""

@@ -6,7 +6,7 @@ from collections.abc import Set
 
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from coordinator.api import Session
-from replica.znodes import TableZnodes
+from replica.protocol.znodes import TableZnodes
 
 NAME = "what is lost for ever is told"
 

@@ -5,10 +5,10 @@ The block would get a number inside of a part that does not have its rows.
 
 from __future__ import annotations
 
+from clickhouse_sim.simulation.model.places import TableTransaction, entry_of
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.properties.places import TableTransaction, entry_of
-from coordinator.tree import NodeCreated, NodeDeleted
-from replica.log_entry import MERGE_TYPES, LogEntry
+from coordinator.core.tree import NodeCreated, NodeDeleted
+from replica.protocol.log_entry import MERGE_TYPES, LogEntry
 
 NAME = "a merge passes no block that is being inserted"
 

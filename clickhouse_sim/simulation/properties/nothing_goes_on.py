@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.world.world import World
-from replica.server import Server
+from replica.service.server import Server
 
 NO_UNHANDLED_EXCEPTION = "no unhandled exception"
 NAME = "a server that stops leaves nothing behind"

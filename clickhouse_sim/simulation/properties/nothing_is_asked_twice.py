@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from collections import Counter
 
+from clickhouse_sim.simulation.model.places import place
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.properties.places import place
-from coordinator import requests as ask
-from coordinator.local_service import Exchange
-from coordinator.paths import parent_path
-from coordinator.requests import ErrorCode
-from replica.znodes import TableZnodes, sequence_number
+from coordinator.clients.local_service import Exchange
+from coordinator.core import requests as ask
+from coordinator.core.requests import ErrorCode
+from coordinator.primitives.paths import parent_path
+from replica.protocol.znodes import TableZnodes, sequence_number
 
 NAME = "nothing is asked twice"
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from coordinator.api import Session
-from replica.znodes import TableZnodes
+from replica.protocol.znodes import TableZnodes
 
 NAME = "queues drain and locks go"
 

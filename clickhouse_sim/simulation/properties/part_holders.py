@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from clickhouse_sim.simulation.properties.places import TableTransaction, entry_of
-from coordinator.tree import NodeCreated, NodeDeleted
-from replica.part_name import PartName
+from clickhouse_sim.simulation.model.places import TableTransaction, entry_of
+from coordinator.core.tree import NodeCreated, NodeDeleted
+from replica.protocol.part_name import PartName
 
 
 class PartHolders:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from replica.errors import LogicalError, UnknownTable
-from replica.part_set import PartSet
-from replica.server import DEFAULT_DATABASE, Server
+from replica.api.errors import LogicalError, UnknownTable
+from replica.protocol.part_set import PartSet
+from replica.service.server import DEFAULT_DATABASE, Server
 
 NAME = "virtual parts are current parts and the queue"
 

@@ -5,11 +5,11 @@ What the status says of holders is not believed: who has the part is told by the
 
 from __future__ import annotations
 
+from clickhouse_sim.simulation.model.places import TableTransaction
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.part_holders import PartHolders
-from clickhouse_sim.simulation.properties.places import TableTransaction
-from coordinator.tree import DataSet, NodeCreated, NodeDeleted
-from replica.part_name import PartName
+from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
+from replica.protocol.part_name import PartName
 from replica.quorum.status import QuorumStatus
 
 NAME = "a quorum has its holders"

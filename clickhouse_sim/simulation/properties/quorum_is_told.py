@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from clickhouse_sim.simulation.model.places import TableTransaction
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.part_holders import PartHolders
-from clickhouse_sim.simulation.properties.places import TableTransaction
-from coordinator.tree import DataSet, NodeCreated, NodeDeleted
-from replica.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
-from replica.part_name import PartName
+from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
+from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
+from replica.protocol.part_name import PartName
 from replica.quorum.insert_quorum import quorum_size
 from replica.quorum.status import QuorumStatus
 

@@ -6,11 +6,11 @@ replica has it already, is none that the queue knows of.
 
 from __future__ import annotations
 
+from clickhouse_sim.simulation.model.places import TableTransaction, entry_of
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.properties.places import TableTransaction, entry_of
-from coordinator.tree import NodeCreated, NodeDeleted
-from replica.log_entry import LogEntry
-from replica.part_name import PartName
+from coordinator.core.tree import NodeCreated, NodeDeleted
+from replica.protocol.log_entry import LogEntry
+from replica.protocol.part_name import PartName
 
 NAME = "what is registered is expected"
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from coordinator.api import Session
-from replica.server import Server
-from replica.znodes import TableZnodes
+from replica.protocol.znodes import TableZnodes
+from replica.service.server import Server
 
 NAME = "what is registered is on the disk"
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Set
 
 from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK, InsertHistory, keys_of
+from clickhouse_sim.simulation.model.standard_table import TABLE, keys_in
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.standard_table import TABLE, keys_in
 from clickhouse_sim.simulation.world.world import World
 from replica.quorum.status import QuorumStatus
-from replica.server import Server
+from replica.service.server import Server
 
 NAME = "a sequential read has what is settled"
 

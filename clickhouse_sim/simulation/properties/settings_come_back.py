@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from replica.server import DEFAULT_DATABASE, Server
+from replica.service.server import DEFAULT_DATABASE, Server
 
 NAME = "what was altered and reset is as it was created"
 

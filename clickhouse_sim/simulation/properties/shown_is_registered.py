@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from coordinator.tree import Node
-from replica.errors import UnknownTable
-from replica.server import DEFAULT_DATABASE, Server
-from replica.znodes import TableZnodes
+from coordinator.core.tree import Node
+from replica.api.errors import UnknownTable
+from replica.protocol.znodes import TableZnodes
+from replica.service.server import DEFAULT_DATABASE, Server
 
 NAME = "what is shown is registered"
 

@@ -10,21 +10,21 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
-from clickhouse_sim.simulation.properties.places import ID_DIRECTORIES, entry_of, place
+from clickhouse_sim.simulation.model.places import ID_DIRECTORIES, entry_of, place
 from clickhouse_sim.simulation.world.marks import Mark
-from coordinator import requests as ask
-from coordinator.local_service import Exchange
-from coordinator.processor import Transaction
-from coordinator.requests import ErrorCode
-from coordinator.tree import DataSet, NodeCreated, NodeDeleted
-from replica.commands import BlockOutcome, InsertOptions, InsertStatus
-from replica.errors import InsertWasDeduplicated
-from replica.log_entry import EntryType, LogEntry
-from replica.part_log import PartEvent, PartEventType
-from replica.part_name import PartName
+from coordinator.clients.local_service import Exchange
+from coordinator.core import requests as ask
+from coordinator.core.processor import Transaction
+from coordinator.core.requests import ErrorCode
+from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
+from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus
+from replica.api.errors import InsertWasDeduplicated
+from replica.keeper.session import SESSIONS_PATH
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import TableZnodes
 from replica.quorum.status import QuorumStatus
-from replica.session import SESSIONS_PATH
-from replica.znodes import TableZnodes
+from replica.telemetry.part_log import PartEvent, PartEventType
 
 ALLOCATION_CONFLICT = "a block was known when its number was asked for"
 COMMIT_CONFLICT = "a block became known between its number and its commit"

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from clickhouse_sim.simulation.harness.seen_by_views import SeenByViews
+from clickhouse_sim.simulation.harness.views import ViewShape
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.workloads.seen_by_views import SeenByViews
-from clickhouse_sim.simulation.workloads.views import ViewShape
-from replica.commands import ListTables
-from replica.server import Server
+from replica.api.commands import ListTables
+from replica.service.server import Server
 
 NAME = "a replica has the views that were created there"
 

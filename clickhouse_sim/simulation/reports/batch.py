@@ -13,10 +13,10 @@ from functools import partial
 from multiprocessing import get_context, parent_process
 from typing import NamedTuple
 
-from clickhouse_sim.interrupts import signals_held
-from clickhouse_sim.simulation.plays import ALL_PLANS
 from clickhouse_sim.simulation.reports.verdict import Verdict, judge
-from replica.dedup.siphash import compile_kernel
+from clickhouse_sim.simulation.runners.registry import ALL_PLANS
+from clickhouse_sim.terminal.interrupts import signals_held
+from replica.hashing.siphash import compile_kernel
 
 _SEEDS_AHEAD = 8
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from clickhouse_sim.simulation.reports.recording import Recording
+from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.reports.run_folder import RecordedRun
 from clickhouse_sim.simulation.reports.verdict import Verdict, judge
-from clickhouse_sim.simulation.standard_table import TABLE
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.trace import Difference, first_difference
 

@@ -15,14 +15,14 @@ from pathlib import Path
 from typing import Any
 
 import clickhouse_sim
-from clickhouse_sim.simulation.errors import NotARun
-from clickhouse_sim.simulation.plays import ALL_PLANS, AnyPlan
-from clickhouse_sim.simulation.reports.recording import Recording
+from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.model.errors import NotARun
 from clickhouse_sim.simulation.reports.story import story_page
 from clickhouse_sim.simulation.reports.verdict import Ending, Verdict
+from clickhouse_sim.simulation.runners.registry import ALL_PLANS, AnyPlan
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Draw, Tape
-from coordinator.local_service import Exchange
+from coordinator.clients.local_service import Exchange
 
 TAPE = "tape.jsonl"
 EVENTS = "events.log"

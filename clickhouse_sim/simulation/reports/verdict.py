@@ -6,12 +6,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
-from clickhouse_sim.simulation.errors import DidNotConverge, ScenarioError
-from clickhouse_sim.simulation.plays import AnyPlan, AnyReport, play
+from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.harness.report import Course
+from clickhouse_sim.simulation.model.errors import DidNotConverge, ScenarioError
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.nothing_goes_on import NO_UNHANDLED_EXCEPTION
-from clickhouse_sim.simulation.report import Course
-from clickhouse_sim.simulation.reports.recording import Recording
+from clickhouse_sim.simulation.runners.registry import AnyPlan, AnyReport, play
 from clickhouse_sim.simulation.world.loop import SimulationError
 from clickhouse_sim.simulation.world.tape import Tape
 

@@ -8,23 +8,23 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
-from clickhouse_sim.simulation.cluster import SimulatedCluster
-from clickhouse_sim.simulation.errors import ScenarioError
+from clickhouse_sim.simulation.harness.client import SimulatedClient
+from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
+from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.client_history import block_of
+from clickhouse_sim.simulation.model.errors import ScenarioError
+from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.followed import FollowedProperties
-from clickhouse_sim.simulation.reports.recording import Recording
 from clickhouse_sim.simulation.scenarios.scenario import Scenario, Step
-from clickhouse_sim.simulation.standard_table import DEFINITION, TABLE
-from clickhouse_sim.simulation.workloads.client import SimulatedClient
 from clickhouse_sim.simulation.world.loop import SimulationError, run
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.statements import parse_statements
-from replica.commands import Command, CreateTable, InsertOptions, InsertStatus
-from replica.errors import ClickHouseError, NetworkError
-from replica.server import DEFAULT_DATABASE
+from replica.api.commands import Command, CreateTable, InsertOptions, InsertStatus
+from replica.api.errors import ClickHouseError, NetworkError
+from replica.service.server import DEFAULT_DATABASE
 
 EXPECTED = "what the scenario expects"
 _LONGEST_WAIT_SECONDS = 3600

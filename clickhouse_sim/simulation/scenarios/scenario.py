@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from types import MappingProxyType
 
-from clickhouse_sim.simulation.errors import ScenarioError
+from clickhouse_sim.simulation.model.errors import ScenarioError
 
 OUTCOMES = ("stored", "queued", "duplicate", "not stored", "unknown", "done", "refused")
 

@@ -5,14 +5,16 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
-from clickhouse_sim.simulation.cluster import SimulatedCluster
-from clickhouse_sim.simulation.configurations import OLDER, STEPS_OF_AN_UPGRADE
 from clickhouse_sim.simulation.faults.destruction import Destruction
+from clickhouse_sim.simulation.harness.client import InsertClient
+from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
+from clickhouse_sim.simulation.harness.configurations import OLDER, STEPS_OF_AN_UPGRADE
+from clickhouse_sim.simulation.harness.seen_by_views import SeenByViews
+from clickhouse_sim.simulation.harness.views import draw_shape
 from clickhouse_sim.simulation.model.client_history import InsertHistory, PartitionHistory
-from clickhouse_sim.simulation.plans import Plan
+from clickhouse_sim.simulation.model.plans import Plan
+from clickhouse_sim.simulation.model.standard_table import DEFINITION, REPLICAS, TABLE
 from clickhouse_sim.simulation.properties.log_ledger import LogLedger
-from clickhouse_sim.simulation.standard_table import DEFINITION, REPLICAS, TABLE
-from clickhouse_sim.simulation.workloads.client import InsertClient
 from clickhouse_sim.simulation.workloads.inserts import ALL_QUORUMS, MOSTLY_NO_QUORUM, NO_QUORUM, insert_blocks
 from clickhouse_sim.simulation.workloads.membership import Membership
 from clickhouse_sim.simulation.workloads.operator import (
@@ -22,12 +24,10 @@ from clickhouse_sim.simulation.workloads.operator import (
 )
 from clickhouse_sim.simulation.workloads.partitions import SOURCE_BLOCK, SOURCE_TABLE, change_partitions, fill_source
 from clickhouse_sim.simulation.workloads.reads import read_now_and_again
-from clickhouse_sim.simulation.workloads.seen_by_views import SeenByViews
 from clickhouse_sim.simulation.workloads.view_changes import change_views
-from clickhouse_sim.simulation.workloads.views import draw_shape
-from replica.commands import CreateTable
-from replica.environment import Chance
-from replica.table_structure import TableStructure
+from replica.api.commands import CreateTable
+from replica.metadata.table_structure import TableStructure
+from replica.runtime.environment import Chance
 
 
 class Cast:

@@ -12,14 +12,14 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
+from clickhouse_sim.simulation.harness.client import InsertClient
 from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK, InsertHistory, Way, block_of
 from clickhouse_sim.simulation.model.client_history import keys_of as keys_of
 from clickhouse_sim.simulation.model.client_history import rows_of as rows_of
-from clickhouse_sim.simulation.workloads.client import InsertClient
-from replica.commands import BlockOutcome, InsertOptions, InsertStatus
+from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus
+from replica.api.errors import ClickHouseError, TooFewLiveReplicas
 from replica.dedup.tokens import SourceToken
-from replica.environment import Chance
-from replica.errors import ClickHouseError, TooFewLiveReplicas
+from replica.runtime.environment import Chance
 
 NO_QUORUM = (InsertOptions(),)
 MOSTLY_NO_QUORUM = (

@@ -11,14 +11,14 @@ import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from clickhouse_sim.simulation.cluster import SimulatedCluster
 from clickhouse_sim.simulation.faults.destruction import Destruction
-from clickhouse_sim.simulation.workloads.client import LONGEST_WAY_SECONDS, SimulatedClient
-from coordinator.tree import Node
-from replica.commands import CreateTable, DropReplica, DropTable, RestartReplica
-from replica.environment import Chance
-from replica.errors import ClickHouseError
-from replica.server import DEFAULT_DATABASE
+from clickhouse_sim.simulation.harness.client import LONGEST_WAY_SECONDS, SimulatedClient
+from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
+from coordinator.core.tree import Node
+from replica.api.commands import CreateTable, DropReplica, DropTable, RestartReplica
+from replica.api.errors import ClickHouseError
+from replica.runtime.environment import Chance
+from replica.service.server import DEFAULT_DATABASE
 
 
 @dataclass(frozen=True, slots=True)

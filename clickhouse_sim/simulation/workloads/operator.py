@@ -6,10 +6,10 @@ from __future__ import annotations
 import asyncio
 from itertools import product
 
-from clickhouse_sim.simulation.workloads.client import SimulatedClient
+from clickhouse_sim.simulation.harness.client import SimulatedClient
 from coordinator.api import NoNode, NotEmpty, Session
-from coordinator.local_service import LocalService
-from replica.commands import (
+from coordinator.clients.local_service import LocalService
+from replica.api.commands import (
     Action,
     AlterSettings,
     Command,
@@ -20,9 +20,9 @@ from replica.commands import (
     SyncMode,
     SyncReplica,
 )
-from replica.environment import Chance
-from replica.errors import ClickHouseError
-from replica.server import DEFAULT_DATABASE
+from replica.api.errors import ClickHouseError
+from replica.runtime.environment import Chance
+from replica.service.server import DEFAULT_DATABASE
 
 _WAYS = (
     OptimizeTable(DEFAULT_DATABASE, "t"),

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
+from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.model.client_history import PartitionHistory, block_of
 from clickhouse_sim.simulation.properties.log_ledger import LogContradiction, LogLedger
-from clickhouse_sim.simulation.workloads.client import SimulatedClient
-from replica.commands import (
+from replica.api.commands import (
     AttachPartition,
     DropPart,
     DropPartition,
@@ -17,9 +17,9 @@ from replica.commands import (
     PartitionCommand,
     ReplacePartition,
 )
-from replica.environment import Chance
-from replica.errors import ClickHouseError
-from replica.server import DEFAULT_DATABASE
+from replica.api.errors import ClickHouseError
+from replica.runtime.environment import Chance
+from replica.service.server import DEFAULT_DATABASE
 
 SOURCE_TABLE = "s"
 SOURCE_BLOCK = 1_000_000

@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
+from clickhouse_sim.simulation.harness.client import SimulatedClient
+from clickhouse_sim.simulation.model.standard_table import DEFINITION
 from clickhouse_sim.simulation.properties.plain.statements import Statement, Statements
-from clickhouse_sim.simulation.standard_table import DEFINITION
-from clickhouse_sim.simulation.workloads.client import SimulatedClient
-from replica.commands import (
+from replica.api.commands import (
     AlterSettings,
     AttachPartition,
     CreateTable,
@@ -20,9 +20,9 @@ from replica.commands import (
     OptimizeTable,
     PartitionCommand,
 )
-from replica.environment import Chance
-from replica.errors import ClickHouseError, NetworkError
-from replica.server import DEFAULT_DATABASE
+from replica.api.errors import ClickHouseError, NetworkError
+from replica.runtime.environment import Chance
+from replica.service.server import DEFAULT_DATABASE
 
 WINDOW = "non_replicated_deduplication_window"
 

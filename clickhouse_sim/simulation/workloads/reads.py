@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
-from clickhouse_sim.simulation.cluster import SimulatedCluster
+from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.model.client_history import InsertHistory
 from clickhouse_sim.simulation.properties.sequential_reads import check_sequential_read
-from replica.environment import Chance
-from replica.errors import ClickHouseError
+from replica.api.errors import ClickHouseError
+from replica.runtime.environment import Chance
 
 
 async def read_now_and_again(cluster: SimulatedCluster, chance: Chance, times: int, history: InsertHistory) -> None:

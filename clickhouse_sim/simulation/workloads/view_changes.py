@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 
-from clickhouse_sim.simulation.workloads.client import SimulatedClient
-from clickhouse_sim.simulation.workloads.seen_by_views import SeenByViews
-from clickhouse_sim.simulation.workloads.views import ViewShape
-from replica.commands import DropTable
-from replica.environment import Chance
-from replica.server import DEFAULT_DATABASE
+from clickhouse_sim.simulation.harness.client import SimulatedClient
+from clickhouse_sim.simulation.harness.seen_by_views import SeenByViews
+from clickhouse_sim.simulation.harness.views import ViewShape
+from replica.api.commands import DropTable
+from replica.runtime.environment import Chance
+from replica.service.server import DEFAULT_DATABASE
 
 
 async def change_views(

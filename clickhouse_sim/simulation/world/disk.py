@@ -10,8 +10,8 @@ from typing import TypeVar
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.trace import Trace, fingerprint
-from replica.environment import Chance
-from replica.errors import BadArguments
+from replica.api.errors import BadArguments
+from replica.runtime.environment import Chance
 
 T = TypeVar("T")
 

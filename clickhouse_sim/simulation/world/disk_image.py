@@ -14,8 +14,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from replica.environment import Chance
-from replica.errors import BadArguments
+from replica.api.errors import BadArguments
+from replica.runtime.environment import Chance
 from replica.storage.disk import check_names, path_steps
 
 

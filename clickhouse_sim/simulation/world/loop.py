@@ -30,8 +30,8 @@ from contextlib import closing, contextmanager
 from contextvars import Context, copy_context
 from typing import Any, NoReturn, TypeVar, TypeVarTuple, cast
 
-from clickhouse_sim.interrupts import interrupt_deferred
 from clickhouse_sim.simulation.world.tape import Tape
+from clickhouse_sim.terminal.interrupts import interrupt_deferred
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")

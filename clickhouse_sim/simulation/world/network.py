@@ -15,10 +15,10 @@ from fnmatch import fnmatchcase
 from clickhouse_sim.simulation.world.gate import Gate, context_of
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.trace import Trace, fingerprint
-from coordinator import requests as ask
-from coordinator.delivery import Message
-from replica.environment import Chance
-from replica.errors import ClickHouseError, NetworkError, error_from_json
+from coordinator.clients.delivery import Message
+from coordinator.core import requests as ask
+from replica.api.errors import ClickHouseError, NetworkError, error_from_json
+from replica.runtime.environment import Chance
 
 Answer = Callable[[bytes], Awaitable[bytes]]
 
@@ -243,7 +243,7 @@ class Network:
 
 
 class Link:
-    """The way between two machines during a life of the first; fits `coordinator.delivery.Delivery`."""
+    """The way between two machines during a life of the first; fits `coordinator.clients.delivery.Delivery`."""
 
     def __init__(self, network: Network, one: str, other: str, gate: Gate) -> None:
         self._network = network

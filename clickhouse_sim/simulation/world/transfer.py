@@ -9,8 +9,8 @@ import struct
 from clickhouse_sim.simulation.world.ailments import Ailments
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.network import Network
-from replica.environment import PartFiles, PartRequest, PartSource
-from replica.errors import NetworkError
+from replica.api.errors import NetworkError
+from replica.runtime.environment import PartFiles, PartRequest, PartSource
 
 _PORT = 9009
 

@@ -9,7 +9,7 @@ from typing import TypeVar
 from clickhouse_sim.simulation.world.ailments import Ailments
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.trace import Trace
-from replica.environment import Chance
+from replica.runtime.environment import Chance
 
 T = TypeVar("T")
 

@@ -24,10 +24,10 @@ from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.trace import Trace
 from clickhouse_sim.simulation.world.transfer import SimulatedTransfer
 from clickhouse_sim.simulation.world.workers import SimulatedWorkers
-from coordinator.local_client import LocalCoordinator
-from coordinator.local_service import Exchange, LocalService
-from coordinator.processor import Transaction
-from replica.environment import Environment, QueryEngine
+from coordinator.clients.local_client import LocalCoordinator
+from coordinator.clients.local_service import Exchange, LocalService
+from coordinator.core.processor import Transaction
+from replica.runtime.environment import Environment, QueryEngine
 from replica.storage.part_codec import ArrowCodec
 
 COORDINATOR = "coordinator"

@@ -11,9 +11,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from replica.dedup.pieces import Piece
-from replica.errors import TypeMismatch
-from replica.quoting import backquote_if_needed
+from replica.api.errors import TypeMismatch
+from replica.hashing.chunks import Piece
+from replica.protocol.quoting import backquote_if_needed
 from replica.schema.types.conversions import is_text, plain
 from replica.schema.types.data_type import Conversion, DataType, Kind, null_map, with_length_before
 from replica.schema.types.nested_text import NestedText

@@ -17,7 +17,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from replica.dedup.pieces import Bits, Piece, zeros
+from replica.hashing.chunks import Bits, Piece, zeros
 from replica.schema.types.nested_text import NestedText
 
 Conversion: TypeAlias = Callable[[pa.Array], pa.Array]

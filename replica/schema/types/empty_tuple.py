@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import pyarrow as pa
 
-from replica.dedup.pieces import Piece
+from replica.hashing.chunks import Piece
 from replica.schema.types.conversions import each, is_text
 from replica.schema.types.data_type import Conversion, DataType, Kind
 from replica.schema.types.nested_text import NestedText

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 import pyarrow as pa
 
-from replica.errors import (
+from replica.api.errors import (
     ArgumentOutOfBound,
     BadArguments,
     DuplicateColumn,
@@ -24,7 +24,7 @@ from replica.errors import (
     UnknownAggregateFunction,
     UnknownType,
 )
-from replica.quoting import backquote_if_needed, did_you_mean
+from replica.protocol.quoting import backquote_if_needed, did_you_mean
 from replica.schema.types.containers import Array, Map, Tuple
 from replica.schema.types.data_type import DataType, Kind
 from replica.schema.types.empty_tuple import EmptyTuple

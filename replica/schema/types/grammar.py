@@ -6,8 +6,8 @@ import re
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from replica.errors import CannotParseText, UnknownType
-from replica.quoting import unescape
+from replica.api.errors import CannotParseText, UnknownType
+from replica.protocol.quoting import unescape
 
 _TOKEN = re.compile(
     r"\s*(?:(?P<word>[A-Za-z_]\w*)|(?P<number>-?\d+)|'(?P<string>(?:[^'\\]|\\.|'')*+)'|`(?P<name>(?:[^`\\]|\\.)*+)`"

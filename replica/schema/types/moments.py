@@ -11,7 +11,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from replica.quoting import string_literal
+from replica.protocol.quoting import string_literal
 from replica.schema.types.conversions import (
     ENDS_WITH_ZONE,
     OutOfRange,

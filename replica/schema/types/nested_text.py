@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 
-from replica.quoting import literal_bytes
+from replica.protocol.quoting import literal_bytes
 
 _SPACE = re.compile(r"\s*")
 _QUOTED = re.compile(r"'((?:[^'\\]|\\.|'')*+)'", re.DOTALL)

@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from replica.dedup.pieces import Bits, Piece, WithNulls
+from replica.hashing.chunks import Bits, Piece, WithNulls
 from replica.schema.types.conversions import (
     WHOLE_NUMBER,
     OutOfRange,

@@ -18,8 +18,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from replica.dedup.pieces import Piece
-from replica.quoting import STAND_IN, string_literal
+from replica.hashing.chunks import Piece
+from replica.protocol.quoting import STAND_IN, string_literal
 from replica.schema.types.conversions import OutOfRange, each, is_text, text_of, within
 from replica.schema.types.data_type import Conversion, DataType, Kind, fixed_bytes, with_length_before
 from replica.schema.types.numbers import FixedWidth, Numeric

@@ -11,7 +11,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from replica.dedup.pieces import Piece
+from replica.hashing.chunks import Piece
 from replica.schema.types.data_type import Conversion, DataType, Kind, null_map
 from replica.schema.types.nested_text import NestedText
 

@@ -22,7 +22,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from clickhouse_sim.cli.main import main
-from clickhouse_sim.cli.output_formats import FORMATS
+from clickhouse_sim.cli.output.output_formats import FORMATS
 from clickhouse_sim.ingest.partition_log import (
     AckItem,
     BadRequest,

@@ -17,7 +17,6 @@ from clickhouse_sim.ingest.gateway import (
     Routed,
     deliver,
 )
-from clickhouse_sim.simulation.errors import DidNotConverge
 from clickhouse_sim.simulation.ingest.dedupe_scenario import (
     DURABLE,
     FULL,
@@ -26,6 +25,7 @@ from clickhouse_sim.simulation.ingest.dedupe_scenario import (
     SimulatedLedger,
     simulate_dedupe,
 )
+from clickhouse_sim.simulation.model.errors import DidNotConverge
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 
 SEEDS = range(40)

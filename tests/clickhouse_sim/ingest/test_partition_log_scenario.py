@@ -13,7 +13,6 @@ from clickhouse_sim.ingest.partition_log.cache import VerificationCache
 from clickhouse_sim.ingest.partition_log.fusion import Fused
 from clickhouse_sim.ingest.partition_log.hash_blocks import HashBlocks
 from clickhouse_sim.ingest.partition_log.storage import Hydration
-from clickhouse_sim.simulation.errors import DidNotConverge
 from clickhouse_sim.simulation.ingest import partition_log_properties as properties
 from clickhouse_sim.simulation.ingest.judged_log import JudgedLog
 from clickhouse_sim.simulation.ingest.partition_log_properties import WatchedStorage, WatchedTransaction
@@ -24,6 +23,7 @@ from clickhouse_sim.simulation.ingest.partition_log_scenario import (
     PartitionLogPlan,
     simulate_partition_log,
 )
+from clickhouse_sim.simulation.model.errors import DidNotConverge
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 
 SEEDS = range(25)

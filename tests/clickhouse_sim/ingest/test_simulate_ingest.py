@@ -13,10 +13,10 @@ from clickhouse_sim.cli.main import main
 from clickhouse_sim.ingest.gateway import DedupeGateway
 from clickhouse_sim.ingest.gateway.window_memory import WindowMemory
 from clickhouse_sim.ingest.partition_log import PartitionLog, consume
-from clickhouse_sim.simulation.plays import ALL_PLANS
-from clickhouse_sim.simulation.reports.recording import Recording
+from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.reports.verdict import judge
-from clickhouse_sim.simulation.standard_table import TABLE
+from clickhouse_sim.simulation.runners.registry import ALL_PLANS
 
 NAMES = ("dedupe", "partition-log")
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.plain.log_book import LogBook
 from clickhouse_sim.simulation.properties.plain.parts_book import PartsBook
-from replica.part_name import PartName
+from replica.protocol.part_name import PartName
 
 NAME = "a block number of a plain table is new"
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.plain.log_book import LogBook
-from replica.commands import InsertStatus, PartOutcome
+from replica.api.commands import InsertStatus, PartOutcome
 
 NAME = "a duplicate in a plain table has an original"
 

@@ -19,8 +19,8 @@ from clickhouse_sim.simulation.properties.plain.parts_are_disjoint import check_
 from clickhouse_sim.simulation.properties.plain.parts_book import Keys, PartsBook
 from clickhouse_sim.simulation.properties.plain.statements import Statement, Statements
 from clickhouse_sim.simulation.world.disk_image import DiskImage
-from replica.commands import BlockOutcome, InsertStatus, PartOutcome
-from replica.part_name import PartName
+from replica.api.commands import BlockOutcome, InsertStatus, PartOutcome
+from replica.protocol.part_name import PartName
 from replica.storage.file_names import DETACHED
 
 

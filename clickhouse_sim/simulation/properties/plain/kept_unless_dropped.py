@@ -11,8 +11,8 @@ from collections.abc import Iterable
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.plain.parts_book import Copy, Keys, PartsBook
 from clickhouse_sim.simulation.properties.plain.statements import Statement, Statements
-from replica.commands import DropPart, DropPartition
-from replica.part_name import PartName
+from replica.api.commands import DropPart, DropPartition
+from replica.protocol.part_name import PartName
 
 NAME = "what a plain table acknowledged is kept, unless dropped"
 

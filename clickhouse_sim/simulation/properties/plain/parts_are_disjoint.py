@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.plain.parts_book import PartsBook, keys_of
-from replica.part_name import PartName
+from replica.protocol.part_name import PartName
 
 NAME = "a plain table's parts are disjoint"
 

@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from clickhouse_sim.simulation.world.disk_image import DiskImage
-from replica.environment import PartFiles
-from replica.part_name import PartName
-from replica.part_set import PartSet
+from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartSet
+from replica.runtime.environment import PartFiles
 from replica.storage.file_names import DETACHED
 from replica.storage.part_codec import ArrowCodec
 from replica.storage.part_files import read_part

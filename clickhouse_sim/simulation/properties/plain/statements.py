@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from replica.commands import AttachPartition, DropDetached, DropPart, DropPartition, PartitionCommand
-from replica.part_name import PartName
+from replica.api.commands import AttachPartition, DropDetached, DropPart, DropPartition, PartitionCommand
+from replica.protocol.part_name import PartName
 
 # The longest that a question is on its way, and more.
 _LATEST_ARRIVAL_SECONDS = 15

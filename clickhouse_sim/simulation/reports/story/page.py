@@ -7,10 +7,10 @@ import json
 from importlib.resources import files
 from typing import Any
 
-from clickhouse_sim.simulation.reports.recording import EntryLife, Event, Operation, Recording
+from clickhouse_sim.simulation.harness.recording import EntryLife, Event, Operation, Recording
 from clickhouse_sim.simulation.reports.story.path import path_to
 from clickhouse_sim.simulation.world.marks import Mark
-from replica.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType
+from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType
 
 _HERE = files("clickhouse_sim.simulation.reports.story")
 _LANE_MARKS = (

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 
-from clickhouse_sim.simulation.reports.recording import Event
+from clickhouse_sim.simulation.harness.recording import Event
 from clickhouse_sim.simulation.world.marks import Mark
 
 _NAMES = re.compile(

@@ -1,0 +1,1 @@
+"""Command bodies, imported only when a command runs."""

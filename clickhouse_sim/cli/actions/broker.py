@@ -1,0 +1,146 @@
+"""What the commands of `chsim broker` do."""
+
+from __future__ import annotations
+
+import json
+from codecs import BOM_UTF8
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from clickhouse_sim.cli.output.listing import Listing
+from clickhouse_sim.cli.output.messages import narrate
+from clickhouse_sim.cli.output.render import Renderer
+from clickhouse_sim.cli.output.values import shown
+from clickhouse_sim.ingest.json_reasons import why_no_json
+from clickhouse_sim.ingest.partition_log.client import BrokerClient
+from clickhouse_sim.ingest.partition_log.messages import AckItem, AckStatus, PushItem, PushStatus
+from clickhouse_sim.ingest.partition_log.validation import (
+    LARGEST_BODY,
+    check_fields,
+    check_items,
+    check_payload,
+    kept_float,
+)
+from clickhouse_sim.ingest.partition_log.wire import push_items, push_size
+from clickhouse_sim.terminal.standard_streams import standard_input
+from replica.api.errors import CannotParseText
+
+_STDIN = Path("-")
+_MESSAGES_AT_ONCE = 1000
+_BYTES_AT_ONCE = 8 << 20
+_LARGEST_MESSAGE = LARGEST_BODY - len('{"items": []}')
+_FIELDS = ("transactionId", "payload", "partition")
+_NOTHING_TO_POP = (
+    "Nothing to pop now from {}: nothing is left for the group, or another consumer of it leases the partition, or"
+    " nobody has pushed to a queue of this name."
+)
+
+
+def push(url: str, queue: str, partition: str, source: Path, renderer: Renderer) -> None:
+    """Send the lines of a file, and tell what became of each.
+
+    Raises CannotParseText, naming the line, before anything is sent.
+    """
+    content = (standard_input() if source == _STDIN else source.open("rb")).read()
+    lines = content.removeprefix(BOM_UTF8).split(b"\n")
+    messages = [_message(queue, partition, line, number) for number, line in enumerate(lines, 1) if line.strip()]
+    with BrokerClient(url) as client, renderer.records() as tell:
+        for batch in _batches(messages):
+            for item, receipt in zip(batch, client.push(batch), strict=True):
+                values = {
+                    "status": receipt.status.value,
+                    "transactionId": item.transaction_id,
+                    "partition": item.partition,
+                    "offset": receipt.offset,
+                    "messageId": receipt.message_id,
+                }
+                of = " of" if receipt.status is PushStatus.DUPLICATE else ""
+                where = f"{item.partition}/{receipt.offset}"
+                tell(values, f"{shown(item.transaction_id)}  {receipt.status}{of} {where}  {receipt.message_id}")
+
+
+def pop(url: str, queue: str, partition: str | None, group: str, batch: int, lease: int, renderer: Renderer) -> None:
+    """Show the messages."""
+    with BrokerClient(url) as client:
+        popped = client.pop(queue, partition, group=group, batch=batch, lease_seconds=lease)
+    as_json = renderer.format in ("json", "jsonl")
+    payloads = [
+        each.payload if as_json else json.dumps(each.payload, ensure_ascii=False) for each in popped.deliveries
+    ]
+    rows = [
+        [popped.partition, each.offset, each.transaction_id, payload, each.message_id]
+        for each, payload in zip(popped.deliveries, payloads, strict=True)
+    ]
+    columns = ["partition", "offset", "transactionId", "payload", "messageId"]
+    renderer.listing(Listing(columns, rows, spare=["messageId"], when_empty=_NOTHING_TO_POP.format(shown(queue))))
+
+
+def ack(url: str, queue: str, partition: str, group: str, transaction_ids: Sequence[str], renderer: Renderer) -> bool:
+    """Show what became of each; whether the group is done with them all."""
+    items = [AckItem(queue, id, partition, group) for id in transaction_ids]
+    with BrokerClient(url) as client, renderer.records() as tell:
+        statuses = client.ack(items)
+        for id, status in zip(transaction_ids, statuses, strict=True):
+            tell({"transactionId": id, "status": status.value}, f"{shown(id)}  {status.value}")
+    if AckStatus.UNKNOWN in statuses:
+        narrate(f"Unknown is what partition {shown(partition)} of {shown(queue)} does not hold: see --partition.")
+    if AckStatus.NOT_DELIVERED in statuses:
+        narrate(f"What was not delivered to group {shown(group)} cannot be acknowledged: see chsim broker pop.")
+    return all(status.is_done for status in statuses)
+
+
+def configure(url: str, queue: str, dedup_window: int, retention: int, renderer: Renderer) -> None:
+    """Replace the options, and tell what they are now."""
+    with BrokerClient(url) as client:
+        options = client.configure(queue, dedupWindowSeconds=dedup_window, retentionSeconds=retention)
+    window, kept = options.dedup_window_seconds, options.retention_seconds
+    values = {"queue": queue, "dedupWindowSeconds": window, "retentionSeconds": kept}
+    deduplication = f"deduplicates for {window} s" if window else "does not deduplicate"
+    renderer.record(values, f"{queue} {deduplication}, keeps messages {f'for {kept} s' if kept else 'for ever'}.")
+
+
+def stats(url: str, renderer: Renderer) -> None:
+    """One row a count; those of the cache begin with `cache.`."""
+    with BrokerClient(url) as client:
+        counts = client.stats()
+    cache = counts.pop("cache") or {}
+    rows: list[list[Any]] = [[name, count] for name, count in counts.items()]
+    rows += [[f"cache.{name}", count] for name, count in cache.items()]
+    renderer.listing(Listing(["count", "value"], rows))
+
+
+def _message(queue: str, partition: str, line: bytes, number: int) -> tuple[PushItem, int]:
+    """A line's message, and the bytes that it takes of a request."""
+    try:
+        document = json.loads(line.decode("utf-8", "surrogateescape"), parse_float=kept_float)
+        if not isinstance(document, dict):
+            raise ValueError("it is no object")
+        check_fields("items[0]", document, _FIELDS)
+        (item,) = push_items({"items": [{"queue": queue, "partition": partition, **document}]})
+        check_items([item])
+        check_payload("items[0].payload", item.payload)
+        size = push_size(item)
+    except (ValueError, RecursionError) as problem:
+        why = why_no_json(problem).replace("items[0]", "it").replace("it.", "")
+        raise CannotParseText(f"Line {number} is no message: {why}") from None
+    if size > _LARGEST_MESSAGE:
+        raise CannotParseText(
+            f"Line {number} takes {size:,} bytes of a request, of which the broker takes {LARGEST_BODY:,}. "
+            "Nothing was sent."
+        )
+    return item, size
+
+
+def _batches(messages: Sequence[tuple[PushItem, int]]) -> Iterator[Sequence[PushItem]]:
+    """In requests of a size that is answered soon; a larger message goes alone."""
+    batch: list[PushItem] = []
+    bytes_of_batch = 0
+    for item, size in messages:
+        if batch and (len(batch) == _MESSAGES_AT_ONCE or bytes_of_batch + size > _BYTES_AT_ONCE):
+            yield batch
+            batch, bytes_of_batch = [], 0
+        batch.append(item)
+        bytes_of_batch += size
+    if batch:
+        yield batch

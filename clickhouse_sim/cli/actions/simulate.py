@@ -1,0 +1,221 @@
+"""What the commands of `simulate` do: play, record, and say how it ended."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+import click
+
+from clickhouse_sim.cli.output.messages import counted, narrate
+from clickhouse_sim.cli.output.render import Renderer
+from clickhouse_sim.cli.output.simulation_reports import (
+    compared_lines,
+    compared_values,
+    other_way,
+    sentences,
+    shrunk_lines,
+    shrunk_values,
+)
+from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.model.errors import ScenarioError
+from clickhouse_sim.simulation.model.standard_table import TABLE
+from clickhouse_sim.simulation.reports.batch import judge_seeds, silence
+from clickhouse_sim.simulation.reports.replay import replay as replayed
+from clickhouse_sim.simulation.reports.run_folder import RecordedRun, read_run, replay_command, write_run
+from clickhouse_sim.simulation.reports.shrink import Shrinker
+from clickhouse_sim.simulation.reports.verdict import Ending, Verdict, judge, judged
+from clickhouse_sim.simulation.runners.registry import ALL_PLANS
+from clickhouse_sim.simulation.scenarios.play import play_scenario
+from clickhouse_sim.simulation.scenarios.scenario import Scenario
+from clickhouse_sim.simulation.world.tape import Draw, Tape
+from clickhouse_sim.simulation.world.trace import first_difference
+
+
+def one_seed(seed: int, plan_name: str, runs: Path, renderer: Renderer) -> int:
+    """Play and record one history; the exit code."""
+    verdict, folder = _record(seed, plan_name, Tape(seed), runs)
+    renderer.record(_values(seed, verdict, folder), _sentence(f"seed {seed}", verdict))
+    _tell_more(verdict, folder)
+    return verdict.ending.exit_code
+
+
+def many_seeds(seeds: range, plan_name: str, jobs: int, runs: Path, renderer: Renderer) -> int:
+    """Play many histories, record those that fail; the exit code is that of the worst."""
+    failures: list[Verdict] = []
+    sometimes: Counter[str] = Counter()
+    played, begun = 0, time.monotonic()
+    try:
+        with renderer.records() as tell:
+            for played, (seed, verdict) in enumerate(judge_seeds(seeds, plan_name, jobs), start=1):
+                if verdict.ending is not Ending.HELD:
+                    failures.append(verdict)
+                    recorded, folder = _record(seed, plan_name, Tape(seed), runs)
+                    tell(_values(seed, verdict, folder), _sentence(f"seed {seed}", verdict))
+                    narrate(f"  {replay_command(folder)}")
+                    verdict = recorded
+                if verdict.report is not None:
+                    sometimes.update(verdict.report.sometimes)
+                if played % 50 == 0:
+                    rate = played / (time.monotonic() - begun)
+                    narrate(f"{played} of {len(seeds)} seeds, {len(failures)} failed, {rate:.1f} a second")
+    finally:
+        narrate(f"{counted(played, 'seed')}, {len(failures)} failed")
+        _tell_sometimes(sometimes)
+    return _worst(failures)
+
+
+def scenario(file: Path, accept: bool, runs: Path) -> int:
+    """Play a scripted story and print its transcript; the exit code. Raises ScenarioError, OSError."""
+    story = Scenario.parse(_text_of(file))
+    silence()
+    recording, tape = _recording(), Tape.replaying(())
+    transcript: list[str] = []
+
+    def tell(line: str) -> None:
+        transcript.append(line)
+        click.echo(line)
+
+    verdict = judged(lambda: play_scenario(story, tell, recording, tape), recording)
+    golden = file.with_suffix(".golden")
+    if accept and verdict.ending is Ending.HELD:
+        golden.write_text("".join(f"{line}\n" for line in transcript), "utf-8")
+        narrate(f"Written: {golden}")
+    elif verdict.ending is Ending.HELD and golden.exists():
+        verdict = _compared(transcript, golden.read_text("utf-8").splitlines(), golden)
+    folder = _new_folder(runs, file.stem)
+    write_run(folder, story.title, None, tape, verdict, recording)
+    narrate(_sentence(story.title, verdict))
+    narrate(f"Story: {folder / 'story.html'}   events: {folder / 'events.log'}")
+    return verdict.ending.exit_code
+
+
+def _text_of(file: Path) -> str:
+    try:
+        return file.read_text("utf-8")
+    except UnicodeDecodeError as problem:
+        raise ScenarioError(f"{file} is no text: {problem}") from problem
+
+
+def _compared(transcript: list[str], golden: list[str], file: Path) -> Verdict:
+    difference = first_difference(transcript, golden)
+    if difference is None:
+        return Verdict(Ending.HELD)
+    where = f"line {difference.position + 1} of {file}"
+    message = f"{where} is {difference.other!r}, the transcript has {difference.one!r}"
+    return Verdict(Ending.BROKEN, "the transcript is the golden one", message)
+
+
+def replay(folder: Path, renderer: Renderer) -> int:
+    """Play a run from its tape: its own exit code where everything happens as it did, else that of undecided."""
+    run = read_run(folder)
+    silence()
+    again = replayed(run)
+    verdict = again.verdict if again.is_identical else Verdict(Ending.UNDECIDED, message=other_way(again))
+    said = [_sentence(f"seed {run.seed}", verdict), *(f"  {line}" for line in compared_lines(again))]
+    renderer.record(_values(run.seed, verdict, folder) | compared_values(again), "\n".join(said))
+    return verdict.ending.exit_code
+
+
+def shrink(folder: Path, histories: int, runs: Path, renderer: Renderer) -> int:
+    """Shrink the tape of a run that failed, and record the simpler one."""
+    run = read_run(folder)
+    if run.verdict.ending is Ending.HELD:
+        narrate("Nothing is to shrink: all properties held in this run.")
+        return Ending.HELD.exit_code
+    silence()
+    if _failing(run, run.draws) is None:
+        return _does_not_fail(run, folder, renderer)
+    shrinker = Shrinker(run.draws, lambda draws: _failing(run, draws), histories)
+    before = shrinker.cost
+    shrinker.run()
+    verdict, shrunk = _record(run.seed, run.plan_name, Tape.replaying(shrinker.best), runs)
+    said = [_sentence(f"seed {run.seed}", verdict), *(f"  {line}" for line in shrunk_lines(before, shrinker))]
+    renderer.record(_values(run.seed, verdict, shrunk) | shrunk_values(before, shrinker), "\n".join(said))
+    _tell_more(verdict, shrunk)
+    return verdict.ending.exit_code
+
+
+def _does_not_fail(run: RecordedRun, folder: Path, renderer: Renderer) -> int:
+    """The tape itself must fail as it did, or a simpler one would be simpler than nothing."""
+    verdict = Verdict(
+        Ending.UNDECIDED,
+        message="nothing is to shrink: the run does not fail any more as it was recorded. What is other now is told "
+        f"by: {replay_command(folder)}",
+    )
+    renderer.record(_values(run.seed, verdict, folder), _sentence(f"seed {run.seed}", verdict))
+    return verdict.ending.exit_code
+
+
+def _failing(run: RecordedRun, draws: Sequence[Draw]) -> Sequence[Draw] | None:
+    """Fits `shrink.Play`."""
+    tape = Tape.replaying(draws)
+    return tape.draws if judge(run.seed, run.plan, tape=tape).is_same_failure(run.verdict) else None
+
+
+def _record(seed: int, plan_name: str, tape: Tape, runs: Path) -> tuple[Verdict, Path]:
+    silence()
+    recording = _recording()
+    verdict = judge(seed, ALL_PLANS[plan_name], tape=tape, recording=recording)
+    folder = _new_folder(runs, seed)
+    write_run(folder, f"seed {seed}", (seed, plan_name), tape, verdict, recording)
+    return verdict, folder
+
+
+def _recording() -> Recording:
+    return Recording(TABLE)
+
+
+def _new_folder(runs: Path, what: int | str) -> Path:
+    """A folder of its own also for two runs of one second. Raises UsageError where there can be none."""
+    try:
+        runs.mkdir(parents=True, exist_ok=True)
+    except OSError as problem:
+        raise click.UsageError(f"{runs}: {problem.strerror}; name another folder with --runs.") from None
+    name = f"{time.strftime('%Y%m%d-%H%M%S')}-{what}"
+    taken = 1
+    while (folder := runs / (name if taken == 1 else f"{name}-{taken}")).exists():
+        taken += 1
+    return folder
+
+
+def _worst(verdicts: Iterable[Verdict]) -> int:
+    """A broken property counts most, then what did not converge, then what is undecided."""
+    order = (Ending.BROKEN, Ending.DID_NOT_CONVERGE, Ending.UNDECIDED)
+    endings = {verdict.ending for verdict in verdicts}
+    return next((ending.exit_code for ending in order if ending in endings), 0)
+
+
+def _tell_sometimes(counts: Counter[str]) -> None:
+    """What was reached, most often first, and what never was."""
+    reached = [f"{count} × {state}" for state, count in counts.most_common() if count]
+    narrate(f"Reached: {', '.join(reached) or 'nothing'}")
+    if never := [state for state, count in counts.items() if not count]:
+        narrate(f"Never reached: {', '.join(never)}")
+
+
+def _values(seed: int, verdict: Verdict, folder: Path) -> dict[str, object]:
+    return {
+        "seed": seed,
+        "ending": str(verdict.ending),
+        "property": verdict.property,
+        "message": verdict.message,
+        "run": str(folder),
+    }
+
+
+def _sentence(what: str, verdict: Verdict) -> str:
+    about = ": ".join(filter(None, (verdict.property, verdict.message)))
+    return f"{what}: {verdict.ending}" + (f"\n  {about}" if about else "")
+
+
+def _tell_more(verdict: Verdict, folder: Path) -> None:
+    report = verdict.report
+    if report is not None:
+        for sentence in sentences(report):
+            narrate(sentence)
+        _tell_sometimes(Counter(report.sometimes))
+    narrate(f"Story: {folder / 'story.html'}   events: {folder / 'events.log'}")
+    narrate(f"Replay: {replay_command(folder)}")

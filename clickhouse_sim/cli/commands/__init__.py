@@ -1,0 +1,1 @@
+"""Declarations of commands and options."""

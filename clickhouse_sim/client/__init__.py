@@ -1,0 +1,1 @@
+"""The client of a replica's Flight endpoint."""

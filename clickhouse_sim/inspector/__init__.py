@@ -1,0 +1,1 @@
+"""Reading the znodes of a chsim or ClickHouse cluster."""

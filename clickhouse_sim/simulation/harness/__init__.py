@@ -1,0 +1,1 @@
+"""The simulated cluster, its clients and the recording of a run."""

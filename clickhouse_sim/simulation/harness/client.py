@@ -1,0 +1,233 @@
+"""A client of simulated servers, and the door that answers it: what they say crosses the network as bytes."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, Protocol
+
+import pyarrow as pa
+
+from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.world.ailments import Habits
+from clickhouse_sim.simulation.world.network import Answer, Network
+from replica.api.commands import BlockOutcome, Command, InsertOptions, InsertStatus, from_json, to_json
+from replica.api.errors import BadArguments, ClickHouseError, NetworkError
+from replica.dedup.tokens import SourceToken
+from replica.runtime.environment import Chance
+from replica.service.server import DEFAULT_DATABASE, Server
+
+LONGEST_WAY_SECONDS = 15
+"""A message is never longer on its way: a statement that was not answered has come by then, or never will."""
+
+_PORT = 9000
+_PATIENCE = tuple(milliseconds / 1000 for milliseconds in (*range(1, 40), *range(40, 200, 5), 1000))
+
+
+def door_of(replica: str) -> str:
+    """The address at which a replica answers clients."""
+    return f"{replica}:{_PORT}"
+
+
+Answered = Callable[[InsertOptions, BlockOutcome], None]
+"""Is told of an insert at the moment when it is answered: what it asked for, and its outcome."""
+
+
+def answer_with(server: Server, answered: Answered = lambda options, outcome: None) -> Answer:
+    """What a server's door does with a question. Errors cross as the network carries them."""
+
+    async def answer(question: bytes) -> bytes:
+        header, _, payload = question.partition(b"\n")
+        record = json.loads(header)
+        match record["what"]:
+            case "execute":
+                return json.dumps(await server.execute(from_json(record["command"]))).encode()
+            case "insert":
+                options = from_json(record["options"])
+                number = record["source_number"]
+                assert isinstance(options, InsertOptions)
+                outcome = await server.insert(DEFAULT_DATABASE, record["table"], options, number, _to_table(payload))
+                answered(options, outcome)
+                return to_json(outcome).encode()
+            case "insert together":
+                tokens = [SourceToken(rows, by_user) for rows, by_user in record["tokens"]]
+                options = InsertOptions()
+                outcome = await server.insert_together(
+                    DEFAULT_DATABASE, record["table"], options, tokens, _to_table(payload)
+                )
+                answered(options, outcome)
+                return to_json(outcome).encode()
+            case "select":
+                rows = await server.scan(DEFAULT_DATABASE, record["table"], ["k"], sequential_consistency=True)
+                return _to_bytes(rows)
+            case unknown:
+                raise BadArguments(f"a simulated server is not asked to {unknown}")
+
+    return answer
+
+
+class InsertClient(Protocol):
+    """Who inserts blocks; see `SimulatedClient`."""
+
+    async def insert(
+        self, replica: str, table: str, options: InsertOptions, block: pa.Table, source_number: int = 0
+    ) -> BlockOutcome: ...
+
+    async def insert_together(
+        self, replica: str, table: str, tokens: Sequence[SourceToken], block: pa.Table
+    ) -> BlockOutcome: ...
+
+
+def cut_short(answer: Answer, chance: Chance, habits: Habits) -> Answer:
+    """The same door, where clients may hang up: then the answering is cancelled after a drawn time."""
+
+    async def answer_while_they_wait(question: bytes) -> bytes:
+        if not habits.hangs_up:
+            return await answer(question)
+        seconds = chance.choose("a client hangs up after", _PATIENCE)
+        try:
+            async with asyncio.timeout(seconds):
+                return await answer(question)
+        except TimeoutError:
+            raise NetworkError(f"the client has hung up after {seconds:g} s") from None
+
+    return answer_while_they_wait
+
+
+class SimulatedClient:
+    """One client machine; every question has a deadline, after which its outcome is not known.
+
+    Inserts follow the `habits` of clients.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        network: Network,
+        deadline_seconds: float,
+        habits: Habits,
+        recording: Recording | None = None,
+    ) -> None:
+        self.name = name
+        self._network = network
+        self._deadline_seconds = deadline_seconds
+        self._habits = habits
+        self._recording = recording
+
+    async def execute(self, replica: str, command: Command) -> None:
+        """Raises ClickHouseError; NetworkError when no answer came in time."""
+        with self._recorded(replica, json.loads(to_json(command))):
+            await self._ask(replica, {"what": "execute", "command": to_json(command)}, b"", self._deadline_seconds)
+
+    async def execute_until_done(self, replica: str, command: Command) -> None:
+        """After a failure it is asked for once more, at a time when the one before cannot come any more."""
+        while True:
+            try:
+                await self.execute(replica, command)
+                return
+            except ClickHouseError:
+                await asyncio.sleep(LONGEST_WAY_SECONDS)
+
+    async def settled_keys(self, replica: str, table: str) -> list[int]:
+        """`SELECT k` with `select_sequential_consistency`. Raises as `execute`."""
+        asked = {"what": "select", "table": table}
+        with self._recorded(replica, asked) as answered:
+            rows = _to_table(await self._ask(replica, asked, b"", self._deadline_seconds))
+            answered("ok", f"{rows.num_rows} rows")
+            return list(rows.column("k").to_pylist())
+
+    async def insert(
+        self, replica: str, table: str, options: InsertOptions, block: pa.Table, source_number: int = 0
+    ) -> BlockOutcome:
+        """Raises ClickHouseError; NetworkError when no answer came in time: the block may be stored or not."""
+        header = {"what": "insert", "table": table, "options": to_json(options), "source_number": source_number}
+        return await self._outcome(replica, header, block)
+
+    async def insert_together(
+        self, replica: str, table: str, tokens: Sequence[SourceToken], block: pa.Table
+    ) -> BlockOutcome:
+        """Several inserts in one block, each with its token; raises as `insert`."""
+        listed = [(token.rows, token.by_user) for token in tokens]
+        header = {"what": "insert together", "table": table, "tokens": listed}
+        return await self._outcome(replica, header, block)
+
+    async def _outcome(self, replica: str, header: dict[str, Any], block: pa.Table) -> BlockOutcome:
+        told = {"what": "insert", "into": header["table"], "rows": str(_ends(block))}
+        with self._recorded(replica, told) as answered:
+            deadline = min(self._deadline_seconds, self._habits.patience_seconds)
+            times = 1 + self._habits.sends_twice
+            outcome = from_json(await self._ask(replica, header, _to_bytes(block), deadline, times))
+            assert isinstance(outcome, BlockOutcome)
+            answered(*_verdict(outcome))
+            return outcome
+
+    async def _ask(
+        self, replica: str, header: dict[str, Any], payload: bytes, deadline_seconds: float, times: int = 1
+    ) -> bytes:
+        question = json.dumps(header).encode() + b"\n" + payload
+        try:
+            async with asyncio.timeout(deadline_seconds):
+                return await self._network.ask(self.name, door_of(replica), header["what"], question, times=times)
+        except TimeoutError:
+            raise NetworkError(f"no answer from {replica} within {deadline_seconds:g} s") from None
+
+    @contextmanager
+    def _recorded(self, replica: str, asked: dict[str, Any]) -> Iterator[Callable[[str, str], None]]:
+        """Record the operation of the `with` block; it may say with what outcome and answer it ends."""
+        if self._recording is None:
+            yield lambda outcome, answer: None
+            return
+        operation = self._recording.begin(self.name, replica, asked)
+        said = ["ok", ""]
+
+        def answered(outcome: str, answer: str) -> None:
+            said[:] = outcome, answer
+
+        try:
+            yield answered
+        except NetworkError as problem:
+            said[:] = "unknown", problem.message
+            raise
+        except ClickHouseError as problem:
+            said[:] = "fail", f"{problem.message} ({problem.name})"
+            raise
+        except asyncio.CancelledError:
+            said[:] = "unknown", "nobody waits for the answer any longer"
+            raise
+        finally:
+            self._recording.end(operation, *said)
+
+
+_OUTCOMES = {
+    InsertStatus.STORED: "ok",
+    InsertStatus.DUPLICATE: "ok",
+    InsertStatus.QUEUED: "unknown",
+    InsertStatus.NOT_STORED: "fail",
+    InsertStatus.UNKNOWN: "unknown",
+}
+
+
+def _verdict(outcome: BlockOutcome) -> tuple[str, str]:
+    """The outcome of an insert, and what became of each part."""
+    fates = ", ".join(f"{part.status.value} {part.part_name}".rstrip() for part in outcome.parts)
+    return _OUTCOMES[outcome.status], fates
+
+
+def _ends(block: pa.Table) -> list[str]:
+    """The first and the last row, enough to know a block again."""
+    rows = block.to_pylist()
+    return [str(row) for row in (rows[:1] + rows[1:][-1:])]
+
+
+def _to_bytes(block: pa.Table) -> bytes:
+    sink = pa.BufferOutputStream()
+    with pa.ipc.new_stream(sink, block.schema) as writer:
+        writer.write_table(block)
+    return bytes(sink.getvalue())
+
+
+def _to_table(data: bytes) -> pa.Table:
+    with pa.ipc.open_stream(pa.py_buffer(data)) as reader:
+        return reader.read_all()

@@ -1,0 +1,230 @@
+"""A cluster in the simulated world: real servers behind the doors of simulated machines."""
+
+from __future__ import annotations
+
+import contextlib
+import uuid
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from itertools import count
+from types import MappingProxyType
+
+from clickhouse_sim.simulation.harness.client import Answered, SimulatedClient, answer_with, cut_short, door_of
+from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.world.ailments import Habits
+from clickhouse_sim.simulation.world.disk import SimulatedDisk
+from clickhouse_sim.simulation.world.disk_image import DiskImage
+from clickhouse_sim.simulation.world.gate import Gate
+from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.world.network import CALM
+from clickhouse_sim.simulation.world.tape import Tape
+from clickhouse_sim.simulation.world.world import World
+from coordinator.api import Session
+from coordinator.clients.delivery import Delivery, Message
+from coordinator.clients.local_client import LocalCoordinator
+from coordinator.clients.local_service import Observer, TransactionObserver
+from replica.api.commands import CreateTable
+from replica.api.errors import BadArguments, ChecksumDoesntMatch, CorruptedData, UnknownTable
+from replica.metadata.settings import ServerSettings
+from replica.protocol.znodes import TableZnodes, sequence_number
+from replica.runtime.environment import Environment, PartFiles, QueryEngine
+from replica.scheduling.queue import QueuedEntry
+from replica.service.catalog import Catalog
+from replica.service.server import DEFAULT_DATABASE, SERVER_UUID_FILE, Server, ServerConfig
+from replica.storage.part_files import checked_header
+from replica.storage.part_store import PartState
+
+DEFAULTS = ServerSettings()
+NO_TARGETS: Mapping[str, TableZnodes] = MappingProxyType({})
+
+_CLIENT_DEADLINE_SECONDS = 60
+
+
+class SimulatedCluster:
+    """Replicas of one table, all of them started. Made inside a running `SimulatedLoop`.
+
+    `targets`, by name, are the replicated tables behind the views on that table, which have to become quiet as well.
+    """
+
+    def __init__(
+        self,
+        tape: Tape,
+        replicas: Sequence[str],
+        table_name: str,
+        table: TableZnodes,
+        *,
+        recording: Recording | None = None,
+        listeners: Sequence[Observer] = (),
+        follow: TransactionObserver | None = None,
+        moved: Callable[[str, str, str], None] = lambda name, source, target: None,
+        appended: Callable[[str, str], None] = lambda name, path: None,
+        answered: Answered = lambda options, outcome: None,
+        settings: ServerSettings = DEFAULTS,
+        targets: Mapping[str, TableZnodes] = NO_TARGETS,
+        query_engine: QueryEngine | None = None,
+    ) -> None:
+        def make_server(name: str, environment: Environment) -> Server:
+            return Server(environment, ServerConfig(name, settings=settings))
+
+        if recording is not None:
+            listeners = (*listeners, recording.hear)
+        self.world: World[Server] = World(
+            tape,
+            replicas,
+            make_server,
+            listeners=listeners,
+            follow=follow,
+            moved=moved,
+            appended=appended,
+            query_engine=query_engine,
+        )
+        self.replicas = list(replicas)
+        self._tape = tape
+        self.habits = Habits()
+        self.table = table
+        self._table_name = table_name
+        self._tables = {table_name: table, **targets}
+        self._recording = recording
+        self._answered = answered
+        if recording is not None:
+            recording.attach(self.world.now, self.world.trace, self.queues)
+        self._machines = count(1)
+        for name in replicas:
+            _give_identity(self.world.images[name], next(self._machines))
+            self.start(name)
+
+    def start(self, name: str) -> None:
+        """Begin a new life of a replica that does not run."""
+        life = self.world.start(name)
+        answer = cut_short(answer_with(life.server, self._answered), self._tape, self.habits)
+        self.world.network.listen(door_of(name), answer, life.gate)
+
+    async def restart_with(self, name: str, table_settings: Mapping[str, str]) -> None:
+        """End a life in good order and begin another one, with other settings in the definition of its table."""
+        await self.world.stop(name)
+        catalog = Catalog(SimulatedDisk(name, self.world.images[name], Gate(), self._tape, self.world.trace))
+        for definition in await catalog.load():
+            if isinstance(definition, CreateTable):
+                await catalog.add(replace(definition, settings=dict(table_settings)))
+        self.start(name)
+
+    def replace_machine(self, name: str) -> None:
+        """A machine is lost with all its disks; a new one of that name starts, which knows of no table."""
+        if name in self.world.running:
+            self.world.crash(name, lose_unsynced=True)
+        self.world.trace.note(name, "is another machine now", Mark.DISK_FAULT)
+        self.world.images[name] = DiskImage()
+        _give_identity(self.world.images[name], next(self._machines))
+        self.start(name)
+
+    def is_safe(self, name: str, path: str) -> bool:
+        """Whether a part lies there on the replica's disk, as its checksums say, that a loss of power would leave.
+
+        True while the replica is down.
+        """
+        if name not in self.world.running:
+            return True
+        image = self.world.images[name]
+        if not image.is_durable(path):
+            return False
+        files = tuple((each, image.read(f"{path}/{each}")) for each in image.names(path))
+        try:
+            checked_header(PartFiles(files), self.world.life(name).environment.codec)
+        except (CorruptedData, ChecksumDoesntMatch):
+            return False
+        return True
+
+    def server(self, name: str) -> Server:
+        """The server of a replica that runs."""
+        return self.world.life(name).server
+
+    def client(self, name: str) -> SimulatedClient:
+        """A client's machine."""
+        return SimulatedClient(name, self.world.network, _CLIENT_DEADLINE_SECONDS, self.habits, self._recording)
+
+    async def observer(self) -> Session:
+        """A session outside of the network and its faults."""
+        return await LocalCoordinator(self.world.service, _Instant(), "checker").connect()
+
+    def queues(self) -> dict[str, list[QueuedEntry]]:
+        """What stands in the queue of the table on each replica that lives and has it."""
+        queues = {}
+        for name in self.world.running:
+            with contextlib.suppress(UnknownTable, BadArguments):  # one that is not replicated has no queue
+                queues[name] = self._queue(name, self._table_name)
+        return queues
+
+    async def is_quiet(self, session: Session) -> bool:
+        """Every replica is writable, has copied the whole log and has an empty queue, and no insert is open."""
+        return await self.why_not_quiet(session) is None
+
+    async def why_not_quiet(self, session: Session) -> str | None:
+        """What there is still to do, the first of it; None when `is_quiet`."""
+        logs = {name: past(await session.children(table.log)) for name, table in self._tables.items()}
+        for table_name, past_log in logs.items():
+            if reason := await self._why_table_not_quiet(session, table_name, past_log):
+                return reason
+        for table_name, past_log in logs.items():
+            if past(await session.children(self._tables[table_name].log)) != past_log:
+                return f"the log of {table_name} grows"
+        return None
+
+    async def _why_table_not_quiet(self, session: Session, table_name: str, past_log: int) -> str | None:
+        table = self._tables[table_name]
+        for name in self.replicas:
+            if reason := await self._why_not_idle(session, name, table_name, past_log):
+                return f"{name} {reason}"
+        for partition in await session.children(table.block_numbers):
+            if locks := await session.children(table.partition(partition)):
+                return f"partition {partition} of {table_name} has the locks {', '.join(locks[:5])}"
+        return None
+
+    async def _why_not_idle(self, session: Session, name: str, table_name: str, past_log: int) -> str | None:
+        if name not in self.world.running:
+            return "is down"
+        rows = (await self.server(name).scan("system", "replicas")).to_pylist()
+        state = next((row for row in rows if row["table"] == table_name), None)
+        if state is None:
+            return f"has no table {table_name}"
+        if state["is_readonly"]:
+            return f"is read-only: {state['zookeeper_exception']}"
+        if state["log_pointer"] < past_log:
+            why = state["last_queue_update_exception"]
+            return f"has copied the log up to {state['log_pointer']} of {past_log}: {why}"
+        if state["parts_to_check"]:
+            return f"has {state['parts_to_check']} parts to check"
+        if waiting := await session.children(self._tables[table_name].replica(name).queue):
+            why = {
+                each.znode_name: each.postpone_reason or each.last_exception for each in self._queue(name, table_name)
+            }
+            told = [f"{entry} {why.get(entry, 'is not in its memory')}" for entry in waiting]
+            return f"has {len(waiting)} entries in its queue: {'; '.join(told[:3])}"
+        if undecided := self._undecided_parts(name, table_name):
+            return f"does not know yet whether these parts were committed: {', '.join(undecided[:5])}"
+        return None
+
+    def _queue(self, name: str, table_name: str) -> list[QueuedEntry]:
+        return list(self.server(name).replicated_table(DEFAULT_DATABASE, table_name).state.queue)
+
+    def _undecided_parts(self, name: str, table_name: str) -> list[str]:
+        parts = self.server(name).replicated_table(DEFAULT_DATABASE, table_name).state.store.parts()
+        return [str(part.name) for part in parts if part.state is PartState.PRE_ACTIVE]
+
+
+def past(log_names: Sequence[str]) -> int:
+    """The number that the next log entry will have."""
+    return sequence_number(log_names[-1]) + 1 if log_names else 0
+
+
+def _give_identity(image: DiskImage, number: int) -> None:
+    """No two servers have one UUID, not even where every draw is the plainest one."""
+    image.write(SERVER_UUID_FILE, str(uuid.UUID(int=number, version=4)).encode())
+    image.fsync(SERVER_UUID_FILE)
+    image.fsync_folder("")
+
+
+class _Instant(Delivery):
+    """The way of an observer to the coordination service."""
+
+    def delay(self, message: Message) -> float | None:
+        return CALM.quickest_seconds

@@ -1,0 +1,156 @@
+"""Which blocks a view must have seen, and which it can have seen, told by its operator and by clients alone.
+
+A view takes what is inserted on its own replica while it is there. What was not answered may have happened at any
+moment since, or never.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Sequence
+from dataclasses import dataclass
+from math import inf
+
+import pyarrow as pa
+
+from clickhouse_sim.simulation.harness.client import InsertClient
+from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK
+from clickhouse_sim.simulation.world.ailments import Habits
+from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus
+from replica.dedup.tokens import SourceToken
+
+_KNOWN = (InsertStatus.STORED, InsertStatus.DUPLICATE)
+
+Block = tuple[int, SourceToken]
+"""A block by its number, and what it was known by."""
+
+
+@dataclass(slots=True)
+class _Life:
+    """Of a view on one replica: when its CREATE and its DROP were first sent, and when they were carried out."""
+
+    creating: float
+    created: float = inf
+    dropping: float = inf
+    dropped: float = inf
+
+
+@dataclass(slots=True)
+class _Attempt:
+    """To insert blocks. `until` is when it was answered that they are there, `latest` when it can still do something;
+    `told` are the tables behind views that have them by that answer."""
+
+    replica: str
+    blocks: tuple[Block, ...]
+    since: float
+    until: float = inf
+    latest: float = inf
+    told: frozenset[str] = frozenset()
+
+
+class SeenByViews:
+    """Views are known by their numbers. Seconds are those of the running loop."""
+
+    def __init__(self) -> None:
+        self._lives: dict[tuple[str, int], list[_Life]] = {}
+        self._attempts: list[_Attempt] = []
+
+    # --- what the operator says ------------------------------------------------------------------------------
+
+    def is_there(self, replica: str, view: int) -> bool:
+        """As far as the last statement about it was answered."""
+        lives = self._lives.get((replica, view))
+        return lives is not None and lives[-1].dropping == inf
+
+    def creating(self, replica: str, view: int) -> None:
+        self._lives.setdefault((replica, view), []).append(_Life(_now()))
+
+    def created(self, replica: str, view: int) -> None:
+        self._lives[replica, view][-1].created = _now()
+
+    def dropping(self, replica: str, view: int) -> None:
+        self._lives[replica, view][-1].dropping = _now()
+
+    def dropped(self, replica: str, view: int) -> None:
+        self._lives[replica, view][-1].dropped = _now()
+
+    # --- what clients say ------------------------------------------------------------------------------------
+
+    def watch(self, client: InsertClient, habits: Habits) -> InsertClient:
+        """The same client, whose inserts are noted from now on."""
+        return _Watched(client, habits, self._attempts)
+
+    # --- what follows ----------------------------------------------------------------------------------------
+
+    def at_least(self, target: str, views: Sequence[int]) -> Counter[int]:
+        """How often blocks must have come, by their numbers, to a target with these views on the way."""
+        seen: set[Block] = set()
+        for attempt in self._attempts:
+            if attempt.until < inf and all(self._was_there(attempt, view) for view in views):
+                seen.update(attempt.blocks)
+            if target in attempt.told:
+                seen.update(attempt.blocks)
+        return Counter(number for number, _ in seen)
+
+    def at_most(self, views: Sequence[int]) -> Counter[int]:
+        """How often they can have come, once under each token."""
+        seen: set[Block] = set()
+        for attempt in self._attempts:
+            if all(self._can_have_been_there(attempt, view) for view in views):
+                seen.update(attempt.blocks)
+        return Counter(number for number, _ in seen)
+
+    def _was_there(self, attempt: _Attempt, view: int) -> bool:
+        lives = self._lives[attempt.replica, view]
+        return any(life.created <= attempt.since and attempt.until <= life.dropping for life in lives)
+
+    def _can_have_been_there(self, attempt: _Attempt, view: int) -> bool:
+        lives = self._lives[attempt.replica, view]
+        return any(life.creating <= attempt.latest and attempt.since <= life.dropped for life in lives)
+
+
+@dataclass(frozen=True)
+class _Watched:
+    client: InsertClient
+    habits: Habits
+    attempts: list[_Attempt]
+
+    async def insert(
+        self, replica: str, table: str, options: InsertOptions, block: pa.Table, source_number: int = 0
+    ) -> BlockOutcome:
+        token = SourceToken(block.num_rows, options.insert_deduplication_token, source_number)
+        inserting = self.client.insert(replica, table, options, block, source_number)
+        return await self._noted(replica, block, [token], inserting)
+
+    async def insert_together(
+        self, replica: str, table: str, tokens: Sequence[SourceToken], block: pa.Table
+    ) -> BlockOutcome:
+        return await self._noted(replica, block, tokens, self.client.insert_together(replica, table, tokens, block))
+
+    async def _noted(
+        self, replica: str, block: pa.Table, tokens: Sequence[SourceToken], inserting: Awaitable[BlockOutcome]
+    ) -> BlockOutcome:
+        numbers = block["k"].to_pylist()[::ROWS_PER_BLOCK]
+        blocks = tuple(zip((key // ROWS_PER_BLOCK for key in numbers), tokens, strict=True))
+        attempt = _Attempt(replica, blocks, _now())
+        self.attempts.append(attempt)
+        sent_twice = self.habits.sends_twice
+        outcome = await inserting
+        attempt.told = _told(outcome)
+        if outcome.status in _KNOWN:
+            attempt.until = _now()
+            attempt.latest = inf if sent_twice else attempt.until
+        return outcome
+
+
+def _told(outcome: BlockOutcome) -> frozenset[str]:
+    return frozenset(
+        view.table
+        for view in outcome.views
+        if not view.error and view.parts and all(part.status in _KNOWN for part in view.parts)
+    )
+
+
+def _now() -> float:
+    return asyncio.get_running_loop().time()

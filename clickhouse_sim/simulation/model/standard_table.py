@@ -1,0 +1,39 @@
+"""The table of simulated histories: every block has rows for both of its partitions."""
+
+from __future__ import annotations
+
+from clickhouse_sim.simulation.world.disk_image import DiskImage
+from replica.api.commands import ColumnDefinition, CreateTable
+from replica.api.errors import ClickHouseError
+from replica.protocol.part_name import PartName
+from replica.protocol.znodes import TableZnodes
+from replica.runtime.environment import PartFiles
+from replica.storage.file_names import table_folder
+from replica.storage.part_codec import ArrowCodec
+from replica.storage.part_files import read_part
+
+REPLICAS = ["r1", "r2", "r3"]
+TABLE = TableZnodes("/clickhouse/tables/01/t")
+DEFINITION = CreateTable(
+    database="default",
+    table="t",
+    columns=(
+        ColumnDefinition("k", "UInt64"),
+        ColumnDefinition("v", "String"),
+        ColumnDefinition("x", "Nullable(Int64)"),
+    ),
+    zookeeper_path="/clickhouse/tables/{shard}/t",
+    replica_name="{replica}",
+    partition_by="k % 2",
+    order_by="k",
+)
+FOLDER = table_folder(DEFINITION.database, DEFINITION.table)
+
+
+def keys_in(image: DiskImage, part: PartName) -> list[int]:
+    """The keys of a part's rows as they lie on a disk; none if it is not there, or rotten."""
+    try:
+        rows = read_part(PartFiles(tuple(image.read_folder(f"{FOLDER}/{part}").items())), ArrowCodec())
+    except (FileNotFoundError, ClickHouseError):
+        return []
+    return list(rows.column("k").to_pylist())

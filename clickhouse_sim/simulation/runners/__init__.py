@@ -1,0 +1,1 @@
+"""Running one seed of a plan."""

@@ -1,0 +1,60 @@
+"""Every plan that `chsim simulate` knows by name, and how a history of each is played."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from types import MappingProxyType
+
+from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.harness.report import Report
+from clickhouse_sim.simulation.ingest import dedupe_scenario as dedupe
+from clickhouse_sim.simulation.ingest import partition_log_scenario as partition_log
+from clickhouse_sim.simulation.ingest.dedupe_scenario import DedupePlan, DedupeReport, simulate_dedupe
+from clickhouse_sim.simulation.ingest.partition_log_scenario import (
+    PartitionLogPlan,
+    PartitionLogReport,
+    simulate_partition_log,
+)
+from clickhouse_sim.simulation.model.plans import PLAIN, PLANS, PlainPlan, Plan
+from clickhouse_sim.simulation.runners.non_replicated import PlainReport, simulate_plain
+from clickhouse_sim.simulation.runners.replicated import simulate
+from clickhouse_sim.simulation.world.tape import Tape
+
+SinglePlan = Plan | PlainPlan | DedupePlan | PartitionLogPlan
+AnyReport = Report | PlainReport | DedupeReport | PartitionLogReport
+
+
+@dataclass(frozen=True, slots=True)
+class OneOf:
+    """Which of these plans a history has is its first draw."""
+
+    plans: tuple[SinglePlan, ...]
+
+
+AnyPlan = SinglePlan | OneOf
+
+ALL_PLANS: Mapping[str, AnyPlan] = MappingProxyType(
+    {
+        **PLANS,
+        "plain": PLAIN,
+        "dedupe": OneOf((dedupe.IN_MEMORY, dedupe.DURABLE, dedupe.FULL)),
+        "partition-log": OneOf((partition_log.WITHOUT_CACHE, partition_log.STANDARD, partition_log.CROWDED)),
+    }
+)
+"""The plans by name."""
+
+
+def play(seed: int, plan: AnyPlan, *, tape: Tape | None = None, recording: Recording | None = None) -> AnyReport:
+    """Run the history of a seed, or of the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
+    if isinstance(plan, OneOf):
+        tape = Tape(seed) if tape is None else tape
+        plan = tape.choose("plan", plan.plans)
+    match plan:
+        case PlainPlan():
+            return simulate_plain(seed, plan, tape=tape, recording=recording)
+        case DedupePlan():
+            return simulate_dedupe(seed, plan, tape=tape, recording=recording)
+        case PartitionLogPlan():
+            return simulate_partition_log(seed, plan, tape=tape, recording=recording)
+    return simulate(seed, plan, tape=tape, recording=recording)

@@ -1,0 +1,340 @@
+"""One history: three replicas, clients, faults; then everything heals, must converge, and is checked.
+
+Two phases, after TigerBeetle's VOPR: in the first only safety counts, in the second also that it ends.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from dataclasses import replace
+from typing import Any
+
+from clickhouse_sim.simulation.faults.between_table_and_view import CrashBetween
+from clickhouse_sim.simulation.faults.destruction import Destruction, let_start_by_force
+from clickhouse_sim.simulation.faults.injection import Faults
+from clickhouse_sim.simulation.faults.kinds import Scene
+from clickhouse_sim.simulation.faults.late_block import LateBlock
+from clickhouse_sim.simulation.harness.cluster import NO_TARGETS, SimulatedCluster, past
+from clickhouse_sim.simulation.harness.configurations import POOLS, RETRIES
+from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.harness.report import Report
+from clickhouse_sim.simulation.model.errors import DidNotConverge
+from clickhouse_sim.simulation.model.plans import Plan
+from clickhouse_sim.simulation.model.standard_table import DEFINITION, REPLICAS, TABLE
+from clickhouse_sim.simulation.properties.at_rest import PropertiesAtRest
+from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.deduplication_ledger import DeduplicationLedger
+from clickhouse_sim.simulation.properties.followed import FollowedProperties
+from clickhouse_sim.simulation.properties.ids_stay_in_the_window import NAME as WINDOW
+from clickhouse_sim.simulation.properties.ids_stay_in_the_window import outside_of_windows
+from clickhouse_sim.simulation.properties.nothing_goes_on import NO_UNHANDLED_EXCEPTION, check_stops
+from clickhouse_sim.simulation.properties.queue_adds_up import check_queue
+from clickhouse_sim.simulation.properties.shown_is_registered import check_shown
+from clickhouse_sim.simulation.properties.sometimes import Sometimes
+from clickhouse_sim.simulation.workloads.cast import Cast
+from clickhouse_sim.simulation.workloads.operator import lose_tree, restore
+from clickhouse_sim.simulation.world.loop import SimulatedLoop, run
+from clickhouse_sim.simulation.world.tape import Tape
+from clickhouse_sim.sql.view_select import DuckDbEngine
+from coordinator.api import Session
+from coordinator.clients.local_service import Exchange
+from coordinator.core.processor import Transaction
+from replica.api.commands import BlockOutcome, InsertOptions
+from replica.api.errors import ChecksumDoesntMatch, CorruptedData, UnknownTable
+from replica.dedup.hashes import HashKind
+from replica.metadata.settings import MergeTreeSettings
+from replica.protocol.log_entry import EntryType
+from replica.service.server import DEFAULT_DATABASE
+
+LONGEST_CONVERGENCE_SECONDS = 900
+# Of what is left of a workload besides its pauses: statements that wait for replicas.
+_LONGEST_WORK_SECONDS = 3 * 3600
+_CALLBACKS_OF_A_SLEEP = 2  # its timer, and the task that it wakes
+_PARTITION_ENTRIES = (EntryType.DROP_RANGE, EntryType.DROP_PART, EntryType.ATTACH_PART, EntryType.REPLACE_RANGE)
+
+
+def simulate(
+    seed: int, plan: Plan | None = None, *, tape: Tape | None = None, recording: Recording | None = None
+) -> Report:
+    """Run the history of a seed, or of the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
+    if tape is None:
+        tape = Tape(seed)
+    return run(_play(seed, tape, plan or Plan(), recording), tape)
+
+
+async def _play(seed: int, tape: Tape, plan: Plan, recording: Recording | None) -> Report:
+    """All that is made for a history is made while it runs, so that it goes with it."""
+    return await _History(seed, tape, plan, recording).run()
+
+
+class _History:
+    def __init__(self, seed: int, tape: Tape, plan: Plan, recording: Recording | None) -> None:
+        self._seed = seed
+        self._tape = tape
+        self._plan = plan
+        self._recording = recording
+        self._cast = Cast(plan, tape)
+        self._targets = self._cast.views.znodes() if self._cast.views else NO_TARGETS
+        self._followed = FollowedProperties(TABLE, self._is_safe, plan.loses_copies)
+        self._settings = MergeTreeSettings.from_text(plan.table_settings)
+        self._sometimes = Sometimes(TABLE)
+        self._ledgers = [DeduplicationLedger(TABLE, self._settings, kind) for kind in HashKind]
+        self._unhandled: list[str] = []
+        self._crashes: CrashBetween | None = None
+        self._late_block: LateBlock | None = None
+
+    def _is_safe(self, name: str, path: str) -> bool:
+        """Where disks are lost and rot, a part may be spoiled at any moment; who leaves promises nothing either."""
+        return self._plan.destruction or self._destruction.is_leaving(name) or self._cluster.is_safe(name, path)
+
+    async def run(self) -> Report:
+        """Play it to its end, or until a followed property breaks."""
+        playing = asyncio.current_task()
+        assert playing is not None
+        self._followed.on_broken = playing.cancel
+        try:
+            return await self._run()
+        except asyncio.CancelledError:
+            if self._followed.broken is None:
+                raise
+            raise self._followed.broken from None
+
+    async def _run(self) -> Report:
+        loop = asyncio.get_running_loop()
+        assert isinstance(loop, SimulatedLoop)
+        self._loop = loop
+        loop.set_exception_handler(self._note_unhandled)
+        self._cluster = SimulatedCluster(
+            self._tape,
+            REPLICAS,
+            "t",
+            TABLE,
+            recording=self._recording,
+            listeners=(
+                self._sometimes.hear,
+                self._followed.hear,
+                *([self._hear_late_block] if self._plan.late_blocks else []),
+            ),
+            answered=self._answered,
+            follow=self._follow,
+            moved=self._moved,
+            settings=replace(
+                self._tape.choose("sizes of the pools", POOLS),
+                insert_keeper_max_retries=self._tape.choose("retries of inserts", RETRIES),
+            ),
+            targets=self._targets,
+            query_engine=DuckDbEngine() if self._plan.views else None,
+        )
+        self._world = self._cluster.world
+        self._world.trace.on_mark = self._sometimes.see
+        self._destruction = Destruction(self._world, TABLE)
+        self._at_rest = PropertiesAtRest(
+            self._cast.inserts,
+            self._ledgers,
+            self._destruction,
+            self._cast.views,
+            self._cast.seen,
+            self._cast.settings_of,
+            self._cast.partitions,
+            self._cast.log if self._plan.partition_commands else None,
+        )
+        await self._cast.create_tables(self._cluster)
+        destroys = self._destruction if self._plan.destruction else None
+        scene = Scene(self._world, self._tape, REPLICAS, self._cluster.start, self._cluster.habits, destroys)
+        self._crashes = CrashBetween(scene, TABLE) if self._plan.views else None
+        self._late_block = LateBlock(scene, TABLE) if self._plan.late_blocks else None
+        faults = Faults(scene, self._plan.longest_down_seconds, self._plan.always, quorums=self._plan.quorums)
+        if self._recording is not None:
+            self._recording.course = lambda: faults.course(self._sometimes.counts)
+        await self._play(faults)
+        session = await self._cluster.observer()
+        await self._converge(session)
+        await self._forget()
+        if self._plan.tree_is_lost:
+            session = await self._lose_and_restore(session, faults)
+        report = await self._report(session, faults)
+        await session.close()
+        await check_stops(self._world)
+        if self._unhandled:
+            raise PropertyBroken(NO_UNHANDLED_EXCEPTION, self._unhandled[0])
+        return report
+
+    def _note_unhandled(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        """What asyncio would only log is a bug as well: somebody's failure that nobody was told of."""
+        if "handle" in context:
+            loop.default_exception_handler(context)
+        else:
+            problem = context.get("exception")
+            self._unhandled.append(f"{context['message']}: {type(problem).__name__}: {problem}")
+
+    def _follow(self, transaction: Transaction) -> None:
+        self._cast.log.follow(transaction)
+        self._followed.follow(transaction)
+        for ledger in self._ledgers:
+            ledger.follow(transaction)
+        self._sometimes.follow(transaction)
+        self._destruction.follow(transaction)
+        if self._crashes is not None:
+            self._crashes.follow(transaction)
+        if self._late_block is not None:
+            self._late_block.follow(transaction)
+
+    def _moved(self, name: str, source: str, target: str) -> None:
+        self._followed.moved(name, source, target)
+        self._destruction.moved(name, target)
+
+    def _hear_late_block(self, exchange: Exchange) -> None:
+        if self._late_block is not None:
+            self._late_block.hear(exchange)
+
+    def _answered(self, options: InsertOptions, outcome: BlockOutcome) -> None:
+        self._followed.answered(options, outcome)
+        self._sometimes.answered(options, outcome)
+
+    async def _play(self, faults: Faults) -> None:
+        """The workloads among faults; then all heals, and the workloads must come to their end."""
+        healed = asyncio.Event()
+        async with asyncio.TaskGroup() as group:
+            acting = group.create_task(self._cast.act(self._cluster, self._destruction, healed))
+            watching = group.create_task(self._watch_queues())
+            await faults.inject(self._plan.faults, self._plan.pause_seconds)
+            watching.cancel()
+            faults.heal()
+            if self._crashes is not None:
+                self._crashes.heal()
+            healed.set()
+            helping = group.create_task(self._help_to_start())
+            bound = _LONGEST_WORK_SECONDS + self._plan.pause_seconds * self._plan.blocks_per_client
+            try:
+                async with asyncio.timeout(bound):
+                    await asyncio.wait([acting])
+                    if self._late_block is not None:
+                        self._late_block.end()
+            except TimeoutError:
+                left = await self._cluster.why_not_quiet(await self._cluster.observer())
+                raise DidNotConverge(f"{bound} s after healing clients still wait: {left}") from None
+            helping.cancel()
+
+    async def _help_to_start(self) -> None:
+        """An operator looks after replicas that do not trust their disks; until cancelled."""
+        session = await self._cluster.observer()
+        while True:
+            await self._let_start_by_force(session)
+            await asyncio.sleep(30)
+
+    async def _lose_and_restore(self, session: Session, faults: Faults) -> Session:
+        """The table's znodes go when all replicas have all parts; RESTORE REPLICA brings back every block once.
+
+        The session may not outlive the faults: another one is returned.
+        """
+        self._followed.pause()
+        self._sometimes.pause()
+        for ledger in self._ledgers:
+            ledger.pause()
+        await lose_tree(session, TABLE.root)
+        await session.close()
+        self._followed.begin()
+        self._sometimes.begin()
+        for ledger in self._ledgers:
+            ledger.begin_anew()
+        operator = self._cluster.client("operator")
+        async with asyncio.TaskGroup() as group:
+            for name in REPLICAS:
+                group.create_task(restore(operator, name, self._world.service, TABLE.replica(name).root))
+            await faults.inject(self._plan.faults, self._plan.pause_seconds)
+            faults.heal()
+        session = await self._cluster.observer()
+        await self._converge(session)
+        return session
+
+    async def _report(self, session: Session, faults: Faults) -> Report:
+        log_names = await session.children(TABLE.log)
+        lost = await session.get_many([TABLE.replica(name).is_lost for name in REPLICAS])
+        destroys = self._plan.loses_copies
+        for name in REPLICAS:
+            state = self._cluster.server(name).replicated_table(DEFAULT_DATABASE, "t").state
+            self._sometimes.read(state.server.part_log)
+        self._sometimes.told_at_once(self._cast.inserts.unreachable_quorums)
+        self._sometimes.left_windows(sum(ledger.left_window for ledger in self._ledgers))
+        return Report(
+            self._seed,
+            self._world.trace.digest(),
+            self._loop.time(),
+            self._loop.callbacks,
+            dict(sorted(faults.seen.items())),
+            faults.enabled,
+            {number: str(status) for number, status in sorted(self._cast.inserts.acknowledged.items())},
+            trimmed_entries=past(log_names) - len(log_names),
+            # Who is lost is set to 1, and to 0 when it has cloned; who joined began with 1. What is fetched again
+            # raises the version too.
+            lost_replicas=sum(answer[1].version // 2 for answer in lost if answer is not None and not destroys),
+            forgotten_ids=sum(ledger.forgotten.total() for ledger in self._ledgers),
+            stored_again=sum(ledger.made_again for ledger in self._ledgers),
+            partition_entries=self._cast.log.count(*_PARTITION_ENTRIES),
+            lost_parts=int((await session.get(TABLE.lost_part_count))[0] or b"0"),
+            missing_rows=self._at_rest.missing_rows,
+            rewritten_parts=self._cast.inserts.rewritten_parts,
+            deduplication_versions=self._cast.versions,
+            sometimes=self._sometimes.counts,
+        )
+
+    async def _watch_queues(self) -> None:
+        """While faults happen: what a replica knows of its queue must hold at every moment."""
+        while True:
+            before = self._loop.callbacks
+            await asyncio.sleep(1)
+            if self._loop.callbacks == before + _CALLBACKS_OF_A_SLEEP:
+                continue  # nothing else has run, so nothing has changed
+            nodes = self._world.service.processor.tree.nodes()
+            for name in self._world.running:
+                check_queue(name, self._world.life(name).server)
+                check_shown(name, self._world.life(name).server, TABLE, nodes)
+                self._followed.look(name, self._world.life(name).server)
+
+    async def _converge(self, session: Session) -> None:
+        """Wait until there is nothing left to do, and nothing new has come while the properties were checked."""
+        try:
+            async with asyncio.timeout(LONGEST_CONVERGENCE_SECONDS):
+                while True:
+                    past_log = past(await session.children(TABLE.log))
+                    await self._let_start_by_force(session)
+                    if await self._cluster.is_quiet(session):
+                        try:
+                            broken = await self._broken_property(session)
+                        except (ChecksumDoesntMatch, CorruptedData):
+                            continue  # only now that it is read a part turns out to be rotten
+                        if past(await session.children(TABLE.log)) == past_log:
+                            break
+                    await asyncio.sleep(1)
+        except TimeoutError:
+            left = await self._cluster.why_not_quiet(session)
+            raise DidNotConverge(f"{LONGEST_CONVERGENCE_SECONDS} s after healing, {left}") from None
+        if broken is not None:
+            raise broken
+
+    async def _forget(self) -> None:
+        """Within a cleanup period at most, no deduplication id outside of the window remains."""
+        settings = self._settings
+        period = settings.max_cleanup_delay_period + settings.cleanup_delay_period_random_add
+        for _ in range(period + 1):
+            outside = outside_of_windows(self._ledgers)
+            if not outside:
+                return
+            await asyncio.sleep(1)
+        raise PropertyBroken(WINDOW, f"not forgotten after a cleanup period: {outside[:5]}")
+
+    async def _let_start_by_force(self, session: Session) -> None:
+        tables = {DEFINITION.table: TABLE, **self._targets}
+        for name in self._world.running:
+            for table_name, table in tables.items():
+                with contextlib.suppress(UnknownTable):
+                    state = self._cluster.server(name).replicated_table(DEFAULT_DATABASE, table_name).state
+                    await let_start_by_force(session, table, name, state.readonly_reason)
+
+    async def _broken_property(self, session: Session) -> PropertyBroken | None:
+        try:
+            await self._at_rest.check(session, {name: self._world.life(name).server for name in REPLICAS})
+        except PropertyBroken as broken:
+            return broken
+        return None

@@ -1,0 +1,25 @@
+"""Released module names and their current ones, relative to `coordinator`."""
+
+MOVED = {
+    "access": "primitives.acl",
+    "connection": "service.connection",
+    "delivery": "clients.delivery",
+    "features": "primitives.features",
+    "four_letter": "wire.four_letter",
+    "journal": "service.journal",
+    "jute": "wire.jute",
+    "kazoo_client": "clients.kazoo_client",
+    "kazoo_multi": "clients.kazoo_multi",
+    "local_client": "clients.local_client",
+    "local_service": "clients.local_service",
+    "log_records": "service.log_records",
+    "paths": "primitives.paths",
+    "processor": "core.processor",
+    "protocol": "wire.protocol",
+    "requests": "core.requests",
+    "server": "service.server",
+    "sessions": "core.sessions",
+    "shielded": "primitives.shielded",
+    "tree": "core.tree",
+    "watches": "core.watches",
+}

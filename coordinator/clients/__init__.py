@@ -1,0 +1,1 @@
+"""Implementations of `coordinator.api`: over kazoo, and in process."""

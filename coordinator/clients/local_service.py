@@ -1,0 +1,189 @@
+"""The coordination service in process, for the simulation: the same `Processor` as behind the TCP server.
+
+All time is the event loop's; there are no threads and there is no randomness here. What its messages go through is
+the business of `local_client.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextvars import copy_context
+from typing import NamedTuple, Protocol
+
+from coordinator.core import requests as ask
+from coordinator.core.processor import Attached, Ended, Peer, Processor, Transaction
+from coordinator.core.requests import Event, Reply
+from coordinator.core.watches import Notification
+
+WallClock = Callable[[], float]
+
+_PASSWORD = bytes(16)  # nobody re-attaches in process
+
+
+class Connection(Protocol):
+    """What the service knows of a client's connection: whose it is, and how to send something to it."""
+
+    @property
+    def client(self) -> str: ...
+
+    @property
+    def session_id(self) -> int: ...
+
+    def send_replies(self, first_xid: int, replies: Sequence[Reply]) -> None: ...
+
+    def send_event(self, event: Event) -> None: ...
+
+    def send_goodbye(self) -> None:
+        """The service hangs up."""
+        ...
+
+
+class Exchange(NamedTuple):
+    """One thing that passed between a client and the service, as the service saw it.
+
+    `what` is `opened`, `expired`, `request`, `reply` or `event`. Requests and replies have an `xid` and, as
+    `message`, the request or the reply; an event has its Event; `opened` has the session's timeout in milliseconds.
+    """
+
+    client: str
+    session_id: int
+    what: str
+    xid: int = 0
+    message: ask.Request | Reply | Event | int | None = None
+
+    def __str__(self) -> str:
+        xid = f" {self.xid}" if self.xid else ""
+        message = "" if self.message is None else f" {_in_words(self.message)}"
+        return f"s{self.session_id} {self.what}{xid}{message}"
+
+
+def _in_words(message: ask.Request | Reply | Event | int) -> str:
+    """A message on one line, of a reply only whether and how it answers."""
+    match message:
+        case ask.GetData(path) | ask.GetChildren(path) | ask.Exists(path):  # most of what is asked
+            return f"{type(message).__name__} {path}"
+        case Reply():
+            return f"{message.error} {type(message.body).__name__}"
+        case ask.Multi(operations):
+            return f"Multi {' '.join(map(_in_words, operations))}"
+        case ask.Create() | ask.SetData():
+            return f"{type(message).__name__} {message.path} {message.data!r}"
+        case Event():
+            return f"{message.kind.name} {message.path}"
+    return f"{type(message).__name__} {getattr(message, 'path', message)}"
+
+
+Observer = Callable[[Exchange], None]
+TransactionObserver = Callable[[Transaction], None]
+
+
+def _unobserved(exchange: Exchange | Transaction) -> None:
+    pass
+
+
+class LocalService:
+    """The service: one processor on the running loop's time. `wall_clock` gives seconds since 1970."""
+
+    def __init__(
+        self,
+        wall_clock: WallClock,
+        *,
+        tick_seconds: float = 2.0,
+        observer: Observer = _unobserved,
+        on_transaction: TransactionObserver = _unobserved,
+    ) -> None:
+        """`observer` is told of every message that the service receives or sends, `on_transaction` of everything
+        that changes the tree, as it happens; neither may raise."""
+        self.processor = Processor(round(tick_seconds * 1000))
+        self._wall_clock = wall_clock
+        self._observe = observer
+        self._on_transaction = on_transaction
+        self._connections: dict[int, Connection] = {}
+        # What happens at the service, and on the way to it, is not the doing of the client that has caused it.
+        self.context = copy_context()
+        self._expiry: asyncio.TimerHandle | None = None
+
+    def expire(self, session_id: int) -> None:
+        """End a session by force, as if its time were over. A session that is already over stays so."""
+        if self.processor.sessions.get(session_id) is not None:
+            self._announce(self.processor.end_session(session_id, self._time_ms()))
+
+    def restart(self) -> None:
+        """As after a restart from its journal: every connection is gone, and every session goes on to its timeout."""
+        for _, connection in sorted(self._connections.items()):
+            connection.send_goodbye()
+        self._connections.clear()
+
+    def session_ids(self) -> list[int]:
+        """The sessions that the service keeps at this moment, ascending."""
+        return sorted(session.session_id for session in self.processor.sessions.all())
+
+    def sessions_of(self, client: str) -> list[int]:
+        """The sessions of this client that are connected at this moment, ascending."""
+        return sorted(each.session_id for each in self._connections.values() if each.client == client)
+
+    def accept(self, connection: Connection, timeout_ms: int) -> Attached:
+        """A client's handshake arrives."""
+        attached = self.processor.open_session(timeout_ms, _PASSWORD, "127.0.0.1", self._now_ms(), self._time_ms())
+        self._connections[attached.peer.number] = connection
+        session = attached.session
+        self._observe(Exchange(connection.client, session.session_id, "opened", message=session.timeout_ms))
+        self._schedule_expiry()
+        return attached
+
+    def receive(self, peer: Peer, first_xid: int, requests: Sequence[ask.Request]) -> None:
+        """Requests of a client arrive. Those of a session that is over, or a connection that is, get no answer."""
+        connection = self._connections.get(peer.number)
+        if connection is None or self.processor.sessions.get(peer.session_id) is None:
+            return
+        replies = [self._reply(connection, peer, xid, request) for xid, request in enumerate(requests, first_xid)]
+        connection.send_replies(first_xid, replies)
+
+    def _reply(self, connection: Connection, peer: Peer, xid: int, request: ask.Request) -> Reply:
+        self._observe(Exchange(connection.client, peer.session_id, "request", xid, request))
+        step = self.processor.handle(peer, request, self._now_ms(), self._time_ms())
+        if step.transaction is not None:
+            self._on_transaction(step.transaction)
+        self._send_events(step.events)
+        self._observe(Exchange(connection.client, peer.session_id, "reply", xid, step.reply))
+        if step.ends_connection:
+            del self._connections[peer.number]
+        return step.reply
+
+    def _send_events(self, notifications: Sequence[Notification]) -> None:
+        for watcher, event in notifications:
+            connection = self._connections.get(watcher)
+            if connection is not None:
+                self._observe(Exchange(connection.client, connection.session_id, "event", message=event))
+                connection.send_event(event)
+
+    def _announce(self, ended: Ended) -> None:
+        if ended.transaction is not None:
+            self._on_transaction(ended.transaction)
+        connection = None if ended.peer is None else self._connections.pop(ended.peer.number, None)
+        self._observe(Exchange("" if connection is None else connection.client, ended.session_id, "expired"))
+        self._send_events(ended.events)
+        if connection is not None:
+            connection.send_goodbye()
+
+    def _schedule_expiry(self) -> None:
+        if self._expiry is not None:
+            self._expiry.cancel()
+        next_ms = self.processor.sessions.next_expiry_ms()
+        if next_ms is not None:
+            self._expiry = asyncio.get_running_loop().call_at(
+                next_ms / 1000, self._expire_overdue, context=self.context
+            )
+
+    def _expire_overdue(self) -> None:
+        self._expiry = None
+        for ended in self.processor.expire(self._now_ms(), self._time_ms()):
+            self._announce(ended)
+        self._schedule_expiry()
+
+    def _now_ms(self) -> int:
+        return round(asyncio.get_running_loop().time() * 1000)
+
+    def _time_ms(self) -> int:
+        return round(self._wall_clock() * 1000)

@@ -1,0 +1,1 @@
+"""The coordinator's state machine, free of I/O."""

@@ -1,0 +1,1 @@
+"""Paths, ACLs and other definitions without dependencies."""

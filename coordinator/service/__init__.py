@@ -1,0 +1,1 @@
+"""The TCP server and its write-ahead log."""

@@ -1,0 +1,1 @@
+"""Requests to a server, their results and errors."""

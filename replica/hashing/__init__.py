@@ -1,0 +1,1 @@
+"""ClickHouse's 128-bit SipHash."""

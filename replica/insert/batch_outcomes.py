@@ -1,0 +1,49 @@
+"""What became of each of the inserts that were put together in one block."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from replica.api.commands import InsertStatus, PartOutcome
+from replica.dedup.info import DeduplicationInfo
+from replica.expression import complete
+from replica.metadata.table_structure import TableStructure
+
+
+def shares_of(
+    info: DeduplicationInfo, structure: TableStructure, parts: Sequence[PartOutcome], *, deduplicated: bool
+) -> tuple[tuple[PartOutcome, ...], ...]:
+    """For each token, in order, how its rows ended in each partition where it has some. A pure job for the workers.
+
+    Of equal inserts in one block the first is stored, and the others are its duplicates. Where it is not known how a
+    part ended, or it is not stored, nobody has waited for the quorum of what is there already: nothing is promised.
+    """
+    by_partition = {part.partition_id: part for part in parts}
+    shares: list[list[PartOutcome]] = [[] for _ in info.tokens]
+    for partition_id, numbers in structure.partition_key.row_numbers(complete(info.block, structure.schema)):
+        part = by_partition[partition_id]
+        seen: set[str] = set()
+        for offset in info.tokens_of(numbers):
+            first, end = info.range_of(offset)
+            rows = int(np.count_nonzero((numbers >= first) & (numbers < end)))
+            ids = [each.block_id for each in info.hashes(offset, partition_id, (0, 0))] if deduplicated else []
+            shares[offset].append(_share(part, rows, ids, repeated=not seen.isdisjoint(ids)))
+            seen.update(ids)
+    return tuple(map(tuple, shares))
+
+
+def _share(part: PartOutcome, rows: int, ids: Sequence[str], *, repeated: bool) -> PartOutcome:
+    """What one insert has of the outcome of a part."""
+    known = {block_id: part.known_ids[block_id] for block_id in ids if block_id in part.known_ids}
+    names = ", ".join(dict.fromkeys(filter(None, known.values())))
+    share = replace(part, rows=rows, block_id=",".join(ids), known_ids=known, duplicate_of=names, removed_rows=0)
+    if part.status not in (InsertStatus.STORED, InsertStatus.DUPLICATE):
+        return replace(share, status=InsertStatus.UNKNOWN) if known else share
+    if known:
+        return replace(share, status=InsertStatus.DUPLICATE, part_name=names, removed_rows=rows, error="")
+    if repeated:
+        return replace(share, status=InsertStatus.DUPLICATE, duplicate_of=part.part_name, removed_rows=rows)
+    return replace(share, duplicate_since=0.0)

@@ -1,0 +1,1 @@
+"""The coordinator session, and requests that several layers share."""

@@ -1,0 +1,1 @@
+"""Creating, dropping and restoring a replica in the coordinator."""

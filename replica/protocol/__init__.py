@@ -1,0 +1,1 @@
+"""ClickHouse's part names, log entries and znode formats."""

@@ -1,0 +1,153 @@
+"""Copies the shared log into the replica's own queue, pointer and entries in one multi.
+
+ClickHouse: ReplicatedMergeTreeQueue.cpp, `pullLogsToQueue`, and StorageReplicatedMergeTree.cpp,
+`queueUpdatingTask`. One pull at a time; between pulls it waits for a watch on the log, not for a timer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterator
+
+from coordinator.api import CoordinationError, Create, NoNode, Operation, SessionLost, Set, Stat, Watch
+from replica.api.commands import Action
+from replica.api.errors import Aborted, CannotParseText, ClickHouseError, LogicalError, UnexpectedNodeInZooKeeper
+from replica.keeper.entry_znode import read_entry
+from replica.keeper.session import MAX_MULTI_OPS, ServerSession
+from replica.protocol.log_entry import LogEntry
+from replica.protocol.znodes import sequence_number
+from replica.runtime.cancellation import to_the_end
+from replica.state.replicated import TableState, insert_time_operations
+
+log = logging.getLogger(__name__)
+
+RETRY_SECONDS = 1.0
+
+
+class LogPuller:
+    """The puller of one table under one session."""
+
+    def __init__(self, state: TableState, session: ServerSession) -> None:
+        self._state = state
+        self._session = session
+        self._znodes = state.znodes
+        self._one_at_a_time = asyncio.Lock()
+        self._batch_size = 1
+
+    async def run(self) -> None:
+        """Pull whenever the log changes, until the session is lost or the replica's znodes are gone.
+
+        Other errors stand in the table's state.
+        """
+        while True:
+            await self._state.blockers.wait_until_going(Action.PULLING_REPLICATION_LOG)
+            watch = Watch()
+            try:
+                await self.pull(watch)
+            except SessionLost:
+                return
+            except LogicalError:
+                raise  # the queue in memory is not the one in the znodes any more: nothing may go on
+            except Aborted:
+                continue  # it was stopped meanwhile
+            except (ClickHouseError, CoordinationError) as problem:
+                self._state.last_queue_update_exception = str(problem)
+                log.warning("%s: cannot copy the log: %s", self._state.full_name, problem)
+                if isinstance(problem, NoNode) and await self._is_gone():
+                    return
+                await asyncio.sleep(RETRY_SECONDS)
+                continue
+            await watch.wait()
+
+    async def _is_gone(self) -> bool:
+        try:
+            return await self._session.exists(self._znodes.root) is None
+        except CoordinationError:
+            return False
+
+    async def pull(self, watch: Watch | None = None) -> int:
+        """Copy every new entry; the version of the log znode that the copy is at least as new as.
+
+        Stops before an entry that cannot be read: what stands before it is copied, what stands behind it never
+        overtakes it, and the error says which it is. Raises Aborted while SYSTEM STOP PULLING REPLICATION LOG holds,
+        and CoordinationError.
+        """
+        async with self._one_at_a_time:
+            self._state.blockers.check(Action.PULLING_REPLICATION_LOG)
+            self._state.queue_update_started = self._state.now()
+            session, table = self._session, self._znodes.table
+            pointer_text, _ = await session.get(self._znodes.log_pointer)
+            _, log_stat = await session.get(table.log)
+            names = await session.children(table.log, watch)
+            pointer = await self._pointer(pointer_text, names)
+            new = [name for name in names if name >= f"log-{pointer:010d}"]
+            for batch in self._batches(new):
+                await to_the_end(self._copy(batch))  # what the pointer passes must reach the queue in memory
+            self._state.last_queue_update = self._state.now()
+            return log_stat.version
+
+    async def _pointer(self, text: bytes, names: list[str]) -> int:
+        """The number of the next entry to copy; a replica's first pull starts at the oldest entry there is."""
+        if text:
+            if not text.isdigit():
+                raise CannotParseText(
+                    f"{self._znodes.log_pointer} holds {text[:40]!r}: set it to a log entry's number"
+                )
+            return int(text)
+        first = self._number(names[0]) if names else 0
+        await self._session.set(self._znodes.log_pointer, str(first).encode())
+        return first
+
+    def _number(self, name: str) -> int:
+        """The number of a log entry. Raises UnexpectedNodeInZooKeeper for a name that is none's."""
+        if not name.startswith("log-"):
+            raise UnexpectedNodeInZooKeeper(
+                f"Error in zookeeper data: unexpected node {name} in {self._znodes.table.log}: remove it"
+            )
+        return sequence_number(name)
+
+    def _batches(self, names: list[str]) -> Iterator[list[str]]:
+        """Batches of 1, 2, 4 … 100 entries; the size keeps growing from one pull to the next."""
+        start = 0
+        while start < len(names):
+            size = self._batch_size
+            self._batch_size = min(2 * size, MAX_MULTI_OPS)
+            yield names[start : start + size]
+            start += size
+
+    async def _copy(self, names: list[str]) -> None:
+        """Copy the entries of a batch up to the first that cannot be read. Raises what is wrong with that one."""
+        found = await self._read(names)
+        entries: list[LogEntry] = []
+        try:
+            for name, (data, stat) in zip(names, found, strict=True):
+                self._number(name)
+                path = self._znodes.table.log_entry(name)
+                entries.append(read_entry(path, data, stat, self._state.structure.settings))
+        finally:
+            if entries:
+                await self._append(entries, [data for data, _ in found[: len(entries)]], names[len(entries) - 1])
+
+    async def _append(self, entries: list[LogEntry], texts: list[bytes], last_name: str) -> None:
+        """Put them into the queue, the pointer behind the last one, all in one multi."""
+        state = self._state
+        creates: list[Operation] = [Create(f"{self._znodes.queue}/queue-", text, sequential=True) for text in texts]
+        operations = [*creates, Set(self._znodes.log_pointer, str(self._number(last_name) + 1).encode())]
+        state.queue.expect_inserts(entries)
+        operations += insert_time_operations(state)
+        results = await self._session.multi_checked(operations)
+        for path, entry in zip(results, entries, strict=False):
+            assert isinstance(path, str)
+            state.queue.insert(path.rsplit("/", 1)[1], entry)
+        state.queue_changed.set()
+
+    async def _read(self, names: list[str]) -> list[tuple[bytes, Stat]]:
+        """Data and stat of entries. Raises NoNode if one vanished since the listing."""
+        paths = [self._znodes.table.log_entry(name) for name in names]
+        read = []
+        for path, found in zip(paths, await self._session.get_many(paths), strict=True):
+            if found is None:
+                raise NoNode(path)
+            read.append(found)
+        return read

@@ -1,0 +1,1 @@
+"""Ports for time, randomness, disk and network, with their small adapters."""

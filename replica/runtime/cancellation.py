@@ -1,0 +1,24 @@
+"""Work that must not stop half way when the one who waits for it is cancelled."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine
+from contextlib import suppress
+from typing import Any, TypeVar
+
+from coordinator.primitives.shielded import shielded
+
+T = TypeVar("T")
+
+
+async def to_the_end(work: Coroutine[Any, Any, T]) -> T:
+    """The result of the work, or what it raises. A cancellation waits until it is done, and then goes on."""
+    working = asyncio.create_task(work)
+    try:
+        return await shielded(working)
+    except asyncio.CancelledError:
+        while not working.done():
+            with suppress(asyncio.CancelledError):  # a second one changes nothing
+                await asyncio.wait([working])
+        raise

@@ -1,0 +1,1 @@
+"""The replication queue and the choice of the next entry to execute."""

@@ -1,0 +1,1 @@
+"""One server: its catalog, its tables and its Flight endpoint."""

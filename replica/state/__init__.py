@@ -1,0 +1,1 @@
+"""The in-memory state of a table."""

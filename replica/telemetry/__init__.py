@@ -1,0 +1,1 @@
+"""Counters and logs behind the system tables."""

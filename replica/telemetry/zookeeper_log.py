@@ -1,0 +1,162 @@
+"""What a server's sessions asked of the coordination service and what they were told: system.zookeeper_log.
+
+ClickHouse: ZooKeeperLog.cpp. The last messages, in memory. Writing one costs little: rows are made when somebody
+reads them.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from types import TracebackType
+from typing import NamedTuple
+
+from coordinator.api import CoordinationError, MultiFailed, Operation, Result, SessionLost
+from replica.runtime.environment import Clock
+
+MOST_ROWS = 10_000
+MOST_CHILDREN = 100
+
+
+@dataclass(frozen=True, slots=True)
+class Get:
+    path: str
+    has_watch: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Exists:
+    path: str
+    has_watch: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Children:
+    path: str
+    has_watch: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Multi:
+    operations: tuple[Operation, ...]
+
+
+Request = Operation | Get | Exists | Children | Multi
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """An answer that is an error; `index` is the position of the operation of a multi that failed."""
+
+    error: type[CoordinationError]
+    index: int = -1
+
+    @classmethod
+    def of(cls, problem: CoordinationError) -> Failure:
+        """Without the exception itself, which would keep its whole stack alive."""
+        if isinstance(problem, MultiFailed):
+            return cls(type(problem.error), problem.index)
+        return cls(type(problem))
+
+
+Outcome = Result | Sequence[str] | Sequence[Result] | Failure
+"""A result; of `Children` the names, of `Multi` one result an operation."""
+
+
+class MessageType(StrEnum):
+    """Which way a message went; of a request that died with its session the end is FINALIZE."""
+
+    REQUEST = "Request"
+    RESPONSE = "Response"
+    FINALIZE = "Finalize"
+
+
+class Message(NamedTuple):
+    """One message; `time` in seconds since 1970. Of a response, `request` is what it answers.
+
+    `xid` counts the requests of all sessions of the server. Of a listing only `MOST_CHILDREN` names are kept.
+    """
+
+    type: MessageType
+    time: float
+    session_id: int
+    xid: int
+    request: Request
+    duration_seconds: float = 0.0
+    outcome: Outcome = None
+
+
+class Call:
+    """One request under way; whoever gets the answer puts it into `result`. At its end the response is logged: the
+    result, or the error raised in it.
+
+    Of a request that nobody waits for any more, as its task was cancelled, the response is not known.
+    """
+
+    __slots__ = ("_answered", "_end", "_log", "_request", "_sent", "_session_id", "_xid", "result", "rows")
+
+    def __init__(self, log: ZooKeeperLog, session_id: int, xid: int, request: Request, sent: float) -> None:
+        self.result: Outcome = None
+        self._log = log
+        self._session_id = session_id
+        self._xid = xid
+        self._request = request
+        self._sent = sent
+        # In how many rows each of its messages shows: a multi and its operations have one each.
+        self.rows = 1 + len(request.operations) if isinstance(request, Multi) else 1
+        self._end = MessageType.REQUEST
+        self._answered = sent
+
+    def __enter__(self) -> Call:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, problem: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        if problem is None:
+            self._end = MessageType.RESPONSE
+            if isinstance(self._request, Children) and isinstance(self.result, list):
+                self.result = self.result[:MOST_CHILDREN]
+        elif isinstance(problem, CoordinationError):
+            self._end = MessageType.FINALIZE if isinstance(problem, SessionLost) else MessageType.RESPONSE
+            self.result = Failure.of(problem)
+        else:
+            return
+        self._answered = self._log.now()
+        self._log.add(self.rows, self.response)
+
+    def request(self) -> Message:
+        return Message(MessageType.REQUEST, self._sent, self._session_id, self._xid, self._request)
+
+    def response(self) -> Message:
+        duration = self._answered - self._sent
+        return Message(self._end, self._answered, self._session_id, self._xid, self._request, duration, self.result)
+
+
+class ZooKeeperLog:
+    """The last messages, oldest first, as many as show in `MOST_ROWS` rows."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.now = clock.now
+        self._messages: deque[tuple[int, Callable[[], Message]]] = deque()
+        self._rows = 0
+        self._requests = 0
+
+    def __iter__(self) -> Iterator[Message]:
+        return iter([message() for _, message in self._messages])
+
+    def call(self, session_id: int, request: Request) -> Call:
+        """Logs the request, and at the end of the `with` block the response."""
+        self._requests += 1
+        call = Call(self, session_id, self._requests, request, self.now())
+        self.add(call.rows, call.request)
+        return call
+
+    def add(self, rows: int, message: Callable[[], Message]) -> None:
+        """The newest message, which shows in so many rows; the oldest ones make room for it."""
+        self._messages.append((rows, message))
+        self._rows += rows
+        while self._rows > MOST_ROWS:
+            self._rows -= self._messages.popleft()[0]
