@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import logging
 import signal
 import socket
 import subprocess
@@ -13,6 +14,8 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+
+pytest_plugins = ["tests.support.cluster_fixtures", "tests.support.coordinators", "tests.support.toy_cluster"]
 
 # How long an example takes says how busy the machine is.
 settings.register_profile("untimed", deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -94,3 +97,10 @@ def real_zookeeper(tmp_path_factory: pytest.TempPathFactory, java_class_path: st
     finally:
         server.kill()
         server.wait()
+
+
+@pytest.fixture(autouse=True)
+def _log_after_simulations() -> Iterator[None]:
+    """`chsim simulate` switches logging off in its process; other tests want theirs."""
+    yield
+    logging.disable(logging.NOTSET)

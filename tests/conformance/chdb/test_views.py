@@ -1,0 +1,76 @@
+"""Retries of inserts into a table with a view, the same for the real engine and for ours: equal numbers of rows."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+
+import pytest
+
+from clickhouse_sim.sql.statements import parse_statements
+from replica.api.commands import Engine, InsertOptions
+from tests.support.cluster import Cluster, definition, rows
+
+pytestmark = pytest.mark.real
+
+SELECTS = (
+    "SELECT k, v FROM {}",
+    "SELECT sum(k) AS k FROM {}",
+    "SELECT k, v FROM {} WHERE k > 1",
+    "SELECT k + 1 AS k, v FROM {} WHERE k > 2",
+)
+TOKENS = ("", "", "a", "b")
+BLOCKS = ((1,), (1, 2), (3, 4))
+SEQUENCES = 30
+
+
+@pytest.fixture(scope="module")
+def real(tmp_path_factory: pytest.TempPathFactory) -> Iterator[object]:
+    session = pytest.importorskip("chdb.session").Session(str(tmp_path_factory.mktemp("engine")))
+    session.query("CREATE DATABASE d ENGINE = Atomic")
+    yield session
+    session.close()
+
+
+@pytest.mark.parametrize("seed", range(SEQUENCES))
+async def test_table_and_target_have_as_many_rows_as_in_clickhouse(real: object, cluster: Cluster, seed: int) -> None:
+    chance = random.Random(seed)
+    windows = {name: chance.choice((0, 2, 100)) for name in ("t", "big")}
+    select = chance.choice(SELECTS)
+    server = (await cluster.start("r1")).server
+
+    def query(sql: str) -> str:
+        return str(real.query(sql, "TSV")).strip()  # type: ignore[attr-defined]
+
+    for name, window in windows.items():
+        setting = {"non_replicated_deduplication_window": str(window)}
+        plain = definition(
+            table=name,
+            engine=Engine.MERGE_TREE,
+            partition_by="",
+            zookeeper_path="",
+            replica_name="",
+            settings=setting,
+        )
+        await server.execute(plain)
+        query(
+            f"CREATE TABLE d.{name}{seed} (k UInt64, v String) ENGINE = MergeTree ORDER BY k "
+            f"SETTINGS non_replicated_deduplication_window = {window}"
+        )
+    (view,) = parse_statements(f"CREATE MATERIALIZED VIEW mv TO big AS {select.format('t')}")
+    await server.execute(view)  # type: ignore[arg-type]
+    query(f"CREATE MATERIALIZED VIEW d.mv{seed} TO d.big{seed} AS {select.format(f'd.t{seed}')}")
+    for _ in range(8):
+        block, token, behind = chance.choice(BLOCKS), chance.choice(TOKENS), chance.choice((True, True, False))
+        options = InsertOptions(
+            insert_deduplication_token=token, deduplicate_blocks_in_dependent_materialized_views=behind
+        )
+        await server.insert("default", "t", options, 0, rows(*block))
+        values = ", ".join(f"({key}, '{key}')" for key in block)
+        query(
+            f"INSERT INTO d.t{seed} SETTINGS insert_deduplication_token = '{token}', async_insert = 0, "
+            f"deduplicate_blocks_in_dependent_materialized_views = {int(behind)} VALUES {values}"
+        )
+        for name in windows:
+            ours = (await server.scan("default", name)).num_rows
+            assert ours == int(query(f"SELECT count() FROM d.{name}{seed}")), (name, select, windows, options)

@@ -1,0 +1,154 @@
+"""The rules of the house: imports only go down, the heart is pure, the outside is touched in named places only."""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Iterable, Iterator
+from graphlib import TopologicalSorter
+from pathlib import Path
+
+import pytest
+
+from tests.support.paths import ROOT
+
+PACKAGES = ["coordinator", "replica", "clickhouse_sim"]  # from the bottom up
+
+# Plain synchronous code: what it needs comes in, what it decides goes out.
+HEART = [
+    "coordinator/core/tree.py",
+    "coordinator/core/sessions.py",
+    "coordinator/core/watches.py",
+    "coordinator/core/processor.py",
+    "coordinator/wire/jute.py",
+    "coordinator/wire/protocol.py",
+    "replica/protocol/part_name.py",
+    "replica/protocol/part_set.py",
+    "replica/protocol/log_entry.py",
+    "replica/scheduling/queue.py",
+    "replica/scheduling/selection.py",
+    "replica/metadata/partition.py",
+    "replica/metadata/partition_id.py",
+    "replica/protocol/znodes.py",
+    "replica/async_insert/buffers.py",
+    "replica/async_insert/busy_timeout.py",
+    "replica/insert/batch_outcomes.py",
+    "replica/quorum/status.py",
+    "clickhouse_sim/ingest/gateway/errors.py",
+    "clickhouse_sim/ingest/gateway/gateway.py",
+    "clickhouse_sim/ingest/gateway/identity.py",
+    "clickhouse_sim/ingest/gateway/ledger.py",
+    "clickhouse_sim/ingest/gateway/monitor_routes.py",
+    "clickhouse_sim/ingest/gateway/statistics.py",
+    "clickhouse_sim/ingest/gateway/window_memory.py",
+    "clickhouse_sim/ingest/gateway/windows.py",
+    *(
+        f"clickhouse_sim/ingest/partition_log/{name}.py"
+        for name in (
+            *("cache", "consume", "defaults", "errors", "fusion", "hash_blocks", "hash_search", "identity"),
+            *("messages", "push", "retention", "settings", "soft_map", "sql_transaction", "storage", "validation"),
+        )
+    ),
+    *(str(path.relative_to(ROOT)) for path in (ROOT / "replica" / "expression").glob("*.py")),
+    *(str(path.relative_to(ROOT)) for path in (ROOT / "replica" / "schema").rglob("*.py")),
+    *(str(path.relative_to(ROOT)) for path in (ROOT / "replica" / "dedup").glob("*.py")),
+]
+OUTSIDE = {
+    *("asyncio", "time", "random", "secrets", "socket", "os", "threading", "subprocess", "uuid", "concurrent"),
+    *("sqlite3", "psycopg", "http"),
+}
+
+# The adapters of replica/ that may reach past the ports, and to what.
+ADAPTERS = {
+    "replica/runtime/randomness.py": {"random"},
+    "replica/runtime/clock.py": {"time"},
+    "replica/service/server.py": {"uuid"},  # to write one down; its bits are drawn through the port
+    "replica/storage/disk.py": {"concurrent", "os", "threading"},
+    "replica/transfer/flight_client.py": {"threading"},
+    "replica/transfer/flight_host.py": {"concurrent", "os", "socket", "threading"},
+    "replica/transfer/flight_transfer.py": {"concurrent", "threading"},
+    "replica/runtime/workers.py": {"concurrent"},
+}
+PORTS = {"time", "random", "secrets", "socket", "os", "threading", "subprocess", "uuid", "concurrent"}
+
+
+def modules(package: str) -> list[Path]:
+    return sorted((ROOT / package).rglob("*.py"))
+
+
+def imported(path: Path) -> Iterator[str]:
+    """The top-level names of everything that a module imports, wherever in it."""
+    for node in ast.walk(ast.parse(path.read_text())):
+        if isinstance(node, ast.Import):
+            yield from (alias.name.split(".")[0] for alias in node.names)
+        elif isinstance(node, ast.ImportFrom) and node.module is not None and node.level == 0:
+            yield node.module.split(".")[0]
+
+
+@pytest.mark.parametrize("package", PACKAGES)
+def test_imports_only_go_down(package: str) -> None:
+    above = set(PACKAGES[PACKAGES.index(package) + 1 :])
+    climbing = {str(path.relative_to(ROOT)): up for path in modules(package) if (up := above & set(imported(path)))}
+    assert climbing == {}
+
+
+def name_of(path: Path) -> str:
+    return ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__")
+
+
+def at_once(body: Iterable[ast.stmt]) -> Iterator[ast.ImportFrom]:
+    """The imports that are carried out when the module is, and those of types."""
+    for statement in body:
+        if isinstance(statement, ast.ImportFrom):
+            yield statement
+        elif isinstance(statement, ast.If | ast.Try):
+            yield from at_once(statement.body)
+
+
+def needed(path: Path, known: set[str]) -> set[str]:
+    """The modules of ours that this one is written upon: what it imports, and the packages around that."""
+    found = set()
+    for each in at_once(ast.parse(path.read_text()).body):
+        for target in (f"{each.module}.{alias.name}" for alias in each.names):
+            steps = target.split(".")
+            found.update(".".join(steps[:end]) for end in range(1, len(steps) + 1))
+    own = name_of(path)
+    return {name for name in found & known if not f"{own}.".startswith(f"{name}.")}
+
+
+@pytest.mark.parametrize("package", PACKAGES)
+def test_no_two_modules_need_each_other(package: str) -> None:
+    """Else neither can be understood, nor tested, without the other; nor is it clear which is imported first."""
+    paths = {name_of(path): path for path in modules(package)}
+    order = TopologicalSorter({name: needed(path, set(paths)) for name, path in paths.items()})
+    assert set(order.static_order()) == set(paths)
+
+
+@pytest.mark.parametrize("module", HEART)
+def test_the_heart_is_pure(module: str) -> None:
+    for_a_lock = {"threading"} if module.endswith("gateway/gateway.py") else set()  # its callers may be threads
+    assert set(imported(ROOT / module)) & OUTSIDE == for_a_lock
+
+
+def test_replicas_reach_the_outside_through_their_ports() -> None:
+    reaching = {}
+    for path in modules("replica"):
+        name = str(path.relative_to(ROOT))
+        if past := (set(imported(path)) & PORTS) - ADAPTERS.get(name, set()):
+            reaching[name] = past
+    assert reaching == {}
+
+
+def test_every_public_module_says_what_it_is_for() -> None:
+    silent = [
+        str(path.relative_to(ROOT))
+        for package in PACKAGES
+        for path in modules(package)
+        if path.name != "__main__.py" and not ast.get_docstring(ast.parse(path.read_text()))
+    ]
+    assert silent == []
+
+
+def test_whoever_waits_is_shielded_by_our_own_rules() -> None:
+    """`asyncio.shield` takes other steps on other Pythons, and then a seed is another history there."""
+    every = (path for package in PACKAGES for path in modules(package))
+    assert [str(path.relative_to(ROOT)) for path in every if "asyncio.shield(" in path.read_text()] == []

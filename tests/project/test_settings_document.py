@@ -1,0 +1,22 @@
+"""docs/settings.md lists the table settings that there are, in their order, with their defaults and descriptions."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import fields
+
+from replica.metadata.settings import SETTINGS, ServerSettings
+from tests.support.paths import ROOT
+
+SERVER_DOCUMENT = ROOT / "docs" / "server-settings.md"
+DOCUMENT = ROOT / "docs" / "settings.md"
+
+
+def test_the_document_lists_every_setting_with_its_default_and_description() -> None:
+    rows = re.findall(r"^\| `(\w+)` \| ([\w.]+) \| (.+) \|$", DOCUMENT.read_text(), re.MULTILINE)
+    assert rows == [(each.name, str(each.default), each.description) for each in SETTINGS.values()]
+
+
+def test_the_document_of_server_settings_does_too() -> None:
+    rows = re.findall(r"^\| `(\w+)` \| ([0-9.]+) \| .+ \|$", SERVER_DOCUMENT.read_text(), re.MULTILINE)
+    assert rows == [(field.name, str(field.default)) for field in fields(ServerSettings)]
