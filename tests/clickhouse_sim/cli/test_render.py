@@ -133,7 +133,7 @@ def _unescaped(field: str) -> str:
     return re.sub(r"\\(.)", lambda found: escapes.get(found[1], found[1]), field)
 
 
-@pytest.mark.real
+@pytest.mark.chdb
 @pytest.mark.parametrize(
     ("ours", "theirs"), [("csv", "CSVWithNames"), ("tsv", "TSVWithNames"), ("vertical", "Vertical")]
 )

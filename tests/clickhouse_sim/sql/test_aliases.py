@@ -136,13 +136,13 @@ def real(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
     session.close()
 
 
-@pytest.mark.real
+@pytest.mark.chdb
 @pytest.mark.parametrize(("text", "rows"), ANSWERS)
 def test_clickhouse_gives_the_same_rows(real: Any, text: str, rows: Rows) -> None:
     assert _really(real, text) == rows
 
 
-@pytest.mark.real
+@pytest.mark.chdb
 @pytest.mark.parametrize(("text", "error"), REFUSED)
 def test_clickhouse_refuses_by_the_same_name(real: Any, text: str, error: str) -> None:
     assert _really(real, text) == error
@@ -151,7 +151,7 @@ def test_clickhouse_refuses_by_the_same_name(real: Any, text: str, error: str) -
 _FOUND_WITHOUT_COLUMNS = ("MULTIPLE_EXPRESSIONS_FOR_ALIAS", "ILLEGAL_AGGREGATION")
 
 
-@pytest.mark.real
+@pytest.mark.chdb
 @pytest.mark.parametrize("seed", range(200))
 def test_clickhouse_and_the_model_agree_about_random_selects(real: Any, seed: int) -> None:
     text = _random_select(Random(seed))

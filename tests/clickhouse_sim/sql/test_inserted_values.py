@@ -132,7 +132,7 @@ def engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
     session.close()
 
 
-@pytest.mark.real
+@pytest.mark.chdb
 @pytest.mark.parametrize("case", CASES, ids=name_of)
 def test_so_does_clickhouse(engine: Any, case: Case) -> None:
     def stored(table: str, data_type: str, rows: str) -> bytes:

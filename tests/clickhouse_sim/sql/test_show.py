@@ -136,7 +136,7 @@ def test_it_makes_the_same_table(
         assert create_statement(again, same) == create_statement(made, structure)
 
 
-@pytest.mark.real
+@pytest.mark.chdb
 def test_clickhouse_shows_the_same() -> None:
     session = pytest.importorskip("chdb.session").Session()
     known = replace(TABLE, table="t", settings={"old_parts_lifetime": "7"})

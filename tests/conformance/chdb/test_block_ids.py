@@ -25,7 +25,7 @@ from replica.schema import conform
 from replica.schema.types import DataType, Kind, parse_type
 from scripts.check_block_ids import mismatch, structure_and_block
 
-pytestmark = pytest.mark.real
+pytestmark = pytest.mark.chdb
 
 SCHEMAS = 120
 SIMPLE = [

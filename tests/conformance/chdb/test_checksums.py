@@ -11,7 +11,7 @@ import pytest
 
 from replica.storage.checksums import FileChecksum, hash_of_files
 
-pytestmark = pytest.mark.real
+pytestmark = pytest.mark.chdb
 
 
 def varuint(source: io.BytesIO) -> int:

@@ -23,7 +23,7 @@ from replica.protocol.quoting import string_literal
 from replica.schema import Column, DataType, Kind, TableSchema, parse_type
 from tests.support.paths import DATA
 
-pytestmark = pytest.mark.real
+pytestmark = pytest.mark.chdb
 
 RULES = json.loads((DATA / "clickhouse-26.9" / "function_types.json").read_text(encoding="utf-8"))
 TYPES: list[str] = RULES["types"]

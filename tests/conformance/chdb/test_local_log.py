@@ -22,7 +22,7 @@ from replica.api.commands import (
 )
 from tests.support.cluster import Cluster, definition
 
-pytestmark = pytest.mark.real
+pytestmark = pytest.mark.chdb
 
 LOGS = "deduplication_logs"
 KEYS = range(1, 9)

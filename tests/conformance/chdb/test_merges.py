@@ -17,7 +17,7 @@ from replica.protocol.quoting import readable_size
 from replica.schema import Column, TableSchema, parse_type
 from replica.storage.merge_rows import merge_rows
 
-pytestmark = pytest.mark.real
+pytestmark = pytest.mark.chdb
 
 
 class Engine:

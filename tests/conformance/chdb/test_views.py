@@ -11,7 +11,7 @@ from clickhouse_sim.sql.statements import parse_statements
 from replica.api.commands import Engine, InsertOptions
 from tests.support.cluster import Cluster, definition, rows
 
-pytestmark = pytest.mark.real
+pytestmark = pytest.mark.chdb
 
 SELECTS = (
     "SELECT k, v FROM {}",

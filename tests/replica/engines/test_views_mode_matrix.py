@@ -62,7 +62,7 @@ def real(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
     session.close()
 
 
-@pytest.mark.real
+@pytest.mark.chdb
 @pytest.mark.parametrize("number", range(len(CELLS)))
 def test_clickhouse_has_the_same_cells(real: Any, number: int) -> None:
     mode, old, behind, *windows = CELLS[number]
