@@ -1,1 +1,1 @@
-"""Parts between replicas, over Arrow Flight; the clients' door (`replica.service.flight_endpoint`) shares its foundations."""
+"""Transfer of parts over Arrow Flight, and the Flight code shared with the client endpoint."""

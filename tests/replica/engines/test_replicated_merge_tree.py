@@ -18,7 +18,7 @@ from replica.api.errors import (
     UnknownTable,
 )
 from tests.support.cluster import ROOT, Cluster, definition, eventually, rows
-from tests.support.paths import DATA, ROOT
+from tests.support.paths import DATA
 from tests.support.zookeeper_cluster import ANYWHERE, LOCAL
 
 NEW_TABLES = DATA / "clickhouse-26.9" / "new-tables"

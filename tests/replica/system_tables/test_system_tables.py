@@ -25,7 +25,7 @@ from replica.system_tables import SYSTEM_TABLES
 from replica.telemetry.part_log import MOST_EVENTS, PartEventType
 from replica.telemetry.zookeeper_log import MOST_CHILDREN, MOST_ROWS, Children, Get, Multi, ZooKeeperLog
 from tests.support.cluster import QUICK_CLEANUP, ROOT, Cluster, DirectTransfer, Replica, eventually, rows
-from tests.support.paths import DATA, ROOT
+from tests.support.paths import DATA
 
 CAPTURES = DATA / "clickhouse-26.9"
 CLICKHOUSE = json.loads((CAPTURES / "system_columns.json").read_text())
