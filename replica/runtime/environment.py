@@ -1,8 +1,8 @@
 """The ports through which a replica touches the world, bundled as one `Environment`.
 
 No line of `replica/` asks whether the world behind a port is real or simulated. The real adapters stand in
-`replica/storage/disk.py`, `replica/transfer/`, `replica/runtime/workers.py` and `replica/runtime/clock.py`; the simulated ones
-in `clickhouse_sim/simulation/`.
+`replica/storage/disk.py`, `replica/transfer/`, `replica/runtime/workers.py` and `replica/runtime/clock.py`; the
+simulated ones in `clickhouse_sim/simulation/`.
 """
 
 from __future__ import annotations

@@ -22,9 +22,9 @@ _MAX_DOUBLINGS = 63
 class Limits:
     """What the server allows at this moment, and the settings that cap the waiting after failures (in ms).
 
-    The largest sums of source parts come from `replica.scheduling.merge_limits`, None for no limit; `part_bytes` has the size on
-    the disk of the parts that are here, in whichever state. `is_fetch` says which entries would download a part now:
-    it is they that the limits of fetches hold, and not those of merges.
+    The largest sums of source parts come from `replica.scheduling.merge_limits`, None for no limit; `part_bytes` has
+    the size on the disk of the parts that are here, in whichever state. `is_fetch` says which entries would download
+    a part now: it is they that the limits of fetches hold, and not those of merges.
     """
 
     is_fetch: Callable[[QueuedEntry], bool] = lambda queued: queued.entry.type in INSERT_TYPES

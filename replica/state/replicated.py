@@ -1,6 +1,7 @@
 """What the machinery of one replicated table shares: its values, its ports, and whether it may write now.
 
-`replica.engines.replicated_merge_tree` owns one; the inserts, the puller, the executor and the background tasks work on it.
+`replica.engines.replicated_merge_tree` owns one; the inserts, the puller, the executor and the background tasks work
+on it.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """What every table that keeps parts on this server has, replicated or not.
 
-`replica.state.replicated` and `replica.state.non_replicated` are the two kinds; inserts and the system tables work on either.
+`replica.state.replicated` and `replica.state.non_replicated` are the two kinds; inserts and the system tables work on
+either.
 """
 
 from __future__ import annotations
