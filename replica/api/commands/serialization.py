@@ -1,0 +1,115 @@
+"""The JSON form of commands and outcomes on the wire. The key `kind` holds the class name."""
+
+from __future__ import annotations
+
+import json
+from enum import StrEnum
+from typing import Any
+
+from replica.api.commands.inserts import (
+    BlockOutcome,
+    DeduplicateInsert,
+    DeduplicateInsertSelect,
+    InsertOptions,
+    InsertStatus,
+    PartOutcome,
+    RowSource,
+    ViewOutcome,
+)
+from replica.api.commands.partitions import (
+    AttachPartition,
+    DropDetached,
+    DropPart,
+    DropPartition,
+    ForgetPartition,
+    MovePartition,
+    ReplacePartition,
+)
+from replica.api.commands.system import (
+    Action,
+    DropReplica,
+    FlushAsyncInserts,
+    RestartReplica,
+    RestoreReplica,
+    SwitchAction,
+    SyncMode,
+    SyncReplica,
+)
+from replica.api.commands.tables import (
+    AlterSettings,
+    ColumnDefinition,
+    CreateAlias,
+    CreateTable,
+    CreateView,
+    DescribeTable,
+    DropTable,
+    Engine,
+    ListTables,
+    OptimizeTable,
+    ShowCreateTable,
+)
+from replica.api.errors import BadArguments
+
+_KINDS: dict[str, type[Any]] = {
+    kind.__name__: kind
+    for kind in (
+        *(CreateTable, CreateView, CreateAlias, DropTable, DescribeTable, ShowCreateTable, OptimizeTable, ListTables),
+        *(AlterSettings, DropReplica, SwitchAction, SyncReplica, RestartReplica, RestoreReplica, FlushAsyncInserts),
+        *(DropPartition, DropPart, AttachPartition, DropDetached, ForgetPartition, ReplacePartition, MovePartition),
+        *(InsertOptions, BlockOutcome),
+    )
+}
+
+_INSERT_CHOICES: dict[str, type[StrEnum]] = {
+    "deduplicate_insert": DeduplicateInsert,
+    "deduplicate_insert_select": DeduplicateInsertSelect,
+    "row_source": RowSource,
+}
+
+
+def to_json(value: Any) -> str:
+    """The JSON text of a command, of insert options or of an outcome."""
+    return json.dumps({"kind": type(value).__name__, **_fields(value)}, default=_fields)
+
+
+def _fields(value: Any) -> dict[str, Any]:
+    return {name: getattr(value, name) for name in value.__dataclass_fields__}
+
+
+def from_json(text: str | bytes) -> Any:
+    """The value that `to_json` wrote. Raises BadArguments for anything else."""
+    try:
+        record = json.loads(text)
+        kind = _KINDS[record.pop("kind")]
+        if kind in (CreateTable, CreateView):
+            record["columns"] = tuple(ColumnDefinition(**column) for column in record["columns"])
+        if kind is CreateTable:
+            record["engine"] = Engine(record.get("engine", Engine.REPLICATED_MERGE_TREE))
+        if kind is CreateAlias:
+            record["arguments"] = tuple(record["arguments"])
+        if kind is OptimizeTable:
+            record["deduplicate_by"] = tuple(record["deduplicate_by"])
+        if kind is AlterSettings:
+            record["reset"] = tuple(record["reset"])
+        if kind is SwitchAction:
+            record["action"] = Action(record["action"])
+        if kind is FlushAsyncInserts:
+            record["tables"] = tuple((database, table) for database, table in record["tables"])
+        if kind is SyncReplica:
+            record["mode"] = SyncMode(record["mode"])
+        if kind is InsertOptions:
+            record |= {name: of(record[name]) for name, of in _INSERT_CHOICES.items() if name in record}
+        if kind is BlockOutcome:
+            record["parts"] = _parts(record["parts"])
+            record["inserts"] = tuple(map(_parts, record.get("inserts", ())))
+            record["views"] = tuple(
+                ViewOutcome(**{**each, "views": tuple(each["views"]), "parts": _parts(each["parts"])})
+                for each in record.get("views", ())
+            )
+        return kind(**record)
+    except (ValueError, KeyError, TypeError, AttributeError) as problem:
+        raise BadArguments(f"not a command that this server knows: {problem}") from problem
+
+
+def _parts(records: list[dict[str, Any]]) -> tuple[PartOutcome, ...]:
+    return tuple(PartOutcome(**{**part, "status": InsertStatus(part["status"])}) for part in records)

@@ -1,0 +1,81 @@
+"""SYSTEM statements."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+
+@dataclass(frozen=True, slots=True)
+class DropReplica:
+    """SYSTEM DROP REPLICA: takes the znodes of `replica`, another one of the table that is not active; no rows."""
+
+    database: str
+    table: str
+    replica: str
+
+
+class Action(StrEnum):
+    """What SYSTEM STOP and START hold and let go."""
+
+    MERGES = "MERGES"
+    FETCHES = "FETCHES"
+    REPLICATION_QUEUES = "REPLICATION QUEUES"
+    PULLING_REPLICATION_LOG = "PULLING REPLICATION LOG"
+
+
+@dataclass(frozen=True, slots=True)
+class SwitchAction:
+    """SYSTEM STOP or START, on this server: for one table, or for all of them when `table` is empty; no rows."""
+
+    action: Action
+    stop: bool
+    database: str = ""
+    table: str = ""
+
+
+class SyncMode(StrEnum):
+    """What SYSTEM SYNC REPLICA waits for, after it has copied the log."""
+
+    DEFAULT = "DEFAULT"  # the entries that the queue has at that moment
+    STRICT = "STRICT"  # an empty queue
+    LIGHTWEIGHT = "LIGHTWEIGHT"  # of those entries the ones that bring or drop parts: no merges
+    PULL = "PULL"  # nothing
+
+
+@dataclass(frozen=True, slots=True)
+class SyncReplica:
+    """SYSTEM SYNC REPLICA: no rows."""
+
+    database: str
+    table: str
+    mode: SyncMode = SyncMode.DEFAULT
+
+
+@dataclass(frozen=True, slots=True)
+class RestartReplica:
+    """SYSTEM RESTART REPLICA: everything of the table ends on this server and begins anew; no rows."""
+
+    database: str
+    table: str
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreReplica:
+    """SYSTEM RESTORE REPLICA: makes the znodes again, that are gone, from what this server has; no rows."""
+
+    database: str
+    table: str
+
+
+@dataclass(frozen=True, slots=True)
+class FlushAsyncInserts:
+    """SYSTEM FLUSH ASYNC INSERT QUEUE: returns when what waits has been inserted; no rows.
+
+    `tables` by database and name; all if there are none.
+    """
+
+    tables: tuple[tuple[str, str], ...] = ()
+
+
+SystemCommand = DropReplica | SwitchAction | SyncReplica | RestartReplica | RestoreReplica | FlushAsyncInserts
