@@ -1,4 +1,4 @@
-"""The rules of the house: imports only go down, the heart is pure, the outside is touched in named places only."""
+"""Modules have no import cycles, the core is free of I/O, and only named adapters reach the operating system."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.paths import ROOT
 PACKAGES = ["coordinator", "replica", "clickhouse_sim"]  # from the bottom up
 
 # Plain synchronous code: what it needs comes in, what it decides goes out.
-HEART = [
+PURE_CORE = [
     "coordinator/core/tree.py",
     "coordinator/core/sessions.py",
     "coordinator/core/watches.py",
@@ -51,6 +51,7 @@ HEART = [
     *(str(path.relative_to(ROOT)) for path in (ROOT / "replica" / "expression").glob("*.py")),
     *(str(path.relative_to(ROOT)) for path in (ROOT / "replica" / "schema").rglob("*.py")),
     *(str(path.relative_to(ROOT)) for path in (ROOT / "replica" / "dedup").glob("*.py")),
+    *(str(path.relative_to(ROOT)) for path in (ROOT / "replica" / "hashing").glob("*.py")),
 ]
 OUTSIDE = {
     *("asyncio", "time", "random", "secrets", "socket", "os", "threading", "subprocess", "uuid", "concurrent"),
@@ -61,7 +62,7 @@ OUTSIDE = {
 ADAPTERS = {
     "replica/runtime/randomness.py": {"random"},
     "replica/runtime/clock.py": {"time"},
-    "replica/service/server.py": {"uuid"},  # to write one down; its bits are drawn through the port
+    "replica/service/identity.py": {"uuid"},  # to write one down; its bits are drawn through the port
     "replica/storage/disk.py": {"concurrent", "os", "threading"},
     "replica/transfer/flight_client.py": {"threading"},
     "replica/transfer/flight_host.py": {"concurrent", "os", "socket", "threading"},
@@ -82,13 +83,6 @@ def imported(path: Path) -> Iterator[str]:
             yield from (alias.name.split(".")[0] for alias in node.names)
         elif isinstance(node, ast.ImportFrom) and node.module is not None and node.level == 0:
             yield node.module.split(".")[0]
-
-
-@pytest.mark.parametrize("package", PACKAGES)
-def test_imports_only_go_down(package: str) -> None:
-    above = set(PACKAGES[PACKAGES.index(package) + 1 :])
-    climbing = {str(path.relative_to(ROOT)): up for path in modules(package) if (up := above & set(imported(path)))}
-    assert climbing == {}
 
 
 def name_of(path: Path) -> str:
@@ -123,8 +117,8 @@ def test_no_two_modules_need_each_other(package: str) -> None:
     assert set(order.static_order()) == set(paths)
 
 
-@pytest.mark.parametrize("module", HEART)
-def test_the_heart_is_pure(module: str) -> None:
+@pytest.mark.parametrize("module", PURE_CORE)
+def test_the_core_is_free_of_io(module: str) -> None:
     for_a_lock = {"threading"} if module.endswith("gateway/gateway.py") else set()  # its callers may be threads
     assert set(imported(ROOT / module)) & OUTSIDE == for_a_lock
 
@@ -148,7 +142,7 @@ def test_every_public_module_says_what_it_is_for() -> None:
     assert silent == []
 
 
-def test_whoever_waits_is_shielded_by_our_own_rules() -> None:
+def test_asyncio_shield_is_not_used() -> None:
     """`asyncio.shield` takes other steps on other Pythons, and then a seed is another history there."""
     every = (path for package in PACKAGES for path in modules(package))
     assert [str(path.relative_to(ROOT)) for path in every if "asyncio.shield(" in path.read_text()] == []

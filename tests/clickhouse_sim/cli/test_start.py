@@ -18,8 +18,17 @@ from click.testing import CliRunner
 from clickhouse_sim.cli.main import main
 from tests.support.paths import ROOT
 
-_HEAVY = {"asyncio", "clickhouse_sim.cluster.cluster", "coordinator", "duckdb", "kazoo", "numba", "numpy", "pyarrow"}
-_HEAVY |= {"replica", "rich", "sqlglot"}
+_HEAVY = {
+    "asyncio",
+    "clickhouse_sim.cluster.cluster",
+    "coordinator.api",
+    "duckdb",
+    "kazoo",
+    "numba",
+    "numpy",
+    "pyarrow",
+}
+_HEAVY |= {"replica.api", "rich", "sqlglot"}
 
 
 def imported_by(*arguments: str) -> set[str]:
@@ -38,7 +47,7 @@ def imported_by(*arguments: str) -> set[str]:
 @pytest.mark.parametrize("option", ["--help", "-h"])
 def test_the_help_page_imports_nothing(option: str) -> None:
     own = {name for name in imported_by(option) if name.startswith("clickhouse_sim")}
-    assert own == {"clickhouse_sim", "clickhouse_sim.cli", "clickhouse_sim.cli.entry"}
+    assert own == {"clickhouse_sim", "clickhouse_sim._moved", "clickhouse_sim.cli", "clickhouse_sim.cli.entry"}
     assert "click" not in imported_by(option)
 
 

@@ -1,0 +1,51 @@
+"""What identifies a server: its configuration, its stored UUID and its process."""
+
+from __future__ import annotations
+
+import uuid
+from dataclasses import dataclass, field
+
+from replica.metadata.settings import ServerSettings
+from replica.runtime.environment import Chance, Environment
+
+SERVER_UUID_FILE = "uuid"
+
+
+@dataclass(frozen=True, slots=True)
+class ServerConfig:
+    """A server's macro values, client port and settings."""
+
+    name: str
+    shard: str = "01"
+    tcp_port: int = 0
+    settings: ServerSettings = field(default_factory=ServerSettings)
+
+    @property
+    def macros(self) -> dict[str, str]:
+        return {"shard": self.shard, "replica": self.name}
+
+
+async def load_server_uuid(environment: Environment) -> str:
+    """Return the server's UUID, generating and storing it at the first start."""
+    disk = environment.disk
+    if not await disk.exists(SERVER_UUID_FILE):
+        await disk.write(f"{SERVER_UUID_FILE}.tmp", new_uuid(environment.chance).encode())
+        await disk.fsync(f"{SERVER_UUID_FILE}.tmp")
+        await disk.rename(f"{SERVER_UUID_FILE}.tmp", SERVER_UUID_FILE, fsync=True)
+    return (await disk.read(SERVER_UUID_FILE)).decode()
+
+
+def new_process_identifier(chance: Chance) -> str:
+    """Return the value for this process's `is_active` znodes."""
+    return f"pid: {chance.choose('pid', range(1, 1 << 22))}, random: {_random_bits(chance, 64)}"
+
+
+def new_uuid(chance: Chance) -> str:
+    return str(uuid.UUID(int=_random_bits(chance, 128), version=4))
+
+
+def _random_bits(chance: Chance, bits: int) -> int:
+    value = 0
+    for _ in range(bits // 32):
+        value = value << 32 | chance.choose("random bits", range(1 << 32))
+    return value

@@ -1,0 +1,66 @@
+"""A module imports only from its own layer and from those below it."""
+
+import ast
+from importlib import import_module
+
+from tests.support.paths import ROOT
+
+# From the bottom up.
+PACKAGES = {
+    "coordinator": "_aliases _moved __init__ primitives api core wire service clients",
+    "replica": """
+        _moved __init__ api protocol hashing schema expression dedup metadata runtime storage transfer telemetry
+        keeper scheduling state quorum operations replication insert merges membership async_insert
+        partition_commands background system_tables engines service
+    """,
+    "clickhouse_sim": """
+        _moved __init__ terminal access client formats sql ingest cluster inspector daemons
+        simulation.__init__ simulation.world simulation.model simulation.harness simulation.faults
+        simulation.properties simulation.workloads simulation.ingest simulation.scenarios simulation.runners
+        simulation.reports
+        cli.__init__ cli.output cli.actions cli.commands cli.main cli.entry __main__
+    """,
+}
+LAYERS = [f"{package}.{layer}" for package, layers in PACKAGES.items() for layer in layers.split()]
+
+
+def layer_of(name):
+    return next((index for index, layer in enumerate(LAYERS) if f"{name}.".startswith(f"{layer}.")), None)
+
+
+def modules(*folders):
+    for folder in folders:
+        for path in sorted((ROOT / folder).rglob("*.py")):
+            yield ".".join(path.relative_to(ROOT).with_suffix("").parts), path
+
+
+def imports(path):
+    """Yield the dotted name of everything imported, including imports inside functions."""
+    for node in ast.walk(ast.parse(path.read_text())):
+        if isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            assert node.level == 0, f"{path} has a relative import"
+            yield from (f"{node.module}.{alias.name}" for alias in node.names)
+
+
+def test_every_module_belongs_to_a_layer():
+    assert [name for name, _ in modules(*PACKAGES) if layer_of(name) is None] == []
+
+
+def test_imports_only_go_down():
+    upward = [
+        (name, target)
+        for name, path in modules(*PACKAGES)
+        for target in imports(path)
+        if (layer_of(target) or layer_of(f"{target.partition('.')[0]}.__init__") or 0) > layer_of(name)
+    ]
+    assert upward == []
+
+
+def test_the_project_does_not_use_old_module_names():
+    old = tuple(f"{package}.{name}." for package in PACKAGES for name in import_module(f"{package}._moved").MOVED)
+    sources = modules(*PACKAGES, "tests", "benchmarks", "scripts")
+    assert [
+        (name, target) for name, path in sources for target in imports(path) if f"{target}.".startswith(old)
+    ] == []
