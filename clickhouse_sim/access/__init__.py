@@ -1,0 +1,1 @@
+"""Access control shared by the network listeners."""
