@@ -7,12 +7,13 @@ import threading
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
+from functools import partial
 from pathlib import Path
 
 from clickhouse_sim.ingest.gateway.clock import steady_clock
 from clickhouse_sim.ingest.gateway.errors import DedupeConfigError, DedupeGatewayDestroyedError
 from clickhouse_sim.ingest.gateway.identity import Event, IdentitySource, identity_of
-from clickhouse_sim.ingest.gateway.ledger import CountingLedger, DedupeIdentityLedger
+from clickhouse_sim.ingest.gateway.ledger import CountingLedger, DedupeIdentityLedger, TransactionalLedger
 from clickhouse_sim.ingest.gateway.sqlite_ledger import SqliteIdentityLedger
 from clickhouse_sim.ingest.gateway.statistics import DedupeGatewayStats
 from clickhouse_sim.ingest.gateway.window_memory import WindowMemory
@@ -97,6 +98,7 @@ class DedupeGateway:
         self._ledger: DedupeIdentityLedger | None = (
             identity_ledger if identity_ledger is not None else self._own_ledger
         )
+        self._transactional = identity_ledger if isinstance(identity_ledger, TransactionalLedger) else None
 
     def filter(self, event: Event | None) -> bool:
         """Whether the event goes on. Raises as `filter_with_result`."""
@@ -122,6 +124,8 @@ class DedupeGateway:
                 return _DUPLICATE[source]
             self._memory.remember(identity, now)
             self._accepted += 1
+            if self._transactional is not None:
+                self._transactional.on_rollback(partial(self._revoke, identity))
             return _ACCEPTED[source]
 
     def update_window(self, seconds: float) -> None:
@@ -153,21 +157,30 @@ class DedupeGateway:
             if self._own_ledger is not None:
                 self._own_ledger.close()
 
+    def _revoke(self, identity: str) -> None:
+        """Undo an acceptance whose claim was rolled back, so that a retry is accepted."""
+        with self._one_at_a_time:
+            if not self._destroyed:
+                self._memory.discard(identity)
+                self._accepted -= 1
+
     def _may_accept(self, identity: str, now: float) -> bool:
         return self._ledger is None or self._ledger.claim(identity, int(now))
 
     def _clean_up(self, now: float) -> None:
         """The first event begins the cadence; a clock that was set back begins it anew."""
-        self._tidy_from, self._tidy_until = now, now + self._cleanup_interval_ms
         self._forget_older(now)
+        self._tidy_from, self._tidy_until = now, now + self._cleanup_interval_ms
 
     def _forget_older(self, now: float) -> None:
+        if not math.isfinite(now):  # it would expire every identity
+            raise DedupeConfigError(f"now_provider must return a finite number of milliseconds, not {now!r}.")
         self._memory.forget_before(now - _milliseconds(self._window_seconds))
 
 
 def _milliseconds(seconds: float) -> float:
     """To a microsecond, so that 1.005 s are the 1005 ms that a clock can show."""
-    return round(seconds * 1000, 3)
+    return round(min(seconds, 1e300) * 1000, 3)  # a larger integer would overflow in float arithmetic
 
 
 def _opened(

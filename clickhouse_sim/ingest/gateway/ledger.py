@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Protocol, runtime_checkable
 
 from clickhouse_sim.ingest.gateway.statistics import DedupeIdentityLedgerStats
@@ -24,3 +25,12 @@ class CountingLedger(Protocol):
     """A ledger that also says how full it is."""
 
     def get_stats(self) -> DedupeIdentityLedgerStats: ...
+
+
+@runtime_checkable
+class TransactionalLedger(Protocol):
+    """A ledger that can roll back a successful claim."""
+
+    def on_rollback(self, undo: Callable[[], None]) -> None:
+        """Call `undo` if the latest claim is rolled back."""
+        ...

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import sqlite3
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from clickhouse_sim.ingest.format_version import version_problem
 from clickhouse_sim.ingest.gateway.errors import (
     DedupeConfigError,
     DedupeIdentityLedgerCapacityError,
@@ -22,6 +23,8 @@ from clickhouse_sim.ingest.gateway.statistics import DedupeIdentityLedgerStats
 from clickhouse_sim.ingest.sqlite_reasons import reason
 from clickhouse_sim.ingest.write_ahead import use_write_ahead_log
 
+FORMAT_VERSION = 1
+"""Stored as `PRAGMA user_version`."""
 _APPLICATION_ID = 0x64647570  # "ddup"
 _LARGEST_INTEGER = 2**63 - 1
 _WAIT_SECONDS = 30.0
@@ -39,6 +42,7 @@ _SCHEMA = (
         UPDATE ledger SET stored_identities = stored_identities + 1;
     END""",
     f"PRAGMA application_id = {_APPLICATION_ID}",
+    f"PRAGMA user_version = {FORMAT_VERSION}",
 )
 
 
@@ -61,6 +65,7 @@ class SqliteIdentityLedger:
         self.database_path = str(Path(database_path).absolute())
         self.max_identities = max_identities
         self._one_claim_at_a_time = threading.Lock()
+        self._undo: list[Callable[[], None]] | None = None  # a list while inside together()
         self._connection: sqlite3.Connection | None = None
         with self._told("open"):
             self._connection = sqlite3.connect(
@@ -82,6 +87,9 @@ class SqliteIdentityLedger:
         # Half a surrogate pair, which JSON can spell, has no UTF-8; any text has this form, and no two the same.
         key = identity_key.encode("utf-8", "surrogatepass")
         with self._one_claim_at_a_time, self._told("write to"):
+            if self._undo is not None and not self._open().in_transaction:
+                # The claim would commit by itself, although the block is going to fail.
+                raise DedupeIdentityLedgerError("An earlier error rolled back this together() block. Retry it.")
             try:
                 self._open().execute("INSERT INTO identity VALUES (?, ?)", (key, accepted_at_ms))
             except sqlite3.IntegrityError as refusal:
@@ -93,13 +101,28 @@ class SqliteIdentityLedger:
 
     @contextmanager
     def together(self) -> Iterator[None]:
-        """Claims made inside are committed as one, at the end, with one sync; until then other processes wait.
+        """Commit the claims made in the block as one transaction with one sync. Other processes wait meanwhile.
 
-        An error inside takes all of them back, also those that were answered True. A gateway that heard so still
-        remembers them: go on with a new one. No other thread may claim meanwhile.
+        If the block or the commit fails, all its claims are rolled back, in the file and in the gateways that made
+        them. Blocks cannot be nested, and no other thread may claim during one.
         """
-        with self._told("write to"), _transaction(self._open()):
-            yield
+        if self._undo is not None:
+            raise DedupeIdentityLedgerError("together() blocks cannot be nested. End the open block first.")
+        self._undo = []
+        try:
+            with self._told("write to"), _transaction(self._open()):
+                yield
+        except BaseException:
+            for undo in self._undo:
+                undo()
+            raise
+        finally:
+            self._undo = None
+
+    def on_rollback(self, undo: Callable[[], None]) -> None:
+        """Call `undo` if the current `together()` block is rolled back. Does nothing outside a block."""
+        if self._undo is not None:
+            self._undo.append(undo)
 
     def get_stats(self) -> DedupeIdentityLedgerStats:
         """How full the file is, whoever filled it."""
@@ -124,6 +147,7 @@ class SqliteIdentityLedger:
             self._check(connection)  # before anything of another program's file is changed
         use_write_ahead_log(connection, _WAIT_SECONDS)
         connection.execute("PRAGMA synchronous = FULL")
+        connection.execute("PRAGMA fullfsync = ON")  # on macOS, fsync does not flush the drive's cache
         with _transaction(connection):
             if connection.execute("SELECT count(*) FROM sqlite_master").fetchone() == (0,):
                 for statement in _SCHEMA:
@@ -133,7 +157,10 @@ class SqliteIdentityLedger:
 
     def _check(self, connection: sqlite3.Connection) -> None:
         if connection.execute("PRAGMA application_id").fetchone() != (_APPLICATION_ID,):
-            raise DedupeIdentityLedgerError(f"{self.database_path} is another program's database; name another file.")
+            raise DedupeIdentityLedgerError(f"{self.database_path} is another program's database. Use another file.")
+        (version,) = connection.execute("PRAGMA user_version").fetchone()
+        if problem := version_problem(f"The identity ledger {self.database_path}", version, FORMAT_VERSION):
+            raise DedupeIdentityLedgerError(problem)
         (made_for,) = connection.execute("SELECT max_identities FROM ledger").fetchone()
         if made_for != self.max_identities:
             raise DedupeIdentityLedgerError(

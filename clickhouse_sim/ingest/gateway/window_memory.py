@@ -31,6 +31,10 @@ class WindowMemory:
         self._latest = at_ms
         self._accepted_at[identity] = at_ms
 
+    def discard(self, identity: str) -> None:
+        """Remove an identity if it is present."""
+        self._accepted_at.pop(identity, None)
+
     def forget_before(self, at_ms: float) -> None:
         """Let go of all that was accepted at an earlier reading than this one."""
         if not self._in_order:

@@ -498,3 +498,17 @@ def test_a_sequence_is_the_same_in_every_kind_of_number() -> None:
     gateway = DedupeGateway()
     sequences = (3, np.int64(3), np.float32(3), Decimal("3.0"), 2.5, np.float64(2.5), Decimal("2.50"))
     assert [each for each in sequences if gateway.filter({"nodeId": "a", "sequence": each})] == [3, 2.5]
+
+
+@pytest.mark.parametrize("reading", [float("nan"), float("inf")])
+def test_a_clock_reading_that_is_not_finite_expires_nothing(reading: float) -> None:
+    gateway = DedupeGateway(now_provider=iter([0, reading, 1]).__next__)
+    assert gateway.filter({"id": "a"})
+    with pytest.raises(DedupeConfigError, match="now_provider"):
+        gateway.filter({"id": "a"})
+    assert not gateway.filter({"id": "a"})
+
+
+def test_a_window_larger_than_any_float_works() -> None:
+    gateway = DedupeGateway(sliding_window_seconds=10**400, max_sliding_window_seconds=10**400)
+    assert [gateway.filter({"id": "a"}) for _ in range(2)] == [True, False]

@@ -342,3 +342,27 @@ def _stored(path: Path) -> list[bytes]:
     rows = connection.execute("SELECT key FROM identity ORDER BY key").fetchall()
     connection.close()
     return [key for (key,) in rows]
+
+
+@pytest.mark.parametrize("failure", ["error in the block", "rollback by SQLite", "nested block"])
+def test_a_rollback_also_rolls_back_the_gateways(path: Path, failure: str) -> None:
+    ledger = SqliteIdentityLedger(path, 10)
+    first, second = DedupeGateway(identity_ledger=ledger), DedupeGateway(identity_ledger=ledger)
+    with ledger.together():
+        first.filter({"id": "kept"})
+
+    def fail() -> None:
+        with ledger.together():
+            assert [first.filter({"id": "a"}), second.filter({"id": "b"})] == [True, True]
+            if failure == "error in the block":
+                raise KeyboardInterrupt
+            if failure == "nested block":
+                ledger.together().__enter__()
+            ledger._open().execute("ROLLBACK")  # as after a full disk
+            first.filter({"id": "c"})
+
+    with pytest.raises((KeyboardInterrupt, DedupeIdentityLedgerError)):
+        fail()
+    assert (first.get_stats().accepted_events, first.get_stats().current_cache_size) == (1, 1)
+    assert [first.filter({"id": id}) for id in ("kept", "a", "c")] == [False, True, True]
+    assert second.filter({"id": "b"})
