@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, NoReturn, cast
 
 from clickhouse_sim.cli.output.messages import narrate
-from clickhouse_sim.ingest.gateway import DedupeError, DedupeGateway, SqliteIdentityLedger
+from clickhouse_sim.ingest.gateway import DedupeError, DedupeGateway, FilterReason, SqliteIdentityLedger
 from clickhouse_sim.ingest.json_reasons import why_no_json
 from clickhouse_sim.terminal.interrupts import interrupt_deferred
 from clickhouse_sim.terminal.standard_streams import standard_input
@@ -25,31 +25,39 @@ _CHUNK_BYTES = 1 << 16
 def run_dedupe(
     source: Path, gateway: DedupeGateway, ledger: SqliteIdentityLedger | None, *, tell_stats: bool
 ) -> None:
-    """Pass on the lines that the gateway accepts, as they are.
+    """Copy the lines that the gateway accepts to standard output, unchanged and as soon as they arrive.
 
-    A stream is not known whole before it ends, so what cannot be read is refused where it stands: the lines before it
-    have been passed on. What has arrived is filtered and written at once, nothing waits for more. With a ledger, the
-    claims of what has arrived are committed together before any of it is written: a crash in between loses lines
-    rather than passing one on twice. Ctrl-C waits until they are written.
+    With a ledger, each batch of claims is committed before its lines are written, so a crash in between loses lines
+    instead of repeating them. Ctrl-C is deferred until they are written.
 
-    Raises CannotParseText, naming the line, and what the gateway raises.
+    Raises the gateway's errors, and CannotParseText for an invalid line after writing the lines before it.
     """
     target = sys.stdout.buffer
     together: Callable[[], AbstractContextManager[None]] = nullcontext if ledger is None else ledger.together
     number = 1
+    without_identity = 0
     try:
         with _opened(source) as stream:
             for lines in _arriving_lines(stream):
                 with interrupt_deferred():
                     with together():
-                        passed, problem = _filtered(lines, number, gateway)
+                        passed, unidentified, problem = _filtered(lines, number, gateway)
                     _write(target, b"".join(line + b"\n" for line in passed))
+                # Warn at once, because a stream may never end. With --stats, stderr stays one JSON object.
+                if unidentified and not without_identity and not tell_stats:
+                    narrate(
+                        f"Warning: line {unidentified[0]} has no identity and is not deduplicated. "
+                        'Give each event a non-empty string "id", or both "nodeId" and "sequence".'
+                    )
+                without_identity += len(unidentified)
                 if problem is not None:
                     raise problem
                 number += len(lines)
     finally:
         if tell_stats:
-            narrate(json.dumps(asdict(gateway.get_stats())))
+            narrate(json.dumps({**asdict(gateway.get_stats()), "accepted_without_identity": without_identity}))
+        elif without_identity > 1:
+            narrate(f"Warning: {without_identity:,} events had no identity and were not deduplicated.")
         gateway.destroy()
         if ledger is not None:
             ledger.close()
@@ -80,17 +88,19 @@ def _arriving_lines(stream: BinaryIO) -> Iterator[Sequence[bytes]]:
 
 def _filtered(
     lines: Sequence[bytes], first_number: int, gateway: DedupeGateway
-) -> tuple[list[bytes], CannotParseText | DedupeError | None]:
-    """The lines that pass, up to one that cannot be read or decided, and why that one cannot."""
-    passed = []
+) -> tuple[list[bytes], list[int], CannotParseText | DedupeError | None]:
+    """Return the accepted lines, the numbers of those without an identity, and the error that ended the batch."""
+    passed, unidentified = [], []
     for number, line in enumerate(lines, start=first_number):
         try:
             text = (line.removeprefix(BOM_UTF8) if number == 1 else line).strip()
-            if text and gateway.filter(_event(text, number)):
+            if text and (result := gateway.filter_with_result(_event(text, number))).accepted:
                 passed.append(line)
+                if result.reason is FilterReason.ACCEPTED_WITHOUT_IDENTITY:
+                    unidentified.append(number)
         except (CannotParseText, DedupeError) as problem:
-            return passed, problem
-    return passed, None
+            return passed, unidentified, problem
+    return passed, unidentified, None
 
 
 def _refuse_constant(name: str) -> NoReturn:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from clickhouse_sim.ingest.gateway.windows import PRESETS
+from clickhouse_sim.ingest.gateway.windows import PRESETS, chosen_windows
 
 _SECONDS = click.FloatRange(min=0, min_open=True)
 
@@ -54,6 +54,7 @@ def dedupe(
         raise click.UsageError("--window and --max-window go together.")
     if (ledger is None) != (capacity is None):
         raise click.UsageError("--ledger and --capacity go together.")
+    chosen_windows(preset, window, max_window)  # reject invalid windows before the ledger file is created
     durable = None if ledger is None or capacity is None else SqliteIdentityLedger(ledger, capacity)
     gateway = DedupeGateway(
         preset, sliding_window_seconds=window, max_sliding_window_seconds=max_window, identity_ledger=durable

@@ -32,7 +32,21 @@ def test_each_identity_passes_once_and_lines_stay_as_they_are(events: Path) -> N
     result = chsim(events)
     assert result.exit_code == 0
     assert result.stdout == '{"id": "a"}\n{"id": "b", "n": 1}\n{"nodeId": "n", "sequence": 1}\n{}\n{}\n'
-    assert result.stderr == ""
+
+
+def test_events_without_an_identity_are_counted_in_a_warning() -> None:
+    assert chsim("-", stdin='{"id":"a"}').stderr == ""
+    lines = '{"id":"a"}\n{"id":1}\n{"id":1}\n'
+    result = chsim("-", stdin=lines)
+    assert (result.exit_code, result.stdout) == (0, lines)
+    assert "line 2 has no identity" in result.stderr
+    assert "2 events had no identity" in result.stderr
+
+
+@pytest.mark.parametrize("seconds", ["nan", "inf"])
+def test_an_invalid_window_creates_no_ledger(seconds: str, tmp_path: Path) -> None:
+    result = chsim("-", "--window", seconds, "--max-window", seconds, "--ledger", tmp_path / "l", "--capacity", "1")
+    assert (result.exit_code, list(tmp_path.iterdir())) == (2, [])
 
 
 def test_standard_input_is_a_dash() -> None:
@@ -62,6 +76,7 @@ def test_the_statistics_are_one_json_object_on_stderr(events: Path) -> None:
         "current_cache_size": 3,
         "active_window_seconds": 180,
         "durable_ledger": None,
+        "accepted_without_identity": 2,
     }
 
 
