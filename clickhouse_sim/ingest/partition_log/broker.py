@@ -16,10 +16,11 @@ LARGEST_FLUSH_BYTES = 64 << 20
 """Of their payloads: databases have an end to what a row holds."""
 
 T = TypeVar("T")
+_BatchKey = frozenset[tuple[str, str]]
 
 
 class Worker(Protocol):
-    """Where the work of the database is done: one job after the other, in the order in which they were handed in."""
+    """Runs blocking database jobs. Unless the broker is `concurrent`, it must run them one at a time, in order."""
 
     def __call__(self, work: Callable[[], T], /) -> Awaitable[T]: ...
 
@@ -34,16 +35,18 @@ class _Waiting:
 
 
 class Broker:
-    """A `PartitionLog` for many askers at once. One flush is under way at a time, so that a partition has one, too.
+    """Serves a `PartitionLog` to many clients. Methods raise the log's errors; a failed flush fails all its requests.
 
-    Methods raise what those of the log do. When a flush fails, so does every request in it.
+    By default one flush runs at a time. With `concurrent`, which needs a thread-safe storage, only requests for the
+    same partitions share a flush, so no request waits for a partition that it does not use.
     """
 
-    def __init__(self, log: PartitionLog, worker: Worker) -> None:
+    def __init__(self, log: PartitionLog, worker: Worker, *, concurrent: bool = False) -> None:
         self._log = log
         self._worker = worker
-        self._waiting: list[_Waiting] = []
-        self._flushing: asyncio.Task[None] | None = None
+        self._concurrent = concurrent
+        self._waiting: dict[_BatchKey, list[_Waiting]] = {}
+        self._flushing: dict[_BatchKey, asyncio.Task[None]] = {}
         self.flushes = 0
         """How many there were; of requests there may be more."""
 
@@ -52,9 +55,10 @@ class Broker:
         if not items:
             return []
         receipts: asyncio.Future[list[Receipt]] = asyncio.get_running_loop().create_future()
-        self._waiting.append(_Waiting([items[place] for place in fused.leaders], size, receipts))
-        if self._flushing is None:
-            self._flushing = asyncio.create_task(self._flush_all())
+        key = frozenset((item.queue, item.partition) for item in items) if self._concurrent else frozenset()
+        self._waiting.setdefault(key, []).append(_Waiting([items[place] for place in fused.leaders], size, receipts))
+        if key not in self._flushing:
+            self._flushing[key] = asyncio.create_task(self._flush_all(key))
         return fused.shared(await receipts)
 
     async def pop(self, queue: str, partition: str | None, group: str, batch: int, lease_seconds: int) -> Popped:
@@ -79,17 +83,17 @@ class Broker:
 
     async def close(self) -> None:
         """When what was asked is done, let go of the database."""
-        if self._flushing is not None:
-            await self._flushing
+        for flushing in list(self._flushing.values()):
+            await flushing
         await self._worker(self._log.close)
 
-    async def _flush_all(self) -> None:
-        """Flush after flush, until nobody waits."""
+    async def _flush_all(self, key: _BatchKey) -> None:
+        """Flush until no request with this key is waiting."""
         try:
-            while self._waiting:
-                await self._flush(self._take())
+            while self._waiting[key]:
+                await self._flush(self._take(self._waiting[key]))
         finally:
-            self._flushing = None
+            del self._flushing[key], self._waiting[key]
 
     async def _flush(self, batch: Sequence[_Waiting]) -> None:
         items = [item for waiting in batch for item in waiting.items]
@@ -108,14 +112,15 @@ class Broker:
                 waiting.receipts.set_result(receipts[begin:end])
             begin = end
 
-    def _take(self) -> list[_Waiting]:
+    def _take(self, queued: list[_Waiting]) -> list[_Waiting]:
         """As many requests as fit into a flush, first come first served."""
         taken, items, size = 0, 0, 0
-        for waiting in self._waiting:
+        for waiting in queued:
             items += len(waiting.items)
             size += waiting.size
             if taken and (items > LARGEST_FLUSH or size > LARGEST_FLUSH_BYTES):
                 break
             taken += 1
-        batch, self._waiting = self._waiting[:taken], self._waiting[taken:]
+        batch = queued[:taken]
+        del queued[:taken]
         return batch

@@ -10,10 +10,14 @@ from dataclasses import dataclass
 from clickhouse_sim.ingest.partition_log.broker import Broker
 from clickhouse_sim.ingest.partition_log.errors import PartitionLogError
 from clickhouse_sim.ingest.partition_log.http_server import BrokerServer, DatabaseThread
-from clickhouse_sim.ingest.partition_log.opening import open_log
+from clickhouse_sim.ingest.partition_log.opening import is_postgres, open_log
 from clickhouse_sim.ingest.partition_log.settings import BrokerSettings
+from clickhouse_sim.ingest.partition_log.validation import check_duration
 
 _log = logging.getLogger(__name__)
+
+_POSTGRES_THREADS = 1024
+"""Started on demand. A request that waits for a locked partition occupies a thread but no connection."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +32,7 @@ class BrokerOptions:
 
 def serve(options: BrokerOptions, tell: logging.Logger = _log) -> None:
     """Serve until SIGTERM or SIGINT. Raises what `open_log` does, and OSError when the address is taken."""
+    check_duration("The retention interval", options.retention_interval)
     asyncio.run(_serve(options, tell))
 
 
@@ -35,13 +40,16 @@ async def _serve(options: BrokerOptions, tell: logging.Logger) -> None:
     told_to_stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, told_to_stop.set)
-    database = DatabaseThread()
+    concurrent = is_postgres(options.database)
+    database = DatabaseThread(_POSTGRES_THREADS if concurrent else 1)
     try:
         log = await database(lambda: open_log(options.database, options.settings))
-        broker = Broker(log, database)
+        broker = Broker(log, database, concurrent=concurrent)
         try:
             server = _listening(broker, *options.listen)
             tell.info("The broker listens on http://%s:%d", options.listen[0], server.port)
+            if server.warning:
+                tell.warning("%s", server.warning)
             retaining = asyncio.create_task(_retain(broker, options.retention_interval, tell))
             await told_to_stop.wait()
             retaining.cancel()

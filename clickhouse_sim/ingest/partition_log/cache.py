@@ -98,6 +98,9 @@ class VerificationCache:
         self._warning: str | None = None
         self._hydrations = self._asked = self._narrowed = 0
 
+    def __contains__(self, partition_id: int) -> bool:
+        return partition_id in self._entries
+
     def prepare(self, partition_id: int, window_seconds: int, last_offset: int, now: float) -> Step:
         """What a push to the partition needs, as far as window and allocator are known.
 

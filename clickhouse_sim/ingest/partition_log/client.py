@@ -10,6 +10,7 @@ from types import TracebackType
 from typing import Any
 from urllib.parse import urlsplit
 
+from clickhouse_sim.access.secret import InvalidSecret, bearer, secret_from
 from clickhouse_sim.ingest.partition_log import wire
 from clickhouse_sim.ingest.partition_log.defaults import DEFAULT_GROUP, DEFAULT_LEASE_SECONDS, DEFAULT_URL
 from clickhouse_sim.ingest.partition_log.errors import BadRequest, BadSetting, BrokerUnreachable
@@ -21,7 +22,7 @@ from clickhouse_sim.ingest.partition_log.messages import (
     QueueOptions,
     Receipt,
 )
-from clickhouse_sim.ingest.partition_log.validation import LARGEST_BODY
+from clickhouse_sim.ingest.partition_log.validation import LARGEST_BODY, check_duration
 
 PATIENCE_SECONDS = 30.0
 _IDLE_SECONDS = 30.0
@@ -29,14 +30,25 @@ _IDLE_SECONDS = 30.0
 
 
 class BrokerClient:
-    """One connection to the broker at a `http://` address, made anew when it broke. Not for several threads at once.
+    """A connection to the broker at an `http://` address, reopened after a failure. Not thread-safe.
 
-    Methods do what those of `PartitionLog` do. They raise BrokerRefused with the broker's error; BadRequest, before
-    anything is sent, for a payload that JSON cannot say and for more than a request takes; and BrokerUnreachable,
-    which says what may have been done, when there is no connection, or no answer for `patience_seconds`.
+    `patience_seconds` is the timeout for connecting and for each response. `secret` defaults to `CHSIM_SECRET`.
+
+    The methods match those of `PartitionLog`. They raise BrokerRefused for an error response, BadRequest (before
+    sending) for a request that is too large or not JSON, and BrokerUnreachable if there is no connection or response.
     """
 
-    def __init__(self, url: str = DEFAULT_URL, patience_seconds: float = PATIENCE_SECONDS) -> None:
+    def __init__(
+        self, url: str = DEFAULT_URL, patience_seconds: float | None = PATIENCE_SECONDS, *, secret: str | None = None
+    ) -> None:
+        if patience_seconds is not None:
+            check_duration("patience_seconds", patience_seconds)
+        self._headers = {"Content-Type": "application/json"}
+        try:
+            if secret := secret or secret_from():
+                self._headers["Authorization"] = bearer(secret)
+        except InvalidSecret as problem:
+            raise BadSetting(str(problem)) from None
         try:
             parts = urlsplit(url)
             host, port = parts.hostname, parts.port
@@ -112,7 +124,7 @@ class BrokerClient:
             )
         self._connect()
         try:
-            self._connection.request(method, path, body, {"Content-Type": "application/json"})
+            self._connection.request(method, path, body, self._headers)
             answer = self._connection.getresponse()
             content = answer.read()
             self._used_at = time.monotonic()

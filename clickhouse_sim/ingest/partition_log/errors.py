@@ -68,3 +68,11 @@ class BrokerRefused(PartitionLogError):
         super().__init__(message)
         self.broker_code = code
         self.broker_status = status
+
+
+def partition_locked(seconds: float) -> StorageUnavailable:
+    """Build the error for a request that timed out waiting for a partition's lock."""
+    return StorageUnavailable(
+        f"Timed out after {seconds:g} s waiting for a partition that another transaction has locked. "
+        "Nothing was written. Retry the request, or find that transaction in pg_stat_activity."
+    )

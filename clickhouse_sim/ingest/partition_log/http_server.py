@@ -7,16 +7,19 @@ import asyncio
 import json
 import logging
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from importlib.resources import files
 from typing import Any, TypeVar
 
+from clickhouse_sim.access.http_guard import HttpGuard, Refusal
+from clickhouse_sim.access.secret import InvalidSecret, exposure_warning
 from clickhouse_sim.ingest.partition_log import wire
 from clickhouse_sim.ingest.partition_log.broker import Broker
-from clickhouse_sim.ingest.partition_log.errors import BadRequest, PartitionLogError
+from clickhouse_sim.ingest.partition_log.errors import BadRequest, BadSetting, PartitionLogError
 from clickhouse_sim.ingest.partition_log.validation import LARGEST_BODY
 
 _log = logging.getLogger(__name__)
@@ -29,10 +32,10 @@ Route = Callable[[bytes], Awaitable[tuple[int, Any]]]
 
 
 class DatabaseThread:
-    """A `Worker`: the one thread that touches the database."""
+    """A `Worker` that runs database jobs on up to `threads` threads."""
 
-    def __init__(self) -> None:
-        self._thread = ThreadPoolExecutor(1, thread_name_prefix="database")
+    def __init__(self, threads: int = 1) -> None:
+        self._thread = ThreadPoolExecutor(threads, thread_name_prefix="database")
 
     async def __call__(self, work: Callable[[], T], /) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work)
@@ -44,7 +47,7 @@ class DatabaseThread:
 class BrokerServer:
     """Serves a broker at an address, port 0 for any free one, until `close`. Made inside the broker's event loop.
 
-    Raises OSError when the address is taken.
+    Raises OSError if the address is in use, and BadSetting if `CHSIM_SECRET` is invalid.
     """
 
     def __init__(self, broker: Broker, host: str, port: int) -> None:
@@ -59,6 +62,11 @@ class BrokerServer:
                 return asyncio.run_coroutine_threadsafe(answer(), loop).result()
 
         Handler.routes = routes
+        try:
+            Handler.guard = HttpGuard(host, content_type="application/json")
+        except InvalidSecret as problem:
+            raise BadSetting(str(problem)) from None
+        self.warning = exposure_warning("The broker", host, Handler.guard.secret)
         self._server = _Server((host, port), Handler)
         self._thread = threading.Thread(target=self._server.serve_forever, name="http", daemon=True)
         self._thread.start()
@@ -140,6 +148,7 @@ class _Handler(BaseHTTPRequestHandler):
     timeout = IDLE_SECONDS
     disable_nagle_algorithm = True
     routes: dict[str, tuple[str, Route]]
+    guard: HttpGuard
 
     def answer_to(self, route: Route, body: bytes) -> tuple[int, Any]:
         raise NotImplementedError
@@ -160,6 +169,9 @@ class _Handler(BaseHTTPRequestHandler):
         """Requests are counted, not logged."""
 
     def _answer(self) -> None:
+        if refusal := self.guard.check(self.command, self.headers.items()):
+            self._reject(refusal)
+            return
         try:
             status, document = self._result()
         except PartitionLogError as problem:
@@ -169,10 +181,21 @@ class _Handler(BaseHTTPRequestHandler):
             status, document = 500, {"code": "ERR_INTERNAL", "error": f"{type(problem).__name__}: {problem}"}
         self._send(status, document)
 
-    def _send(self, status: int, document: Any) -> None:
+    def _reject(self, refusal: Refusal) -> None:
+        # Discard the body first: a client that is still sending would see a reset instead of the response.
+        with suppress(BadRequest):
+            remaining = self._body_length()
+            while chunk := self.rfile.read(min(remaining, 1 << 16)):
+                remaining -= len(chunk)
+        self.close_connection = True
+        self._send(refusal.status, _refused(refusal.message, refusal.code), refusal.headers)
+
+    def _send(self, status: int, document: Any, headers: Iterable[tuple[str, str]] = ()) -> None:
         body = json.dumps(document, separators=(",", ":")).encode()
         self.send_response(status)
         self.send_header("Content-Type", "application/json")
+        for name, value in headers:
+            self.send_header(name, value)
         if status == HTTPStatus.METHOD_NOT_ALLOWED:
             self.send_header("Allow", self.routes[self.path][0])
         self.send_header("Content-Length", str(len(body)))
@@ -183,7 +206,7 @@ class _Handler(BaseHTTPRequestHandler):
             self.wfile.write(body)
 
     def _result(self) -> tuple[int, Any]:
-        body = self._body()
+        body = self.rfile.read(self._body_length())
         if self.path not in self.routes:
             return 404, _refused(f"There is no {self.path}; /openapi.json says what there is.", "ERR_NOT_FOUND")
         allowed, route = self.routes[self.path]
@@ -191,8 +214,8 @@ class _Handler(BaseHTTPRequestHandler):
             return 405, _refused(f"{self.path} takes {allowed}, not {self.command}.", "ERR_METHOD")
         return self.answer_to(route, body)
 
-    def _body(self) -> bytes:
-        """What the request brings; if it cannot be told where that ends, the connection ends with the answer."""
+    def _body_length(self) -> int:
+        """Return the length of the body. If it is unknown or too large, raise BadRequest and end the connection."""
         length = self.headers.get("Content-Length", "0")
         if "Transfer-Encoding" in self.headers or not (length.isascii() and length.isdecimal()):
             self.close_connection = True
@@ -200,7 +223,7 @@ class _Handler(BaseHTTPRequestHandler):
         if len(length) > 12 or int(length) > LARGEST_BODY:
             self.close_connection = True
             raise BadRequest(f"The body has more than {LARGEST_BODY >> 20} MB.")
-        return self.rfile.read(int(length))
+        return int(length)
 
 
 def openapi() -> Any:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -11,7 +12,7 @@ from uuid import UUID
 from clickhouse_sim.ingest.partition_log.cache import SLACK_SECONDS, CacheStats, Step, VerificationCache
 from clickhouse_sim.ingest.partition_log.consume import acknowledge, pop
 from clickhouse_sim.ingest.partition_log.defaults import DEFAULT_GROUP, DEFAULT_LEASE_SECONDS
-from clickhouse_sim.ingest.partition_log.errors import DuplicateInTransaction, UnknownTransactionId
+from clickhouse_sim.ingest.partition_log.errors import DuplicateInTransaction, UnknownTransactionId, partition_locked
 from clickhouse_sim.ingest.partition_log.fusion import Fused, fuse
 from clickhouse_sim.ingest.partition_log.identity import hash_of, request_key
 from clickhouse_sim.ingest.partition_log.messages import (
@@ -29,6 +30,7 @@ from clickhouse_sim.ingest.partition_log.retention import retain
 from clickhouse_sim.ingest.partition_log.settings import BrokerSettings
 from clickhouse_sim.ingest.partition_log.soft_map import SoftMap
 from clickhouse_sim.ingest.partition_log.storage import (
+    LOCK_WAIT_SECONDS,
     LogStorage,
     LogTransaction,
     PartitionState,
@@ -65,12 +67,12 @@ class _Memo(NamedTuple):
 class PartitionLog:
     """A partitioned append-only queue, exact on `transactionId` within each (queue, partition) and its window.
 
-    `now` is a clock in seconds for what the cache waits for, `new_id` makes message ids, `warn` is told when the
-    cache is under pressure. Not for several threads at once; any number of logs, in any number of processes, may be
-    on one database.
+    `now` is the clock of the cache and of timeouts, in seconds. `new_id` generates message ids, and `warn` receives
+    warnings about a full cache. Threads may share a log on PostgreSQL, but not on SQLite. Any number of logs, in any
+    number of processes, may use one database.
 
-    Every method raises BadRequest for what cannot be, before anything is done, and StorageUnavailable when the
-    database did not do it or did not say so: then the same request is safe to repeat.
+    Every method raises BadRequest for invalid arguments before it changes anything, and StorageUnavailable if the
+    database failed or did not confirm the request, which is then safe to repeat.
     """
 
     def __init__(
@@ -89,6 +91,7 @@ class PartitionLog:
         self._warn = warn
         self._cache = VerificationCache(chosen.cache_bytes) if chosen.cache else None
         self._memos: SoftMap[Name, _Memo] = SoftMap()
+        self._memory_lock = threading.Lock()  # guards cache and memos; never held during a database call
 
     # --- push -------------------------------------------------------------------------------------------------
 
@@ -103,9 +106,10 @@ class PartitionLog:
             return []
         places_of = _places(items)
         bundle = self._bundle(items, places_of)
+        cached = self._cached_offsets(bundle)
         with self._storage.transaction() as transaction:
             pushed = push_bundle(transaction, bundle)
-        self._learn(pushed, places_of)
+        self._learn(pushed, places_of, cached)
         return _in_order(pushed, places_of.values())
 
     def _bundle(self, items: Sequence[PushItem], places_of: Mapping[Name, Sequence[int]]) -> list[Segment]:
@@ -121,11 +125,13 @@ class PartitionLog:
         return bundle
 
     def _state(self, name: Name) -> PartitionState:
-        memo = self._memos.find(name)
+        with self._memory_lock:
+            memo = self._memos.find(name)
         now = self._now()
         if memo is None or memo.until <= now:
             memo = _Memo(self._storage.partition(*name), now + MEMO_SECONDS)
-            self._memos[name] = memo
+            with self._memory_lock:
+                self._memos[name] = memo
         return memo.state
 
     def _vouch(self, state: PartitionState, hashes: Sequence[bytes]) -> Vouch:
@@ -133,30 +139,44 @@ class PartitionLog:
         if cache is None:
             return Vouch()
         now = self._now()
-        match cache.prepare(state.id, state.window_seconds, state.last_offset, now):
-            case Step.HYDRATE:
-                cache.hydrate(state.id, self._storage.hydration(state.id, SLACK_SECONDS), now)
-            case Step.CATCH_UP:
-                missed = self._storage.hydration(state.id, SLACK_SECONDS, after=cache.verified_upto(state.id))
-                cache.catch_up(state.id, missed, now)
-            case Step.PROBE_ALL:
+        with self._memory_lock:
+            step = cache.prepare(state.id, state.window_seconds, state.last_offset, now)
+            if step is Step.PROBE_ALL:
                 return Vouch()
-        return cache.vouch(state.id, hashes)
+            if step is Step.VOUCH:
+                return cache.vouch(state.id, hashes)
+            after = cache.verified_upto(state.id) if step is Step.CATCH_UP else -1
+        loaded = self._storage.hydration(state.id, SLACK_SECONDS, after=after)
+        with self._memory_lock:
+            if step is Step.HYDRATE:
+                cache.hydrate(state.id, loaded, now)
+            elif state.id in cache and cache.verified_upto(state.id) == after:  # no other thread has changed it
+                cache.catch_up(state.id, loaded, now)
+            return cache.vouch(state.id, hashes)
 
-    def _learn(self, pushed: Sequence[Pushed], names: Iterable[Name]) -> None:
-        """After the commit, and only then."""
-        if self._cache is not None:
+    def _cached_offsets(self, bundle: Sequence[Segment]) -> list[int]:
+        with self._memory_lock:
+            return [self._cached_offset(segment.partition_id) for segment in bundle]
+
+    def _cached_offset(self, id: int) -> int:
+        return self._cache.verified_upto(id) if self._cache is not None and id in self._cache else -1
+
+    def _learn(self, pushed: Sequence[Pushed], names: Iterable[Name], cached: Sequence[int]) -> None:
+        """Record committed segments. `cached` holds the last cached offsets from before the transaction."""
+        with self._memory_lock:
             now = self._now()
-            for segment in pushed:
-                self._cache.record(segment, now)
-            if warning := self._cache.take_warning():
-                self._warn(warning)
-        for name, segment in zip(names, pushed, strict=True):
-            memo = self._memos.find(name)
-            if memo is not None:
-                last = segment.base_offset + len(segment.stored) - 1
-                state = PartitionState(segment.partition_id, segment.window_seconds, last)
-                self._memos[name] = memo._replace(state=state)
+            for name, segment, before in zip(names, pushed, cached, strict=True):
+                # Another thread may have loaded this segment from the database since the commit.
+                loaded = before < segment.base_offset <= self._cached_offset(segment.partition_id)
+                if self._cache is not None and not loaded:
+                    self._cache.record(segment, now)
+                if (memo := self._memos.find(name)) is not None:
+                    last = segment.base_offset + len(segment.stored) - 1
+                    state = PartitionState(segment.partition_id, segment.window_seconds, last)
+                    self._memos[name] = memo._replace(state=state)
+            warning = None if self._cache is None else self._cache.take_warning()
+        if warning:
+            self._warn(warning)
 
     # --- pop and ack ------------------------------------------------------------------------------------------
 
@@ -176,13 +196,22 @@ class PartitionLog:
         check_name("group", group)
         check_number("batch", batch, range(1, LARGEST_BATCH + 1))
         check_number("leaseSeconds", lease_seconds, range(1, LONGEST_SECONDS + 1))
-        for id in self._storage.waiting(queue, partition, group):
-            with self._storage.transaction() as transaction:
-                (locked,) = transaction.lock([id])
-                deliveries = pop(transaction, locked, group, batch, lease_seconds)
-            if deliveries:
-                return Popped(locked.name, deliveries)
-        return Popped(None, ())
+        deadline = self._now() + LOCK_WAIT_SECONDS
+        wait = False  # the first pass skips locked partitions, because another one may have messages
+        while True:
+            skipped = False
+            for id in self._storage.waiting(queue, partition, group):
+                with self._storage.transaction() as transaction:
+                    locked = transaction.try_lock(id, wait=wait) if partition is None else transaction.lock([id])[0]
+                    if locked is None:
+                        skipped = True
+                    elif deliveries := pop(transaction, locked, group, batch, lease_seconds):
+                        return Popped(locked.name, deliveries)
+            if not skipped:
+                return Popped(None, ())
+            if self._now() >= deadline:
+                raise partition_locked(LOCK_WAIT_SECONDS)
+            wait = True
 
     def ack(self, items: Sequence[AckItem]) -> list[AckStatus]:
         """Mark messages as done. Those that the partition does not hold are `unknown`, those that the group has not
@@ -212,6 +241,7 @@ class PartitionLog:
             raise _duplicate(items[twice], "twice in this transaction")
         places_of = _places(items)
         bundle = self._bundle(items, places_of)
+        cached = self._cached_offsets(bundle)
         ids = self._ids_of(acks)
         with self._storage.transaction() as transaction:
             # All locks first, so that those of the acknowledgements are in the one order, too.
@@ -224,7 +254,7 @@ class PartitionLog:
             for ack, status in zip(acks, _acknowledge(transaction, acks, ids), strict=True):
                 if not status.is_done:
                     raise _nothing_to_acknowledge(ack, status)
-        self._learn(pushed, places_of)
+        self._learn(pushed, places_of, cached)
         return receipts
 
     # --- the rest ---------------------------------------------------------------------------------------------
@@ -236,14 +266,22 @@ class PartitionLog:
         self._storage.configure(queue, options)
 
     def retain(self) -> None:
-        """Delete what is past its retention, in all queues, one partition after the other."""
+        """Delete expired messages in all queues. Locked partitions come last, so that they delay no others."""
+        skipped = []
         for id in self._storage.partitions():
+            with self._storage.transaction() as transaction:
+                if (free := transaction.try_lock(id, wait=False)) is None:
+                    skipped.append(id)
+                else:
+                    retain(transaction, free)
+        for id in skipped:
             with self._storage.transaction() as transaction:
                 (locked,) = transaction.lock([id])
                 retain(transaction, locked)
 
     def stats(self) -> LogStats:
-        cache = None if self._cache is None else self._cache.stats(self._now())
+        with self._memory_lock:
+            cache = None if self._cache is None else self._cache.stats(self._now())
         return LogStats(self._storage.counts(), cache)
 
     def close(self) -> None:

@@ -18,12 +18,17 @@ _POSTGRES = ("postgresql://", "postgres://")
 _OTHER_ADDRESS = re.compile(r"://|(^|\s)(host|dbname)=")
 
 
+def is_postgres(database: str) -> bool:
+    """Check whether `database` is a PostgreSQL address."""
+    return database.startswith(_POSTGRES)
+
+
 def open_storage(database: str) -> LogStorage:
     """The database at a `postgresql://` address, or in the SQLite file of that path, which is made if it is missing.
 
     Raises BadSetting for what is neither, StorageUnavailable, StorageUnsuitable.
     """
-    if database.startswith(_POSTGRES):
+    if is_postgres(database):
         from clickhouse_sim.ingest.partition_log.postgres_storage import PostgresStorage
 
         return PostgresStorage(database)

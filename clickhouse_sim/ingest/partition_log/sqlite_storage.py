@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from clickhouse_sim.ingest.format_version import version_problem
 from clickhouse_sim.ingest.partition_log.clock import wall_microseconds
 from clickhouse_sim.ingest.partition_log.errors import StorageUnavailable, StorageUnsuitable
 from clickhouse_sim.ingest.partition_log.hash_search import grouped, occurrences
@@ -30,6 +31,8 @@ from clickhouse_sim.ingest.partition_log.storage import (
 from clickhouse_sim.ingest.sqlite_reasons import reason
 from clickhouse_sim.ingest.write_ahead import use_write_ahead_log
 
+FORMAT_VERSION = 1
+"""Stored as `PRAGMA user_version`."""
 _APPLICATION_ID = 0x706C6F67  # "plog"
 _WAIT_SECONDS = 30.0
 """For another process that is writing."""
@@ -44,6 +47,9 @@ class SqliteTransaction(SqlTransaction):
 
     def lock(self, partition_ids: Sequence[int]) -> list[LockedPartition]:
         return self.locked(partition_ids)
+
+    def try_lock(self, partition_id: int, *, wait: bool) -> LockedPartition | None:
+        return self.locked([partition_id])[0]
 
     def now(self) -> int:
         return self._now()
@@ -159,16 +165,21 @@ class SqliteStorage:
                 self._check()  # before anything of another program's file is changed
             use_write_ahead_log(self._open(), _WAIT_SECONDS)
             self._rows("PRAGMA synchronous = FULL", ())
+            self._rows("PRAGMA fullfsync = ON", ())  # on macOS, fsync does not flush the drive's cache
             with self._begun():
                 if self._rows("SELECT count(*) FROM sqlite_master", ()) == [(0,)]:
                     for statement in tables("INTEGER PRIMARY KEY", "BLOB"):
                         self._rows(statement, ())
                     self._rows(f"PRAGMA application_id = {_APPLICATION_ID}", ())
+                    self._rows(f"PRAGMA user_version = {FORMAT_VERSION}", ())
                 self._check()
 
     def _check(self) -> None:
         if self._rows("PRAGMA application_id", ()) != [(_APPLICATION_ID,)]:
-            raise StorageUnsuitable(f"{self.address} is another program's database; name another file.")
+            raise StorageUnsuitable(f"{self.address} is another program's database. Use another file.")
+        ((version,),) = self._rows("PRAGMA user_version", ())
+        if problem := version_problem(f"The partition log {self.address}", version, FORMAT_VERSION):
+            raise StorageUnsuitable(problem)
 
     @contextmanager
     def _begun(self) -> Iterator[sqlite3.Connection]:

@@ -19,6 +19,9 @@ from typing import Protocol
 
 from clickhouse_sim.ingest.partition_log.messages import QueueOptions
 
+LOCK_WAIT_SECONDS = 25.0
+"""How long a request waits for a locked partition. Shorter than the default timeout of the client."""
+
 
 @dataclass(frozen=True, slots=True)
 class PartitionState:
@@ -105,6 +108,13 @@ class LogTransaction(Protocol):
 
     def lock(self, partition_ids: Sequence[int]) -> list[LockedPartition]:
         """Take the row locks, in ascending order of id, until the end of the transaction."""
+        ...
+
+    def try_lock(self, partition_id: int, *, wait: bool) -> LockedPartition | None:
+        """Lock one partition as the first step of the transaction, or return None if it is locked.
+
+        With `wait`, wait a fraction of a second for it.
+        """
         ...
 
     def now(self) -> int:

@@ -7,7 +7,7 @@ import math
 from collections.abc import Iterable, Sequence
 from decimal import Decimal
 
-from clickhouse_sim.ingest.partition_log.errors import BadRequest
+from clickhouse_sim.ingest.partition_log.errors import BadRequest, BadSetting
 from clickhouse_sim.ingest.partition_log.messages import AckItem, PushItem, QueueOptions
 
 LONGEST_NAME = 255
@@ -99,6 +99,12 @@ def check_number(field: str, number: object, allowed: range) -> None:
         raise BadRequest(
             f"{field} must be a whole number from {allowed[0]} to {allowed[-1]:,}, not {_shown(number)}."
         )
+
+
+def check_duration(setting: str, seconds: float) -> None:
+    """Raise BadSetting unless `seconds` is positive and at most ten years. This excludes NaN and infinity."""
+    if not 0 < seconds <= LONGEST_SECONDS:
+        raise BadSetting(f"{setting} must be more than 0 and at most {LONGEST_SECONDS:,} seconds, not {seconds!r}.")
 
 
 def check_fields(where: str, given: Iterable[str], known: Sequence[str]) -> None:

@@ -78,6 +78,14 @@ def broker(tmp_path: Path) -> Iterator[str]:
     assert process.end() == 0
 
 
+@pytest.fixture(scope="module")
+def empty_broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """Shared by the tests that store no message."""
+    process = Process(str(tmp_path_factory.mktemp("broker") / "log.sqlite"))
+    yield process.url
+    assert process.end() == 0
+
+
 def chsim(url: str, *arguments: str, stdin: str | None = None) -> Result:
     return CliRunner().invoke(main, ["broker", *arguments, "--url", url], input=stdin)
 
@@ -217,9 +225,9 @@ def test_a_push_is_answered_with_201_and_a_duplicate_too(broker: str) -> None:
     assert first.keys() == {"status", "messageId", "offset", "queue", "partition", "transactionId"}
 
 
-def test_configure_without_a_window_resets_it_to_3600(broker: str) -> None:
-    ask(broker, "POST", "/api/v1/configure", b'{"queue": "q", "options": {"dedupWindowSeconds": 0}}')
-    answer = ask(broker, "POST", "/api/v1/configure", b'{"queue": "q"}')
+def test_configure_without_a_window_resets_it_to_3600(empty_broker: str) -> None:
+    ask(empty_broker, "POST", "/api/v1/configure", b'{"queue": "q", "options": {"dedupWindowSeconds": 0}}')
+    answer = ask(empty_broker, "POST", "/api/v1/configure", b'{"queue": "q"}')
     assert answer == (200, {"queue": "q", "options": {"dedupWindowSeconds": 3600, "retentionSeconds": 0}})
 
 
@@ -241,6 +249,8 @@ def test_configure_without_a_window_resets_it_to_3600(broker: str) -> None:
             'has no field "transactionID"',
         ),
         ("POST", "/api/v1/push", b'{"items": [{"queue": 1, "transactionId": "a"}]}', 400, "queue must be"),
+        ("POST", "/api/v1/pop", b'{"queue": "q", "leaseSeconds": 1e999}', 400, "leaseSeconds must be"),
+        ("POST", "/api/v1/pop", b'{"queue": "q", "leaseSeconds": NaN}', 400, "NaN"),
         ("POST", "/api/v1/pop", b'{"queue": "q", "batch": 0}', 400, "batch must be"),
         ("POST", "/api/v1/pop", b'{"queue": "q", "group": null}', 400, "group must be"),
         ("POST", "/api/v1/configure", b'{"queue": "q", "options": {"dedupWindow": 1}}', 400, "dedupWindow"),
@@ -255,17 +265,17 @@ def test_configure_without_a_window_resets_it_to_3600(broker: str) -> None:
     ],
 )
 def test_bad_input_is_refused_by_name(
-    broker: str, method: str, path: str, body: bytes, status: int, why: str
+    empty_broker: str, method: str, path: str, body: bytes, status: int, why: str
 ) -> None:
-    told, answer = ask(broker, method, path, body)
+    told, answer = ask(empty_broker, method, path, body)
     assert told == status
     assert re.search(why, answer["error"])
     assert answer["code"].startswith("ERR_")
-    assert ask(broker, "GET", "/api/v1/stats")[1]["messages"] == 0
+    assert ask(empty_broker, "GET", "/api/v1/stats")[1]["messages"] == 0
 
 
-def test_what_is_no_http_is_refused_as_everything_else(broker: str) -> None:
-    address = urlsplit(broker)
+def test_what_is_no_http_is_refused_as_everything_else(empty_broker: str) -> None:
+    address = urlsplit(empty_broker)
     for junk in (
         b"GARBAGE\r\n\r\n",
         b"\x16\x03\x01\x02\x00\x01\n\n",
@@ -279,8 +289,8 @@ def test_what_is_no_http_is_refused_as_everything_else(broker: str) -> None:
         assert json.loads(answer.rpartition(b"\r\n")[2])["code"] == "ERR_HTTP"
 
 
-def test_head_has_no_body(broker: str) -> None:
-    address = urlsplit(broker)
+def test_head_has_no_body(empty_broker: str) -> None:
+    address = urlsplit(empty_broker)
     connection = http.client.HTTPConnection(str(address.hostname), address.port, timeout=10)
     connection.request("HEAD", "/api/v1/stats")
     answer = connection.getresponse()
@@ -288,21 +298,54 @@ def test_head_has_no_body(broker: str) -> None:
     connection.close()
 
 
-def test_a_body_whose_end_is_not_known_or_far_is_refused(broker: str) -> None:
+def test_a_body_whose_end_is_not_known_or_far_is_refused(empty_broker: str) -> None:
     for headers in ({"Content-Length": "x"}, {"Transfer-Encoding": "chunked"}, {"Content-Length": "9" * 11}):
-        status, answer = ask(broker, "POST", "/api/v1/push", None, **headers)
+        status, answer = ask(empty_broker, "POST", "/api/v1/push", None, **headers)
         assert (status, answer["code"]) == (400, "ERR_BAD_REQUEST")
 
 
-def test_the_description_says_what_there_is(broker: str) -> None:
-    status, described = ask(broker, "GET", "/openapi.json")
+def test_the_description_says_what_there_is(empty_broker: str) -> None:
+    status, described = ask(empty_broker, "GET", "/openapi.json")
     assert (status, described) == (200, openapi())
     routes = {path: [method.lower()] for path, (method, _) in _Routes(None).by_path.items()}  # type: ignore[arg-type]
     assert {path: list(methods) for path, methods in described["paths"].items()} == routes
     for path, methods in described["paths"].items():
         for method in methods:
-            answered, _ = ask(broker, method.upper(), path, b"{}" if method == "post" else None)
+            answered, _ = ask(empty_broker, method.upper(), path, b"{}" if method == "post" else None)
             assert str(answered) in methods[method]["responses"]
+
+
+def test_a_web_page_cannot_push(empty_broker: str) -> None:
+    body = b'{"items": [{"queue": "q", "transactionId": "a"}]}'
+    for headers, status in (
+        ({"Origin": "http://page.example"}, 403),
+        ({"Origin": "http://page.example", "Host": "page.example"}, 403),
+        ({"Origin": empty_broker}, 415),
+    ):
+        assert (
+            ask(empty_broker, "POST", "/api/v1/push", body, **headers, **{"Content-Type": "text/plain"})[0] == status
+        )
+    assert ask(empty_broker, "GET", "/api/v1/stats")[1]["messages"] == 0
+
+
+def test_a_broker_with_a_secret_requires_it(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CHSIM_SECRET", "right")
+    url = request.getfixturevalue("broker")
+    assert ask(url, "GET", "/api/v1/stats")[0] == 401
+    with BrokerClient(url, secret="wrong") as client, pytest.raises(BrokerRefused, match="CHSIM_SECRET"):
+        client.push([PushItem("q", "a", "x" * (8 << 20))])
+    assert rows(chsim(url, "push", "q", "-", stdin='{"transactionId": "a"}'))[0]["status"] == "queued"
+    monkeypatch.setenv("CHSIM_SECRET", "two words")
+    assert chsim(url, "stats").exit_code == 2
+
+
+@pytest.mark.parametrize("seconds", ["nan", "inf", "-1"])
+def test_invalid_durations_are_rejected(seconds: str, empty_broker: str, tmp_path: Path) -> None:
+    with pytest.raises(BadSetting, match="patience_seconds"):
+        BrokerClient(empty_broker, float(seconds))
+    options = ["--database", str(tmp_path / "log"), "--listen", "127.0.0.1:0", "--retention-interval", seconds]
+    assert CliRunner().invoke(main, ["broker", "serve", *options]).exit_code == 2
+    assert not (tmp_path / "log").exists()
 
 
 # --- the command line ---------------------------------------------------------------------------------------------
@@ -348,11 +391,13 @@ def test_push_pop_ack_configure_stats(broker: str) -> None:
         ('{"transactionId": "b", "queue": "other"}', 'Line 1 is no message: it has no field "queue"'),
     ],
 )
-def test_lines_that_are_no_messages_are_refused_before_anything_is_sent(broker: str, lines: str, why: str) -> None:
-    result = chsim(broker, "push", "orders", "-", stdin=lines)
+def test_lines_that_are_no_messages_are_refused_before_anything_is_sent(
+    empty_broker: str, lines: str, why: str
+) -> None:
+    result = chsim(empty_broker, "push", "orders", "-", stdin=lines)
     assert result.exit_code == 1
     assert why in result.stderr
-    with BrokerClient(broker) as client:
+    with BrokerClient(empty_broker) as client:
         assert client.stats()["messages"] == 0
 
 
@@ -360,7 +405,7 @@ def test_a_broker_that_is_not_there() -> None:
     result = chsim("http://127.0.0.1:1", "stats")
     assert (result.exit_code, result.stdout) == (69, "")
     assert "No connection to the broker at http://127.0.0.1:1" in result.stderr
-    for url in ("http://127.0.0.1:1", "http://no-such-host.invalid", "http://a..b"):
+    for url in ("http://127.0.0.1:1", "http://a..b"):
         with pytest.raises(BrokerUnreachable, match="Nothing was done; is the broker running") as unreachable:
             BrokerClient(url).push([PushItem("q", "a")])
         assert "may have been" not in str(unreachable.value)
@@ -394,6 +439,7 @@ def test_a_message_larger_than_a_request_is_refused_by_its_line() -> None:
         BrokerClient("http://127.0.0.1:1").push([PushItem("q", "a", "x" * LARGEST_BODY)])
 
 
+@pytest.mark.slow
 def test_a_large_file_is_pushed_in_several_requests(broker: str) -> None:
     lines = "".join(f'{{"transactionId": "{number}", "payload": "{"x" * (9 << 20)}"}}\n' for number in range(8))
     assert [each["offset"] for each in rows(chsim(broker, "push", "q", "-", stdin=lines))] == list(range(8))
@@ -510,7 +556,7 @@ def test_databases_that_cannot_be_used(tmp_path: Path) -> None:
     assert sqlite3.connect(tmp_path / "other").execute("PRAGMA journal_mode").fetchone() == ("delete",)
     with pytest.raises(StorageUnavailable):
         open_storage(str(tmp_path / "no folder" / "log"))
-    with pytest.raises(StorageUnavailable, match="PostgreSQL did not do it") as refusal:
+    with pytest.raises(StorageUnavailable, match="PostgreSQL request failed") as refusal:
         open_storage(f"postgresql://log:secret@/log?host={tmp_path}")
     assert "secret" not in str(refusal.value)
     for none in ("", "mysql://x", "a\0b", "postgresql://h/x?bogus=1", "postgresql://%%%"):

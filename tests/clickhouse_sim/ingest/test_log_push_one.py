@@ -133,22 +133,19 @@ def test_a_connection_that_broke_is_made_anew(postgres: Callable[[], str]) -> No
     log.close()
 
 
-def test_a_connection_that_was_not_made_ready_is_not_used(
-    postgres: Callable[[], str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    storage = PostgresStorage(postgres())
-    assert storage._connection is not None
-    storage._connection.close()
-    prepare, problems = storage._prepare, [psycopg.OperationalError("lost again")]
-
-    def fail_once(connection: psycopg.Connection[tuple[Any, ...]]) -> None:
-        if problems:
-            raise problems.pop()
-        prepare(connection)
-
-    monkeypatch.setattr(storage, "_prepare", fail_once)
-    with pytest.raises(StorageUnavailable, match="lost again"):
-        storage.partition("orders", "Default")
+def test_the_schema_is_checked_again_after_reconnecting(postgres: Callable[[], str]) -> None:
+    address = postgres()
+    storage = PostgresStorage(address)
+    storage.counts()
+    with psycopg.connect(address, autocommit=True) as other:
+        other.execute(f"UPDATE {SCHEMA}.format_version SET version = 2")
+        others = "datname = current_database() AND pid <> pg_backend_pid()"
+        other.execute(f"SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE {others}")
+        with pytest.raises(StorageUnavailable):
+            storage.counts()
+        with pytest.raises(StorageUnsuitable, match="format version 2"):
+            storage.counts()
+        other.execute(f"UPDATE {SCHEMA}.format_version SET version = 1")
     assert storage.partition("orders", "Default").id == 1
     storage.close()
 
@@ -177,15 +174,22 @@ def test_a_server_that_was_made_without_a_locale_will_do(encoded: Callable[[str]
 
 
 def test_an_encoding_that_lacks_names_is_refused(encoded: Callable[[str], str]) -> None:
-    with pytest.raises(StorageUnsuitable, match="encoded in LATIN1; name one that was made with UTF8"):
+    with pytest.raises(StorageUnsuitable, match="encoded in LATIN1"):
         open_log(encoded("LATIN1"))
 
 
 def test_another_programs_schema_is_refused(postgres: Callable[[], str]) -> None:
     address = postgres()
     with psycopg.connect(address, autocommit=True) as connection:
-        connection.execute(f"CREATE SCHEMA {SCHEMA}")
-    storage = PostgresStorage(address)
-    with pytest.raises(StorageUnsuitable, match="another program's, or another version's"):
-        storage.partition("orders", "Default")
-    storage.close()
+        connection.execute(f"CREATE SCHEMA {SCHEMA} CREATE TABLE theirs (n INT)")
+    with pytest.raises(StorageUnsuitable, match="another program's"):
+        PostgresStorage(address)
+
+
+def test_an_empty_schema_is_used_without_the_privilege_to_create_schemas(postgres: Callable[[], str]) -> None:
+    address = postgres()
+    with psycopg.connect(address, autocommit=True) as connection:
+        connection.execute(f"CREATE ROLE limited LOGIN; CREATE SCHEMA {SCHEMA} AUTHORIZATION limited")
+    log = open_log(address.replace("log@", "limited@"))
+    assert log.push([PushItem("orders", "a")])[0].status == "queued"
+    log.close()

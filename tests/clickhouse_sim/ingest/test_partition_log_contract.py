@@ -252,6 +252,8 @@ def locked(log, monkeypatch) -> list[list[int]]:
                 inner = enter()
                 lock = inner.lock
                 inner.lock = lambda ids: orders.append(list(ids)) or lock(ids)
+                try_lock = inner.try_lock
+                inner.try_lock = lambda id, wait: orders.append([id]) or try_lock(id, wait=wait)
                 return inner
 
             def __exit__(self, *ending):
@@ -544,5 +546,5 @@ def test_row_locks_are_taken_in_ascending_order(log, brokers):
         transaction._rows = lambda statement, parameters: statements.append(statement) or rows(statement, parameters)
         assert [partition.id for partition in transaction.lock([1, 2, 3])] == [1, 2, 3]
     locking = [statement for statement in statements if "FOR UPDATE" in statement]
-    assert all(statement.endswith("ORDER BY id FOR UPDATE") for statement in locking)
+    assert all("ORDER BY id FOR UPDATE" in statement for statement in locking)
     assert bool(locking) == brokers.database.address.startswith("postgresql:")
