@@ -106,7 +106,9 @@ class Destruction:
         if is_lost is None or is_lost.data != b"0":
             return
         image = self._world.images[name]
-        for part in PartSet(part for part in self._parts(image) if znodes.part(str(part)) in nodes):
+        # A registered part covers its sources even after a restart has found it broken and detached it.
+        prefix = f"{znodes.parts}/"
+        for part in PartSet(PartName.parse(path.removeprefix(prefix)) for path in nodes if path.startswith(prefix)):
             yield from keys_in(image, part)
 
     def _parts(self, image: DiskImage) -> list[PartName]:

@@ -5,7 +5,7 @@ Lines of which nobody was told may be lost in a crash, and a line that is torn c
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.plain.log_book import Line, LogBook, grown
@@ -34,7 +34,7 @@ class LogKeepsItsWindow:
             new = grown(before.get(number, []), lines)
             if new is None:
                 raise PropertyBroken(NAME, f"the lines of file {number} are other ones now")
-            yield from new
+            yield from self._written(new)
 
     def crashed(self) -> Iterator[Line]:
         """A start finds the files as a crash has left them: the lines that came in its last moment.
@@ -46,12 +46,19 @@ class LogKeepsItsWindow:
         for number, lines in sorted(before.items()):
             new = grown(lines, after.get(number, []))
             if new is not None:
-                yield from new
+                yield from self._written(new)
             elif number in after or self._book.lines_after(number) < self._book.window:
                 self._lose(lines[len(after.get(number, [])) :])
         for number in after:
             if number > max(before, default=0):
-                yield from after[number]
+                yield from self._written(after[number])
+
+    def _written(self, lines: Iterable[Line]) -> Iterator[Line]:
+        """A lost record can be written again: once its part is dropped, a restart may reuse the part's name."""
+        for line in lines:
+            if line.adds:
+                self._lost.discard((line.block_id, line.part))
+            yield line
 
     def _lose(self, lines: Sequence[Line]) -> None:
         lost = {(line.block_id, line.part) for line in lines if line.adds}

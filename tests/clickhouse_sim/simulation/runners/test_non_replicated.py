@@ -139,6 +139,22 @@ def test_nothing_is_wrong_with_a_life_as_it_should_be(t: Table) -> None:
     assert t.broken == ""
 
 
+def test_a_lost_record_may_be_written_again_under_a_reused_part_name(t: Table) -> None:
+    t.insert("0_1_1_0", 1)
+    t.image.write(LOG, b"")  # power loss before the record was synced or acknowledged
+    t.followed.life_begins()
+    dropped = t.ask(DROP)
+    t.remove("0_1_1_0")
+    dropped()
+    t.followed.life_begins()
+    t.insert("0_1_1_0", 1)
+    t.tell(STORED, "0_1_1_0", 1)
+    assert t.broken == ""
+    t.image.write(LOG, b"")
+    t.followed.life_begins()
+    assert t.broken == "a local log keeps its window"
+
+
 def drop_without_asking(t: Table) -> None:
     t.move("0_1_1_0", "tmp_delete_0_1_1_0")
 
