@@ -7,6 +7,9 @@ client, another replica and a test all catch the same thing.
 from __future__ import annotations
 
 import json
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import ClassVar
 
 
@@ -81,7 +84,27 @@ class NotImplementedInModel(ClickHouseError):
 
 
 class LogicalError(ClickHouseError):
+    """A bug in the server. Creating one notifies the observer set by `observing_logical_errors`."""
+
     code, name = 49, "LOGICAL_ERROR"
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message)
+        if (observer := _observer.get()) is not None:
+            observer(self)
+
+
+_observer: ContextVar[Callable[[LogicalError], None] | None] = ContextVar("logical_error_observer", default=None)
+
+
+@contextmanager
+def observing_logical_errors(observer: Callable[[LogicalError], None] | None) -> Iterator[None]:
+    """Pass every LogicalError created in the block, or in tasks that it starts, to `observer`; None disables it."""
+    token = _observer.set(observer)
+    try:
+        yield
+    finally:
+        _observer.reset(token)
 
 
 class UnknownType(ClickHouseError):

@@ -139,8 +139,9 @@ class Executor:
                 queue.fail(queued, str(problem), self._state.now())
             self._pause(queued)
         except Exception as problem:
-            # The edge of the pool: a bug in one operation shows on its entry and leaves the others alone.
-            log.exception("%s: %s failed", self._state.full_name, queued.znode_name)
+            # A bug in one operation must not stop the others. The loop's handler logs it, or fails a simulation.
+            message = f"{self._state.full_name}: {queued.znode_name} failed"
+            asyncio.get_running_loop().call_exception_handler({"message": message, "exception": problem})
             queue.fail(queued, f"{type(problem).__name__}: {problem}", self._state.now())
             self._pause(queued)
         finally:

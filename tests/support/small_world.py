@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from clickhouse_sim.simulation.faults.destruction import Destruction
 from clickhouse_sim.simulation.model.client_history import block_of
 from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
-from clickhouse_sim.simulation.world.loop import run
+from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
 from coordinator.api import Session
@@ -35,7 +35,7 @@ def play(story: Callable[[SmallWorld], Awaitable[T]], seed: int = 1) -> T:
     async def told() -> T:
         return await story(SmallWorld(tape))
 
-    return run(told(), tape)
+    return run_checked(told(), tape)
 
 
 class _Instant(Delivery):

@@ -44,7 +44,7 @@ class DedupeRecord:
     """All that happened, in its order. Events are known by number; no two with an identity share it.
 
     `effects` counts how often an event reached ordering through a gateway, `bypassed` how often around it.
-    `failed_claims` ended in an error that is none of capacity: taken or not. `problems` are what no gateway raises.
+    `failed_claims` ended in an error that is none of capacity: taken or not.
     """
 
     made: set[int] = field(default_factory=set)
@@ -56,7 +56,6 @@ class DedupeRecord:
     failed_claims: set[int] = field(default_factory=set)
     refusals: dict[int, tuple[int, int]] = field(default_factory=dict)
     crashed: set[str] = field(default_factory=set)
-    problems: list[Exception] = field(default_factory=list)
 
     def decided(self, life: str, number: int, reading: float, route: MonitorRoute, routed: Routed) -> None:
         """Note a decision, if the gateway was asked for one. Raises PropertyBroken."""

@@ -31,11 +31,13 @@ from clickhouse_sim.simulation.ingest.dedupe_properties import EMPTIES, DedupeRe
 from clickhouse_sim.simulation.ingest.front_door import DEADLINE_SECONDS, Asker, door_of, first_of
 from clickhouse_sim.simulation.model.errors import DidNotConverge
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.world.loop import SimulatedLoop, run
+from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
+from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.network import CALM, Weather
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
+from replica.api.errors import ClickHouseError
 from replica.runtime.environment import Chance, Clock, Environment
 
 WINDOW_SECONDS = 20
@@ -127,7 +129,7 @@ def simulate_dedupe(
     """Run the scenario of a seed, or of the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
     if tape is None:
         tape = Tape(seed)
-    return run(_play(seed, tape, plan, recording), tape)
+    return run_checked(_play(seed, tape, plan, recording), tape)
 
 
 async def _play(seed: int, tape: Tape, plan: DedupePlan, recording: Recording | None) -> DedupeReport:
@@ -166,11 +168,8 @@ class _GatewayProcess:
         """Decide on a delivery, let it take effect, say what became of it."""
         try:
             return json.dumps(await self._done(json.loads(question)["body"])).encode()
-        except DedupeIdentityLedgerError:
-            raise
-        except Exception as problem:
-            self._record.problems.append(problem)
-            raise
+        except DedupeIdentityLedgerError as problem:
+            raise ClickHouseError(f"{type(problem).__name__}: {problem}") from problem
 
     async def _done(self, asked: dict[str, Any]) -> dict[str, str]:
         event, route = asked["event"], MonitorRoute(asked["route"])
@@ -230,10 +229,7 @@ class _Monitor:
     async def _ask(self, event: dict[str, object], route: MonitorRoute) -> object:
         """The answer of a drawn gateway; None when none came or it was an error."""
         name = self.chance.choose("gateway to ask", self.gateways)
-        answer = await self.asker.ask(name, "deliver", {"route": route, "event": event})
-        if self.record.problems:
-            raise self.record.problems[0]
-        return answer
+        return await self.asker.ask(name, "deliver", {"route": route, "event": event})
 
     def _is_done(self, event: dict[str, object], answer: object) -> bool:
         if answer in ({"fate": Fate.ORDER}, {"fate": Fate.DROP}):

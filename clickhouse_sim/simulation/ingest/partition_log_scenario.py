@@ -34,8 +34,9 @@ from clickhouse_sim.simulation.ingest.front_door import Asker, door_of, first_of
 from clickhouse_sim.simulation.ingest.judged_log import JudgedLog
 from clickhouse_sim.simulation.ingest.partition_log_properties import Books, WatchedStorage
 from clickhouse_sim.simulation.model.errors import DidNotConverge
+from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run, run_checked
 from clickhouse_sim.simulation.world.clock import SimulatedClock
-from clickhouse_sim.simulation.world.loop import SimulatedLoop, run
+from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.network import CALM, Weather
 from clickhouse_sim.simulation.world.tape import Tape
@@ -112,7 +113,7 @@ def simulate_partition_log(
     """Run the scenario of a seed, or of the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
     if tape is None:
         tape = Tape(seed)
-    return run(_play(seed, tape, plan, recording), tape)
+    return run_checked(_play(seed, tape, plan, recording), tape)
 
 
 async def _play(seed: int, tape: Tape, plan: PartitionLogPlan, recording: Recording | None) -> PartitionLogReport:
@@ -130,7 +131,13 @@ class _Database:
     async def __call__(self, work: Callable[[], T], /) -> T:
         async with self._turn:
             await self._moment("before the transaction")
-            done = work()
+            try:
+                done = work()
+            except PartitionLogError:
+                raise
+            except Exception as problem:
+                fail_run(problem)  # the broker passes it only to requests that are still waiting
+                raise
             await self._moment("between commit and answer")
             return done
 
@@ -144,8 +151,6 @@ class _BrokerProcess:
 
     log: JudgedLog
     broker: Broker
-    problems: list[Exception]
-    """What no log should raise, of all lives."""
 
     async def run(self) -> None:
         await asyncio.Event().wait()
@@ -157,9 +162,6 @@ class _BrokerProcess:
             return json.dumps(await self._done(asked["what"], asked["body"])).encode()
         except PartitionLogError as problem:
             return json.dumps({"refused": problem.code}).encode()
-        except Exception as problem:
-            self.problems.append(problem)
-            raise
 
     async def _done(self, what: str, body: Any) -> Any:
         match what:
@@ -193,7 +195,6 @@ class _Scenario:
     outputs: int = 0
     passed_on: int = 0
     made: list[PushItem] = field(default_factory=list)
-    problems: list[Exception] = field(default_factory=list)
 
     async def run(self) -> PartitionLogReport:
         loop = asyncio.get_running_loop()
@@ -223,7 +224,6 @@ class _Scenario:
         except TimeoutError:
             raise DidNotConverge(f"not all is stored and read after {LONGEST_CONVERGENCE_SECONDS} s") from None
         consuming.cancel()
-        self._raise_what_broke()
         self.books.check()
         return self._report()
 
@@ -318,7 +318,6 @@ class _Scenario:
             for name, log in self.books.stored.items()
             for offset in range(self.books.deleted.get(name, 0), len(log))
         ):
-            self._raise_what_broke()
             await asyncio.sleep(1)
 
     async def _insist(self, what: str, body: dict[str, Any]) -> Any:
@@ -326,16 +325,11 @@ class _Scenario:
             answer = await self._ask(what, body)
             if answer is not None and "refused" not in answer:
                 return answer
-            self._raise_what_broke()
             await asyncio.sleep(1)
 
     async def _ask(self, what: str, body: dict[str, Any]) -> Any:
         """The answer of a drawn broker; None when none came."""
         return await self._asker.ask(self.tape.choose("broker to ask", self._names), what, body)
-
-    def _raise_what_broke(self) -> None:
-        if self.problems:
-            raise self.problems[0]
 
     async def _pause(self) -> None:
         await asyncio.sleep(self.tape.choose("pause", range(1, self.plan.pause_seconds * 10)) / 10)
@@ -424,7 +418,7 @@ class _Scenario:
             settings=BrokerSettings(cache is not None, cache or 0),
         )
         log.books, log.database_now = self.books, self._database_now
-        return _BrokerProcess(log, Broker(log, _Database(environment.chance)), self.problems)
+        return _BrokerProcess(log, Broker(log, _Database(environment.chance)))
 
     def _database_now(self) -> int:
         return round(self._database_clock.now() * 1_000_000)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from clickhouse_sim.simulation.model.places import TableTransaction, entry_of
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from coordinator.core.tree import NodeCreated, NodeDeleted
-from replica.api.errors import LogicalError
+from replica.api.errors import LogicalError, observing_logical_errors
 from replica.protocol.log_entry import MERGE_TYPES, EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
@@ -33,7 +33,8 @@ class LegalLog:
                     if entry is None:
                         raise PropertyBroken(NAME, f"{name} cannot be read")
                     try:
-                        self._add(name, entry)
+                        with observing_logical_errors(None):
+                            self._add(name, entry)
                     except LogicalError as problem:
                         raise PropertyBroken(NAME, f"{name}: {problem}") from problem
                 case ["quorum", "failed_parts", name], NodeCreated():

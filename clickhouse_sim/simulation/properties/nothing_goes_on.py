@@ -5,11 +5,12 @@ What a stopped server still did would happen beside its next life.
 
 from __future__ import annotations
 
+from clickhouse_sim.simulation.properties import no_unhandled_exception
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.world.world import World
 from replica.service.server import Server
 
-NO_UNHANDLED_EXCEPTION = "no unhandled exception"
+NO_UNHANDLED_EXCEPTION = no_unhandled_exception.NAME
 NAME = "a server that stops leaves nothing behind"
 
 

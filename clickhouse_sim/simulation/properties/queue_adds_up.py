@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from replica.api.errors import LogicalError, UnknownTable
+from replica.api.errors import LogicalError, UnknownTable, observing_logical_errors
 from replica.protocol.part_set import PartSet
 from replica.service.server import DEFAULT_DATABASE, Server
 
@@ -17,7 +17,8 @@ def check_queue(name: str, server: Server) -> None:
     except UnknownTable:
         return  # not made yet, or not loaded after a start
     try:
-        state.queue.check_invariant()
-        PartSet(part.name for part in state.store.active_parts())
+        with observing_logical_errors(None):
+            state.queue.check_invariant()
+            PartSet(part.name for part in state.store.active_parts())
     except LogicalError as problem:
         raise PropertyBroken(NAME, f"{name}: {problem}") from problem

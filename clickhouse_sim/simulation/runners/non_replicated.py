@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
-from typing import Any
 
 from clickhouse_sim.simulation.faults.at_disk_operations import AtDiskOperations
 from clickhouse_sim.simulation.faults.injection import Faults
@@ -22,7 +21,8 @@ from clickhouse_sim.simulation.model.plans import PlainPlan
 from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.properties.block_ids import ids_of_blocks
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.properties.nothing_goes_on import NO_UNHANDLED_EXCEPTION, check_stops
+from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run, run_checked
+from clickhouse_sim.simulation.properties.nothing_goes_on import check_stops
 from clickhouse_sim.simulation.properties.plain.followed import FollowedTable
 from clickhouse_sim.simulation.properties.plain.nothing_left_on_disk import NAME as NOTHING_LEFT
 from clickhouse_sim.simulation.properties.plain.nothing_left_on_disk import left_over
@@ -31,7 +31,7 @@ from clickhouse_sim.simulation.properties.plain.parts_book import Keys
 from clickhouse_sim.simulation.properties.plain.statements import Statement
 from clickhouse_sim.simulation.workloads.inserts import insert_blocks
 from clickhouse_sim.simulation.workloads.plain_table import WINDOW, change_partitions, change_window, plain_table
-from clickhouse_sim.simulation.world.loop import SimulatedLoop, run
+from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Tape
 from replica.api.commands import BlockOutcome, CreateTable, InsertOptions, from_json
@@ -82,7 +82,7 @@ def simulate_plain(
     """Run the history of a seed, or of the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
     if tape is None:
         tape = Tape(seed)
-    return run(_play(seed, tape, plan or PlainPlan(), recording), tape)
+    return run_checked(_play(seed, tape, plan or PlainPlan(), recording), tape)
 
 
 async def _play(seed: int, tape: Tape, plan: PlainPlan, recording: Recording | None) -> PlainReport:
@@ -102,24 +102,10 @@ class _PlainHistory:
         self._definition = plain_table({WINDOW: str(self._window), "merge_selector_base": base, **_SETTINGS})
         self._structure = TableStructure.from_definition(self._definition)
         self._keys_of_ids: dict[str, Keys] = {}
-        self._unhandled: list[str] = []
 
     async def run(self) -> PlainReport:
-        """Play it to its end, or until a followed property breaks."""
-        playing = asyncio.current_task()
-        assert playing is not None
-        self._playing = playing
-        try:
-            return await self._run()
-        except asyncio.CancelledError:
-            if self._followed.broken is None:
-                raise
-            raise self._followed.broken from None
-
-    async def _run(self) -> PlainReport:
         loop = asyncio.get_running_loop()
         assert isinstance(loop, SimulatedLoop)
-        loop.set_exception_handler(self._note_unhandled)
         self._moments: AtDiskOperations | None = None
         self._cluster = SimulatedCluster(
             self._tape,
@@ -137,7 +123,7 @@ class _PlainHistory:
         self._followed = FollowedTable(
             self._world.images[SERVER], FOLDER, self._world.now, self._keys_of_id, self._window_now
         )
-        self._followed.on_broken = self._playing.cancel
+        self._followed.on_broken = lambda: fail_run(self._followed.broken)
         self._world.trace.on_mark = self._see
         await self._client("operator").execute(SERVER, self._definition)
         scene = Scene(self._world, self._tape, [SERVER], self._cluster.start, self._cluster.habits)
@@ -162,18 +148,9 @@ class _PlainHistory:
             self._followed.sometimes,
         )
         await check_stops(self._world)
-        if self._unhandled:
-            raise PropertyBroken(NO_UNHANDLED_EXCEPTION, self._unhandled[0])
         return report
 
     # --- what is heard ---------------------------------------------------------------------------------------
-
-    def _note_unhandled(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        if "handle" in context:
-            loop.default_exception_handler(context)
-        else:
-            problem = context.get("exception")
-            self._unhandled.append(f"{context['message']}: {type(problem).__name__}: {problem}")
 
     def _moved(self, name: str, source: str, target: str) -> None:
         self._followed.moved(source, target)

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from dataclasses import replace
-from typing import Any
 
 from clickhouse_sim.simulation.faults.between_table_and_view import CrashBetween
 from clickhouse_sim.simulation.faults.destruction import Destruction, let_start_by_force
@@ -28,13 +27,14 @@ from clickhouse_sim.simulation.properties.deduplication_ledger import Deduplicat
 from clickhouse_sim.simulation.properties.followed import FollowedProperties
 from clickhouse_sim.simulation.properties.ids_stay_in_the_window import NAME as WINDOW
 from clickhouse_sim.simulation.properties.ids_stay_in_the_window import outside_of_windows
-from clickhouse_sim.simulation.properties.nothing_goes_on import NO_UNHANDLED_EXCEPTION, check_stops
+from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run, run_checked
+from clickhouse_sim.simulation.properties.nothing_goes_on import check_stops
 from clickhouse_sim.simulation.properties.queue_adds_up import check_queue
 from clickhouse_sim.simulation.properties.shown_is_registered import check_shown
 from clickhouse_sim.simulation.properties.sometimes import Sometimes
 from clickhouse_sim.simulation.workloads.cast import Cast
 from clickhouse_sim.simulation.workloads.operator import lose_tree, restore
-from clickhouse_sim.simulation.world.loop import SimulatedLoop, run
+from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.sql.view_select import DuckDbEngine
 from coordinator.api import Session
@@ -60,7 +60,7 @@ def simulate(
     """Run the history of a seed, or of the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
     if tape is None:
         tape = Tape(seed)
-    return run(_play(seed, tape, plan or Plan(), recording), tape)
+    return run_checked(_play(seed, tape, plan or Plan(), recording), tape)
 
 
 async def _play(seed: int, tape: Tape, plan: Plan, recording: Recording | None) -> Report:
@@ -80,7 +80,6 @@ class _History:
         self._settings = MergeTreeSettings.from_text(plan.table_settings)
         self._sometimes = Sometimes(TABLE)
         self._ledgers = [DeduplicationLedger(TABLE, self._settings, kind) for kind in HashKind]
-        self._unhandled: list[str] = []
         self._crashes: CrashBetween | None = None
         self._late_block: LateBlock | None = None
 
@@ -89,22 +88,10 @@ class _History:
         return self._plan.destruction or self._destruction.is_leaving(name) or self._cluster.is_safe(name, path)
 
     async def run(self) -> Report:
-        """Play it to its end, or until a followed property breaks."""
-        playing = asyncio.current_task()
-        assert playing is not None
-        self._followed.on_broken = playing.cancel
-        try:
-            return await self._run()
-        except asyncio.CancelledError:
-            if self._followed.broken is None:
-                raise
-            raise self._followed.broken from None
-
-    async def _run(self) -> Report:
         loop = asyncio.get_running_loop()
         assert isinstance(loop, SimulatedLoop)
         self._loop = loop
-        loop.set_exception_handler(self._note_unhandled)
+        self._followed.on_broken = lambda: fail_run(self._followed.broken)
         self._cluster = SimulatedCluster(
             self._tape,
             REPLICAS,
@@ -156,17 +143,7 @@ class _History:
         report = await self._report(session, faults)
         await session.close()
         await check_stops(self._world)
-        if self._unhandled:
-            raise PropertyBroken(NO_UNHANDLED_EXCEPTION, self._unhandled[0])
         return report
-
-    def _note_unhandled(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """What asyncio would only log is a bug as well: somebody's failure that nobody was told of."""
-        if "handle" in context:
-            loop.default_exception_handler(context)
-        else:
-            problem = context.get("exception")
-            self._unhandled.append(f"{context['message']}: {type(problem).__name__}: {problem}")
 
     def _follow(self, transaction: Transaction) -> None:
         self._cast.log.follow(transaction)

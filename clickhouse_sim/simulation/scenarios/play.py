@@ -16,8 +16,9 @@ from clickhouse_sim.simulation.model.errors import ScenarioError
 from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.followed import FollowedProperties
+from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
 from clickhouse_sim.simulation.scenarios.scenario import Scenario, Step
-from clickhouse_sim.simulation.world.loop import SimulationError, run
+from clickhouse_sim.simulation.world.loop import SimulationError
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.sql.optimize import Optimization
@@ -47,7 +48,7 @@ def play_scenario(scenario: Scenario, tell: Callable[[str], None], recording: Re
 
     Raises PropertyBroken, for an expectation too, ScenarioError for what cannot be played, and SimulationError.
     """
-    run(_Play(scenario, tell, recording, tape).run(), tape)
+    run_checked(_Play(scenario, tell, recording, tape).run(), tape)
 
 
 class _Play:

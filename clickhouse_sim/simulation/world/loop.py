@@ -13,8 +13,7 @@ What could make two runs of one tape differ is taken away:
   asynchronous generators, which takes a task.
 * Threads, sockets, pipes, processes and signals are refused by name (`NotSimulated`).
 
-Written on `AbstractEventLoop`: nothing of asyncio's implementation is relied on but what its documents give to the
-writers of event loops.
+The loop implements `AbstractEventLoop` directly and does not inherit from asyncio's own loop.
 """
 
 from __future__ import annotations
@@ -141,10 +140,14 @@ class _Timer(asyncio.TimerHandle):
 
 
 class SimulatedLoop(asyncio.AbstractEventLoop):
-    """See the module. `callbacks` counts the callbacks run, `time()` is virtual and starts at 0."""
+    """See the module. `callbacks` counts the callbacks run, `time()` is virtual and starts at 0.
+
+    `on_task_error` receives the exception of every task created after it was set, whether or not it is retrieved.
+    """
 
     def __init__(self, tape: Tape) -> None:
         self.callbacks = 0
+        self.on_task_error: Callable[[BaseException], None] | None = None
         self._tape = tape
         self._now = 0.0
         self._ready: list[_Callback | _Timer] = []
@@ -213,6 +216,11 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         """End the run after the present callback, so that no task is torn; those that are being ended, end."""
         if not self._is_ending:
             self._failure = KeyboardInterrupt()
+
+    def abort(self, failure: BaseException) -> None:
+        """Raise `failure` from the run after the current callback, unless the run is already ending."""
+        if not self._is_ending and self._failure is None:
+            self._failure = failure
 
     def freeze(self, is_frozen: Callable[[Context], bool] | None) -> None:
         """From now on callbacks with such a context do not run, until another call lets them; None lets all run.
@@ -302,6 +310,9 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         if self._closed:
             self._check_open()
         handle = _Callback(callback, args, self, context)
+        if callback is _report_task_error:  # not scheduled: observing must not change the order of callbacks
+            callback(*args)
+            return handle
         last = self._last_made
         if last is not None and _completes_the_same_future(last, args):
             last.following = handle
@@ -364,6 +375,8 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         label = f"task-{number}" if name is None else str(name)
         own = copy_context() if context is None else context
         task = SimulatedTask(coro, loop=self, number=number, name=label, context=own, **more)
+        if self.on_task_error is not None:
+            task.add_done_callback(_report_task_error, context=own)
         # Held until done: a task that only its own frame refers to would end when the collector finds it.
         self._tasks.append(task)
         if len(self._tasks) > 2 * self._tasks_kept:
@@ -422,6 +435,13 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
             details,
             exc_info=context.get("exception"),
         )
+
+
+def _report_task_error(task: asyncio.Task[Any]) -> None:
+    # `task.exception()` would mark the exception as retrieved, and asyncio would no longer report an ignored one.
+    problem, observer = task._exception, cast(SimulatedLoop, task.get_loop()).on_task_error
+    if problem is not None and observer is not None:
+        observer(problem)
 
 
 def _completes_the_same_future(last: _Callback, args: tuple[Any, ...]) -> bool:

@@ -7,6 +7,7 @@ they were sent; who needs that builds it on top, as the coordination service's c
 from __future__ import annotations
 
 import asyncio
+import errno
 from collections.abc import Awaitable, Callable
 from contextvars import copy_context
 from dataclasses import dataclass
@@ -273,7 +274,9 @@ async def _answer_to(door: _Door, question: bytes) -> bytes:
     except ClickHouseError as error:
         return _ERROR + error.to_json().encode()
     except Exception as problem:
-        # As the real server's edge does: a bug of one answer is told to the asker.
+        # Like the real endpoint, return the error to the client. Its retry must not hide a bug.
+        if not (isinstance(problem, OSError) and problem.errno == errno.ENOSPC):  # a full disk is an injected fault
+            asyncio.get_running_loop().call_exception_handler({"message": "a request failed", "exception": problem})
         return _ERROR + ClickHouseError(f"{type(problem).__name__}: {problem}").to_json().encode()
 
 

@@ -121,7 +121,7 @@ class World(Generic[S]):
         )
         context = context_of(gate)
         server = context.run(self._make_server, name, environment)
-        task = self._loop.create_task(server.run(), name=name, context=context)
+        task = self._loop.create_task(_serve(server), name=name, context=context)
         life = Life(server, environment, task, gate, disk, coordinator)
         self._lives[name] = life
         return life
@@ -201,3 +201,12 @@ class World(Generic[S]):
 
     def _tasks_of(self, life: Life[S]) -> list[SimulatedTask[Any]]:
         return [task for task in self._loop.live_tasks() if belongs_to(task.context, life.gate)]
+
+
+async def _serve(server: Server) -> None:
+    """Run a server and report its failure immediately, because no task awaits it."""
+    try:
+        await server.run()
+    except Exception as problem:
+        asyncio.get_running_loop().call_exception_handler({"message": "a server failed", "exception": problem})
+        raise
