@@ -6,6 +6,8 @@
     </logger>
     <keeper_server>
         <tcp_port>9181</tcp_port>
+        <!-- Raft listens on IPv6 by default, which fails on hosts without it. -->
+        <enable_ipv6>false</enable_ipv6>
         <server_id from_env="KEEPER_SERVER_ID"/>
         <log_storage_path>/var/lib/clickhouse/coordination/log</log_storage_path>
         <snapshot_storage_path>/var/lib/clickhouse/coordination/snapshots</snapshot_storage_path>

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from clickhouse_sim.cluster.coordination import KEEPER_PORT, ZOOKEEPER_PORT
-from clickhouse_sim.cluster.folder import COORDINATOR, Settings
 from clickhouse_sim.cluster.member_command import service_arguments
+from clickhouse_sim.cluster.settings import COORDINATOR, Settings
 
 CLUSTER_LABEL = "chsim.cluster"
 MEMBER_LABEL = "chsim.member"
@@ -118,6 +118,8 @@ def keeper_configuration(settings: Settings) -> str:
     </logger>
     <keeper_server>
         <tcp_port>{KEEPER_PORT}</tcp_port>
+        <!-- Raft listens on IPv6 by default, which fails on hosts without it. -->
+        <enable_ipv6>false</enable_ipv6>
         <server_id from_env="KEEPER_SERVER_ID"/>
         <log_storage_path>{KEEPER_DATA}/coordination/log</log_storage_path>
         <snapshot_storage_path>{KEEPER_DATA}/coordination/snapshots</snapshot_storage_path>
