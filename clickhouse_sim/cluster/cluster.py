@@ -16,18 +16,10 @@ from clickhouse_sim.cluster.coordination import (
     with_coordination,
 )
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
-from clickhouse_sim.cluster.folder import (
-    COORDINATOR,
-    ZOOKEEPER,
-    Backend,
-    ClusterFolder,
-    Link,
-    Ready,
-    Settings,
-    link_between,
-)
+from clickhouse_sim.cluster.folder import ClusterFolder, Link, Ready, link_between
 from clickhouse_sim.cluster.process_runtime import NO_NETWORK, Launcher, ProcessRuntime, member_command
 from clickhouse_sim.cluster.runtime import Condition, MemberState, Runtime
+from clickhouse_sim.cluster.settings import COORDINATOR, ZOOKEEPER, Backend, Settings
 from clickhouse_sim.terminal.interrupts import signals_held
 from coordinator.api import CoordinationError
 

@@ -23,8 +23,9 @@ from clickhouse_sim.cluster.container_plan import (
 )
 from clickhouse_sim.cluster.engine import told_as_cluster_errors
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
-from clickhouse_sim.cluster.folder import COORDINATOR, LOOPBACK, Backend, ClusterFolder, Link, Ready, Settings
+from clickhouse_sim.cluster.folder import ClusterFolder, Link, Ready
 from clickhouse_sim.cluster.runtime import Condition, MemberState
+from clickhouse_sim.cluster.settings import COORDINATOR, LOOPBACK, Backend, Settings
 
 _POLL_SECONDS = 0.1
 _HEALTH_NANOSECONDS = 1_000_000_000

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.cluster.errors import ClusterError
-from clickhouse_sim.cluster.folder import Backend, Settings
+from clickhouse_sim.cluster.settings import Backend, Settings
 from clickhouse_sim.cluster.zookeeper import free_ports, local_address
 
 ZOOKEEPER_PORT = 2181

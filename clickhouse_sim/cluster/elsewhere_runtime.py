@@ -8,8 +8,9 @@ from dataclasses import dataclass
 from typing import NoReturn
 
 from clickhouse_sim.cluster.errors import ClusterError
-from clickhouse_sim.cluster.folder import Link, Ready, Settings
+from clickhouse_sim.cluster.folder import Link, Ready
 from clickhouse_sim.cluster.runtime import Condition, MemberState
+from clickhouse_sim.cluster.settings import Settings
 
 _ANSWER_SECONDS = 2.0
 

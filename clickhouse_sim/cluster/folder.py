@@ -19,91 +19,25 @@ import os
 from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass, field
-from enum import StrEnum
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from urllib.parse import unquote
 
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable, UnknownMember
 from clickhouse_sim.cluster.processes import ProcessId
+from clickhouse_sim.cluster.settings import COORDINATOR as COORDINATOR
+from clickhouse_sim.cluster.settings import LOOPBACK as LOOPBACK
+from clickhouse_sim.cluster.settings import ZOOKEEPER as ZOOKEEPER
+from clickhouse_sim.cluster.settings import Backend as Backend
+from clickhouse_sim.cluster.settings import Settings as Settings
+from clickhouse_sim.cluster.settings import decode_settings, encode_settings
+from replica.storage.versioned_json import NewerFormat
 
-COORDINATOR = "coordinator"
-ZOOKEEPER = "zookeeper"
-"""What the ZooKeeper that others run is called among the members."""
 NETWORK = "network"
 """The process between members whose links can be cut, which is none of them."""
-LOOPBACK = "127.0.0.1"
 
 Link = tuple[str, str]
 """Two members that talk with each other, in the order of their names."""
-
-
-class Backend(StrEnum):
-    """Who runs the members."""
-
-    PROCESS = "process"
-    DOCKER = "docker"
-    COMPOSE = "compose"
-    ELSEWHERE = "elsewhere"
-
-
-@dataclass(frozen=True, slots=True)
-class Settings:
-    """What `cluster.json` holds. Whoever coordinates keeps its ports for as long as the cluster is up.
-
-    `zookeeper` is the address of the ZooKeeper that coordinates, empty where the embedded coordinator does; so many
-    `zookeeper_servers` of it are members of the cluster, none where others run it; they are ClickHouse Keepers where
-    `keeper` says so. `server_settings` are those of every replica that are not the default.
-
-    Links between processes can be cut where they are `partitionable`, and between containers anyway.
-
-    Containers carry the label of their `project`; the addresses in these settings are those within their network. Of
-    replicas that run elsewhere, `endpoints` has names and addresses.
-    """
-
-    replicas: int
-    session_timeout: float
-    coordinator_port: int
-    zookeeper: str = ""
-    zookeeper_servers: int = 0
-    server_settings: dict[str, str] = field(default_factory=dict)
-    keeper: bool = False
-    backend: Backend = Backend.PROCESS
-    project: str = ""
-    endpoints: dict[str, str] = field(default_factory=dict)
-    partitionable: bool = False
-
-    def __post_init__(self) -> None:
-        object.__setattr__(self, "backend", Backend(self.backend))
-
-    @property
-    def replica_names(self) -> tuple[str, ...]:
-        return tuple(self.endpoints) or tuple(f"r{number}" for number in range(1, self.replicas + 1))
-
-    @property
-    def coordinator_names(self) -> tuple[str, ...]:
-        """The members that coordinate."""
-        if self.zookeeper:
-            kind = "keeper" if self.keeper else "zk"
-            return tuple(f"{kind}{number}" for number in range(1, self.zookeeper_servers + 1))
-        return (COORDINATOR,)
-
-    @property
-    def members(self) -> tuple[str, ...]:
-        """Those that coordinate first: they must be there before the others, and go after them."""
-        return (*self.coordinator_names, *self.replica_names)
-
-    @property
-    def coordinator_address(self) -> str:
-        """Where replicas ask whoever coordinates."""
-        host = LOOPBACK if self.backend is Backend.PROCESS else COORDINATOR
-        return self.zookeeper or f"{host}:{self.coordinator_port}"
-
-    @property
-    def coordinators(self) -> dict[str, str]:
-        """The address of each server that coordinates, and the member that it is, or ZOOKEEPER."""
-        servers = self.coordinator_address.partition("/")[0].split(",")
-        return dict(zip(servers, self.coordinator_names or [ZOOKEEPER] * len(servers), strict=True))
 
 
 def link_between(one: str, other: str) -> Link:
@@ -131,12 +65,16 @@ class ClusterFolder:
         """Raises ClusterUnreachable when there is no cluster here, ClusterError when its file is broken."""
         path = self.root / "cluster.json"
         try:
-            return Settings(**json.loads(path.read_text()))
+            return decode_settings(path.read_bytes())
         except FileNotFoundError:
             raise ClusterUnreachable(f"there is no cluster in {self.root}: start one with chsim up") from None
-        except (ValueError, TypeError, OSError) as problem:
-            why = "not what this version of chsim writes" if isinstance(problem, TypeError) else problem
-            raise ClusterError(f"{path} cannot be read ({why}): remove the folder, or name another") from None
+        except NewerFormat as problem:
+            raise ClusterError(f"{path} {problem}") from None
+        except (ValueError, OSError) as problem:
+            raise ClusterError(
+                f"{path} cannot be read ({problem}). Correct the file or restore it from a backup; "
+                "docs/compatibility.md lists its keys"
+            ) from None
 
     @property
     def project(self) -> str:
@@ -147,7 +85,7 @@ class ClusterFolder:
         return (self.root / "cluster.json").exists()
 
     def write_settings(self, settings: Settings) -> None:
-        _write_json(self.root / "cluster.json", asdict(settings))
+        _replace_file(self.root / "cluster.json", encode_settings(settings))
 
     def forget_cluster(self) -> None:
         (self.root / "cluster.json").unlink(missing_ok=True)
@@ -260,6 +198,14 @@ def write_ready(folder: Path, **addresses: str) -> None:
 
 
 def _write_json(path: Path, value: object) -> None:
-    whole = path.with_suffix(".tmp")
-    whole.write_text(json.dumps(value))
-    whole.replace(path)
+    _replace_file(path, json.dumps(value).encode())
+
+
+def _replace_file(path: Path, data: bytes) -> None:
+    """Replace the file atomically: a power loss leaves the old or the new contents."""
+    temporary = path.with_suffix(".tmp")
+    with temporary.open("wb") as file:
+        file.write(data)
+        file.flush()
+        os.fsync(file.fileno())
+    temporary.replace(path)

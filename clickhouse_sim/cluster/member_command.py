@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from clickhouse_sim.cluster import zookeeper
-from clickhouse_sim.cluster.folder import COORDINATOR, Settings
+from clickhouse_sim.cluster.settings import COORDINATOR, Settings
 
 
 def service_arguments(settings: Settings, member: str, data: str) -> list[str]:

@@ -18,7 +18,8 @@ from functools import partial
 from pathlib import Path
 
 from clickhouse_sim.cluster.errors import ClusterError
-from clickhouse_sim.cluster.folder import LOOPBACK, NETWORK, ClusterFolder, Link, Settings, link_between, write_ready
+from clickhouse_sim.cluster.folder import NETWORK, ClusterFolder, Link, link_between, write_ready
+from clickhouse_sim.cluster.settings import LOOPBACK, Settings
 
 _ANSWER_SECONDS = 10.0
 _CHUNK_BYTES = 1 << 18

@@ -13,10 +13,11 @@ from pathlib import Path
 import clickhouse_sim
 from clickhouse_sim.cluster import network_process, runtime, zookeeper
 from clickhouse_sim.cluster.errors import ClusterError
-from clickhouse_sim.cluster.folder import COORDINATOR, NETWORK, ClusterFolder, Link, Ready, Settings
+from clickhouse_sim.cluster.folder import NETWORK, ClusterFolder, Link, Ready
 from clickhouse_sim.cluster.member_command import service_arguments
 from clickhouse_sim.cluster.processes import ProcessId, spawn
 from clickhouse_sim.cluster.runtime import Condition, MemberState
+from clickhouse_sim.cluster.settings import COORDINATOR, Settings
 
 _POLL_SECONDS = 0.02
 _FOLLOW_SECONDS = 0.2

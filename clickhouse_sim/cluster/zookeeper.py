@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from clickhouse_sim.cluster.errors import ClusterError
-from clickhouse_sim.cluster.folder import LOOPBACK
+from clickhouse_sim.cluster.settings import LOOPBACK
 from coordinator.api import CoordinationError, CoordinatorUnreachable, SessionLost
 from replica.keeper.session import ensure_path
 

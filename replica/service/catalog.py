@@ -6,9 +6,9 @@ table that is dropped ends in `.dropped` until everything else of it is gone.
 
 from __future__ import annotations
 
-from replica.api.commands import CreateTable, Definition, Dependent, from_json, to_json
-from replica.api.errors import BadArguments, CorruptedData
+from replica.api.commands import CreateTable, Definition, Dependent
 from replica.runtime.environment import Disk
+from replica.service.catalog_format import decode_definition, encode_definition
 from replica.storage.file_names import escape_for_file_name, make_durable_folder
 
 _FOLDER = "metadata"
@@ -23,7 +23,7 @@ class Catalog:
         self._disk = disk
 
     async def load(self) -> list[Definition]:
-        """All of them, in order of name. Raises CorruptedData for a file that is no definition."""
+        """Return all definitions, sorted by name. Raises CorruptedData and UnknownFormatVersion."""
         return await self._load(_SUFFIX)
 
     async def load_dropped(self) -> list[CreateTable]:
@@ -43,7 +43,7 @@ class Catalog:
         """Durable when this returns."""
         folder, path = _folder(definition), f"{_stem(definition)}{_SUFFIX}"
         await make_durable_folder(self._disk, folder)
-        await self._disk.write(f"{path}.tmp", to_json(definition).encode())
+        await self._disk.write(f"{path}.tmp", encode_definition(definition))
         await self._disk.fsync(f"{path}.tmp")
         await self._disk.rename(f"{path}.tmp", path, fsync=True)
 
@@ -63,13 +63,7 @@ class Catalog:
         await self._disk.fsync_folder(_folder(definition))
 
     async def _read(self, path: str) -> Definition:
-        try:
-            definition = from_json(await self._disk.read(path))
-        except BadArguments as problem:
-            raise CorruptedData(f"{path} is not the definition of a table: {problem.message}") from problem
-        if not isinstance(definition, Definition):
-            raise CorruptedData(f"{path} is not the definition of a table")
-        return definition
+        return decode_definition(await self._disk.read(path), path)
 
 
 def _folder(definition: Definition) -> str:

@@ -18,8 +18,8 @@ import pytest
 
 from clickhouse_sim.cli.actions.system_tables import system_rows
 from clickhouse_sim.cluster.coordination import OwnKeeper, OwnZooKeeper
-from clickhouse_sim.cluster.folder import Backend
-from tests.e2e.test_cluster_of_processes import Chsim
+from clickhouse_sim.cluster.settings import Backend
+from tests.support.chsim import Chsim
 from tests.support.paths import ROOT
 from tests.support.real_cluster import CREATE, Client, RealCluster, wear
 

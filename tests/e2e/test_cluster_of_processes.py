@@ -2,38 +2,12 @@
 
 from __future__ import annotations
 
-import json
-import os
-import subprocess
-import sys
 import time
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from tests.support.paths import ROOT
-
-_COMMAND = (sys.executable, "-m", "clickhouse_sim")
-
-
-class Chsim:
-    def __init__(self, folder: Path) -> None:
-        self._environment = {**os.environ, "CHSIM_DIR": str(folder), "PYTHONPATH": str(ROOT)}
-
-    def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run(
-            [*_COMMAND, *arguments], env=self._environment, capture_output=True, text=True, check=False, timeout=100
-        )
-
-    def begin(self, *arguments: str) -> subprocess.Popen[bytes]:
-        """Run it beside the test, which is to end it."""
-        return subprocess.Popen([*_COMMAND, *arguments], env=self._environment, stderr=subprocess.DEVNULL)
-
-    def records(self, *arguments: str) -> list[dict[str, Any]]:
-        done = self.run(*arguments)
-        assert done.returncode == 0, done.stderr
-        return [json.loads(line) for line in done.stdout.splitlines()]
+from tests.support.chsim import Chsim
 
 
 def test_a_killed_replica_catches_up_and_duplicates_are_recognised(tmp_path: Path) -> None:

@@ -15,11 +15,12 @@ from clickhouse_sim.cluster import zookeeper
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.coordination import ExistingZooKeeper, OwnZooKeeper
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
-from clickhouse_sim.cluster.folder import ClusterFolder, Settings
+from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.process_runtime import member_command
+from clickhouse_sim.cluster.settings import Settings
 from clickhouse_sim.inspector import znodes
 from coordinator.service.server import CoordinatorServer
-from tests.e2e.test_cluster_of_processes import Chsim
+from tests.support.chsim import Chsim
 from tests.support.paths import ROOT
 
 if TYPE_CHECKING:

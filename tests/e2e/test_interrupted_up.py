@@ -15,9 +15,10 @@ from clickhouse_sim.cluster import engine
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.container_plan import OUR_IMAGE
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
-from clickhouse_sim.cluster.folder import NETWORK, Backend, ClusterFolder
+from clickhouse_sim.cluster.folder import NETWORK, ClusterFolder
 from clickhouse_sim.cluster.runtime import Condition
-from tests.e2e.test_cluster_of_processes import Chsim
+from clickhouse_sim.cluster.settings import Backend
+from tests.support.chsim import Chsim
 
 pytestmark = pytest.mark.timeout(180)
 

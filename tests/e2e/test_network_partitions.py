@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from clickhouse_sim.cli.actions.system_tables import system_rows
-from clickhouse_sim.cluster.folder import Backend
+from clickhouse_sim.cluster.settings import Backend
 from tests.support.real_cluster import REPLICAS, Client, RealCluster, wear
 
 pytestmark = pytest.mark.timeout(300)

@@ -19,8 +19,8 @@ from clickhouse_sim.cli.actions import status as cluster_status
 from clickhouse_sim.cli.actions import writable
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
-from clickhouse_sim.cluster.folder import COORDINATOR
 from clickhouse_sim.cluster.processes import spawn
+from clickhouse_sim.cluster.settings import COORDINATOR
 from tests.support.paths import ROOT
 
 _CREATE = "CREATE TABLE t (id UInt64) ENGINE = ReplicatedMergeTree('/tables/t', '{replica}') ORDER BY id"

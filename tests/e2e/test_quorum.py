@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from tests.e2e.test_cluster_of_processes import Chsim
+from tests.support.chsim import Chsim
 
 QUORUM = ("--setting", "insert_quorum=2", "--setting", "insert_quorum_parallel=0")
 IMPATIENT = (*QUORUM, "--setting", "insert_quorum_timeout=300")

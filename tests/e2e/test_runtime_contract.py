@@ -13,8 +13,9 @@ import pytest
 
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable, UnknownMember
-from clickhouse_sim.cluster.folder import COORDINATOR, NETWORK, Backend, ClusterFolder, Settings
+from clickhouse_sim.cluster.folder import NETWORK, ClusterFolder
 from clickhouse_sim.cluster.runtime import Condition
+from clickhouse_sim.cluster.settings import COORDINATOR, Backend, Settings
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.timeout(180)

@@ -17,10 +17,11 @@ from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.coordination import Coordination
 from clickhouse_sim.cluster.errors import ClusterUnreachable
-from clickhouse_sim.cluster.folder import Backend, ClusterFolder
+from clickhouse_sim.cluster.folder import ClusterFolder
+from clickhouse_sim.cluster.settings import Backend
 from replica.api.commands import InsertStatus
 from replica.api.errors import ClickHouseError
-from tests.e2e.test_cluster_of_processes import Chsim
+from tests.support.chsim import Chsim
 
 REPLICAS = ("r1", "r2", "r3")
 SESSION_SECONDS = 2.0

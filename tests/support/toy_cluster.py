@@ -17,8 +17,9 @@ import pytest
 from click.testing import CliRunner, Result
 
 from clickhouse_sim.cli.main import main
-from clickhouse_sim.cluster.folder import COORDINATOR, ClusterFolder, Settings
+from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.processes import ProcessId, start_of
+from clickhouse_sim.cluster.settings import COORDINATOR, Settings
 from coordinator.service.server import CoordinatorServer
 from replica.api.commands import (
     AlterSettings,

@@ -13,8 +13,9 @@ from clickhouse_sim.cli.output.listing import Listing
 from clickhouse_sim.cluster import zookeeper
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterUnreachable
-from clickhouse_sim.cluster.folder import COORDINATOR, ClusterFolder
+from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.runtime import MemberState
+from clickhouse_sim.cluster.settings import COORDINATOR
 from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.pending_quorums import PendingQuorum, pending_quorums
 from coordinator.api import CoordinationError, Session

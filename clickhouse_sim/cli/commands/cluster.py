@@ -17,7 +17,8 @@ if TYPE_CHECKING:
     from clickhouse_sim.cli.output.render import Renderer
     from clickhouse_sim.cluster.cluster import Cluster
     from clickhouse_sim.cluster.coordination import Coordination
-    from clickhouse_sim.cluster.folder import Link, Settings
+    from clickhouse_sim.cluster.folder import Link
+    from clickhouse_sim.cluster.settings import Settings
 
 _member = click.argument("member", metavar="NAME", shell_complete=complete_member)
 
@@ -86,7 +87,7 @@ def up(
     All members serve when it returns. In the folder of an earlier cluster, that one starts again with its data; a
     replica that was killed there is read-only until its old session has expired.
     """
-    from clickhouse_sim.cluster.folder import Backend
+    from clickhouse_sim.cluster.settings import Backend
     from clickhouse_sim.terminal.interrupts import terminated_as_interrupted
 
     coordination = _coordination(coordinator, servers, zookeeper)

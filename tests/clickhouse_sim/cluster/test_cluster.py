@@ -14,9 +14,10 @@ import pytest
 from clickhouse_sim.cluster import runtime
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable, UnknownMember
-from clickhouse_sim.cluster.folder import COORDINATOR, NETWORK, ClusterFolder, Settings
+from clickhouse_sim.cluster.folder import NETWORK, ClusterFolder
 from clickhouse_sim.cluster.process_runtime import ProcessRuntime, member_command
 from clickhouse_sim.cluster.processes import ProcessId, spawn, start_of
+from clickhouse_sim.cluster.settings import COORDINATOR, Settings
 from tests.support.paths import ROOT
 
 _TOY = """

@@ -30,8 +30,9 @@ from clickhouse_sim.cluster.coordination import (
     with_coordination,
 )
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
-from clickhouse_sim.cluster.folder import Backend, ClusterFolder, Settings
+from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.runtime import Condition
+from clickhouse_sim.cluster.settings import Backend, Settings
 from coordinator.service.server import CoordinatorServer
 from replica.service.flight_endpoint import Endpoint
 from tests.support.fake_engine import FakeEngine

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from clickhouse_sim.cluster.folder import Settings
 from clickhouse_sim.cluster.network_process import Network, listening
+from clickhouse_sim.cluster.settings import Settings
 from coordinator.api import CoordinatorUnreachable
 from coordinator.clients.kazoo_client import KazooCoordinator
 from coordinator.service.server import CoordinatorServer

@@ -1,0 +1,65 @@
+"""Data written by release 9ab3d30 opens intact, and data of a later release is left alone."""
+
+import json
+import subprocess
+
+import pytest
+
+from clickhouse_sim.ingest.partition_log import open_log
+from tests.support.chsim import Chsim
+from tests.support.paths import DATA
+
+
+@pytest.fixture
+def chsim(tmp_path):
+    subprocess.run(["tar", "xzf", DATA / "released" / "9ab3d30-data.tar.gz"], cwd=tmp_path, check=True)
+    chsim = Chsim(tmp_path / "cluster")
+    yield chsim
+    chsim.run("down")
+
+
+def test_cluster_folder(chsim):
+    def values(replica, sql):
+        return [row["x"] for row in chsim.records("sql", "--replica", replica, sql) if "x" in row]
+
+    chsim.records("up")
+    assert values("r2", "SYSTEM SYNC REPLICA visits; SELECT sum(user) AS x FROM visits") == [11]  # a queued fetch
+    steps = {
+        "INSERT INTO visits VALUES ('2026-10-01',1,'/a',['x'],1.5,0); SELECT sum(user) AS x FROM visits": 11,
+        "ALTER TABLE visits ATTACH PARTITION 202609; SELECT sum(user) AS x FROM visits": 15,
+        "INSERT INTO visits (day, user) VALUES ('2026-10-05',16); SELECT sum(user) AS x FROM users": 31,
+        "OPTIMIZE TABLE visits FINAL; SELECT sum(n) AS x FROM visits": 2,
+        "INSERT INTO notes VALUES (7); SELECT count() AS x FROM notes": 1,
+    }
+    assert values("r1", ";".join(steps)) == list(steps.values())
+
+
+def test_ledger(chsim, tmp_path):
+    events = tmp_path / "events.jsonl"
+    events.write_text('{"id":"a"}\n{"id":"b"}\n')
+    assert chsim.records("dedupe", str(events), "--ledger", str(tmp_path / "ledger.sqlite"), "--capacity", "100") == [
+        {"id": "b"}
+    ]
+
+
+def test_partition_log(chsim, tmp_path):
+    log = open_log(str(tmp_path / "log.sqlite"))
+    assert log.pop("orders", batch=1, lease_seconds=5).deliveries[0].payload["amount"] == 3
+    log.close()
+
+
+@pytest.mark.parametrize("name", ["cluster.json", "r1/data/metadata/default/visits.json"])
+def test_a_newer_format_is_refused_and_left_untouched(chsim, tmp_path, name):
+    def stored():
+        return {
+            each: each.read_bytes() for each in [path, *(tmp_path / "cluster/r1/data").rglob("*")] if each.is_file()
+        }
+
+    path = tmp_path / "cluster" / name
+    path.write_text(json.dumps({**json.loads(path.read_text()), "format_version": 99}))
+    before = stored()
+    done = chsim.run("up")
+    assert done.returncode == 1
+    assert f"{path.name} has format version 99" in done.stderr
+    assert "Traceback" not in done.stderr
+    assert stored() == before

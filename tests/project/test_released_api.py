@@ -1,0 +1,56 @@
+"""The modules, names, parameters, commands and options of every release still exist."""
+
+import inspect
+import pickle
+from importlib import import_module
+
+import click
+import pytest
+
+from clickhouse_sim.cli.main import main
+from tests.support.paths import DATA
+
+
+def released(kind):
+    lines = [
+        line.split() for file in (DATA / "released").glob(f"*-{kind}.txt") for line in file.read_text().splitlines()
+    ]
+    assert lines
+    return lines
+
+
+def options_of(place):
+    command = main
+    for word in place.split("/")[1:]:
+        command = command.get_command(click.Context(command), word)
+    return {option for parameter in command.params for option in parameter.opts + parameter.secondary_opts}
+
+
+def parameters_of(place):
+    module, name = place.split(":")
+    value = getattr(import_module(module), name)
+    try:
+        return set(inspect.signature(value).parameters)
+    except (TypeError, ValueError):  # a constant or a built-in class
+        return set()
+
+
+def test_released_names_keep_their_parameters_and_options():
+    offered = {"cli": options_of, "py": parameters_of}
+    missing = {place: gone for kind, place, *words in released("api") if (gone := set(words) - offered[kind](place))}
+    assert missing == {}
+
+
+def test_every_released_module_path_gives_the_current_module():
+    for (name,) in released("modules"):
+        module = import_module(name)
+        assert module is import_module(module.__spec__.name)
+
+
+def test_a_pickle_with_an_old_module_path_loads():
+    assert pickle.loads(b"creplica.part_name\nPartName\n.") is import_module("replica.protocol.part_name").PartName
+
+
+def test_an_unknown_module_is_still_an_error():
+    with pytest.raises(ModuleNotFoundError):
+        import_module("replica.no_such_module")
