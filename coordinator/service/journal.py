@@ -1,124 +1,43 @@
-"""The write-ahead log: what the service must not forget, on disk before anybody hears of it.
+"""The write-ahead log. A transaction is on disk before any client sees its effect.
 
-A folder holds `snapshot-<zxid>` (the whole state at that zxid) and `log-<zxid>` files (the transactions after
-that zxid). One writer thread appends all records that have gathered, syncs once, and reports; meanwhile the next
-group gathers. When enough transactions stand in the log, the same thread writes a snapshot, a portion between
-two groups, and then removes the files before it.
-
-A crash can leave the last log with a tail that is not whole: recovery cuts it off, as nobody was told of it. Any
-other damage is refused with `JournalDamaged`, never guessed around.
+One writer thread appends all pending records and syncs once (group commit). The same thread writes snapshots, one
+chunk between two groups, and then deletes the older files. See `journal_files` for the directory layout.
 """
 
 from __future__ import annotations
 
 import asyncio
 import fcntl
-import logging
 import os
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
 from coordinator.core.processor import State, Transaction
-from coordinator.service.log_records import (
-    Unreadable,
-    decode_state,
-    decode_transaction,
-    encode_state,
-    encode_transaction,
-    record,
-    whole_records,
+from coordinator.primitives.durability import sync_directory
+from coordinator.primitives.durability import sync_file as sync
+from coordinator.service.journal_files import (
+    LOG_HEADER,
+    MARK_FILE,
+    SNAPSHOT_HEADER,
+    CommitMark,
+    JournalDamaged,
+    JournalInUse,
+    files_of,
+    write_durably,
 )
+from coordinator.service.journal_recovery import Recovered, recover
+from coordinator.service.log_records import encode_state, encode_transaction, record
 
-_log = logging.getLogger(__name__)
+__all__ = ["Journal", "JournalDamaged", "JournalInUse", "Recovered", "recover"]
 
-_LOG_HEAD = b"coordinator log 1\n"
-_SNAPSHOT_HEAD = b"coordinator snapshot 1\n"
 _PARTIAL = ".partial"
 
 
-class JournalDamaged(Exception):
-    """A file of the journal is not what was written; the message names it."""
-
-
-class JournalInUse(Exception):
-    """Another process works in the folder."""
-
-
-@dataclass(frozen=True, slots=True)
-class Recovered:
-    """What a journal's folder holds: a state (None: start from nothing) and what happened after it."""
-
-    state: State | None
-    transactions: list[Transaction]
-
-
-# --- reading ---------------------------------------------------------------------------------------------------
-
-
-def recover(folder: Path) -> Recovered:
-    """Read a journal back and cut off a torn tail. Raises JournalDamaged."""
-    snapshot_zxid, state = _newest_snapshot(folder)
-    logs = [(zxid, path) for zxid, path in _files(folder, "log") if zxid >= snapshot_zxid]
-    transactions: list[Transaction] = []
-    last_zxid = snapshot_zxid
-    for position, (_, path) in enumerate(logs):
-        for transaction in _read_log(path, is_last=position == len(logs) - 1):
-            if transaction.zxid <= last_zxid:
-                raise JournalDamaged(f"{path}: transaction {transaction.zxid} stands after {last_zxid}")
-            last_zxid = transaction.zxid
-            transactions.append(transaction)
-    return Recovered(state, transactions)
-
-
-def _newest_snapshot(folder: Path) -> tuple[int, State | None]:
-    snapshots = _files(folder, "snapshot")
-    if not snapshots:
-        return 0, None
-    zxid, path = snapshots[-1]
-    data = path.read_bytes()
-    payloads, end = whole_records(data, len(_SNAPSHOT_HEAD))
-    if not data.startswith(_SNAPSHOT_HEAD) or end != len(data):
-        raise JournalDamaged(f"{path}: the snapshot is damaged at byte {end}")
-    try:
-        return zxid, decode_state(payloads)
-    except Unreadable as error:
-        raise JournalDamaged(f"{path}: {error}") from error
-
-
-def _read_log(path: Path, *, is_last: bool) -> list[Transaction]:
-    data = path.read_bytes()
-    if is_last and len(data) < len(_LOG_HEAD):
-        data = _LOG_HEAD
-        _write_whole(path, data)
-    if not data.startswith(_LOG_HEAD):
-        raise JournalDamaged(f"{path}: this is no log of a coordinator")
-    payloads, end = whole_records(data, len(_LOG_HEAD))
-    if end != len(data):
-        if not is_last:
-            raise JournalDamaged(f"{path}: the log is damaged at byte {end}")
-        _log.warning("%s: cut off a tail of %d bytes that was never acknowledged", path, len(data) - end)
-        _truncate(path, end)
-    try:
-        return [decode_transaction(payload) for payload in payloads]
-    except Unreadable as error:
-        raise JournalDamaged(f"{path}: {error}") from error
-
-
-def _files(folder: Path, kind: str) -> list[tuple[int, Path]]:
-    """The journal's files of a kind with their zxids, ascending."""
-    found = []
-    for path in folder.iterdir():
-        name, _, number = path.name.partition("-")
-        if name == kind and len(number) == 16:
-            with suppress(ValueError):
-                found.append((int(number, 16), path))
-    return sorted(found)
-
-
-# --- writing ---------------------------------------------------------------------------------------------------
+class _Record(NamedTuple):
+    zxid: int
+    data: bytes
 
 
 class Journal:
@@ -127,35 +46,40 @@ class Journal:
     def __init__(self, folder: Path, on_durable: Callable[[], None], on_failure: Callable[[OSError], None]) -> None:
         """Takes the folder for itself. The callbacks run on the event loop. Raises JournalInUse."""
         folder.mkdir(parents=True, exist_ok=True)
-        _sync_folder(folder.parent)
+        sync_directory(folder.parent)
         self.appended = 0
         self.durable = 0
         self._folder = folder
         self._on_durable = on_durable
         self._on_failure = on_failure
         self._lock = _exclusive_lock(folder)
-        self._gathered: list[bytes | State] = []
+        self._gathered: list[_Record | State] = []
         self._closing = False
         self._ended = asyncio.Event()
         self._change = threading.Condition()
         self._thread: threading.Thread | None = None
 
-    def recover(self) -> Recovered:
-        """What the folder holds. Raises JournalDamaged."""
-        return recover(self._folder)
+    def recover(self, replay: Callable[[Recovered], None] = lambda recovered: None) -> Recovered:
+        """Read the directory, as `journal_recovery.recover` does."""
+        return recover(self._folder, replay)
 
     def start(self, zxid: int) -> None:
-        """Start the writer thread; `zxid` is the last one so far."""
-        logs = _files(self._folder, "log")
-        path = logs[-1][1] if logs else _new_log(self._folder, zxid)
-        writer = _Writer(self, self._folder, path, asyncio.get_running_loop())
+        """Start the writer thread. `zxid` is the latest zxid so far."""
+        logs = files_of(self._folder, "log") or [(zxid, _new_log(self._folder, zxid))]
+        log_zxid, path = logs[-1]
+        # An empty server derives its zxid from the clock, so that zxid may not be in the log.
+        committed = zxid if path.stat().st_size > len(LOG_HEADER) else log_zxid
+        mark = CommitMark(committed, -1 if files_of(self._folder, "snapshot") else logs[0][0])
+        writer = _Writer(self, path, mark, asyncio.get_running_loop())
         self._thread = threading.Thread(target=writer.run, name="coordinator journal", daemon=True)
         self._thread.start()
 
-    def append(self, transaction: Transaction) -> None:
-        """Have a transaction written; it is durable when `durable` reaches this moment's `appended`."""
+    def append(self, transaction: Transaction) -> int:
+        """Queue a transaction and return its size. It is durable when `durable` reaches the current `appended`."""
+        data = record(encode_transaction(transaction))
         self.appended += 1
-        self._hand_over(record(encode_transaction(transaction)))
+        self._hand_over(_Record(transaction.zxid, data))
+        return len(data)
 
     def snapshot(self, state: State) -> None:
         """Have the state written, as it is after all transactions so far, and what came before it removed."""
@@ -171,14 +95,14 @@ class Journal:
             self._thread.join()
         os.close(self._lock)
 
-    def _hand_over(self, item: bytes | State) -> None:
+    def _hand_over(self, item: _Record | State) -> None:
         with self._change:
             self._gathered.append(item)
             self._change.notify()
 
     # --- called by the writer thread ----------------------------------------------------------------------------
 
-    def take(self, *, wait: bool) -> list[bytes | State] | None:
+    def take(self, *, wait: bool) -> list[_Record | State] | None:
         """All that has gathered; None when the journal is closing and nothing is left."""
         with self._change:
             while wait and not self._gathered and not self._closing:
@@ -205,28 +129,36 @@ class Journal:
 class _Writer:
     """The body of the writer thread."""
 
-    def __init__(self, journal: Journal, folder: Path, path: Path, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, journal: Journal, path: Path, mark: CommitMark, loop: asyncio.AbstractEventLoop) -> None:
         self._journal = journal
-        self._folder = folder
+        self._folder = path.parent
         self._loop = loop
         self._file = os.open(path, os.O_WRONLY | os.O_APPEND)
         self._snapshot: Iterator[None] | None = None
+        self._first_log = mark.first_log
+        sync(self._file)  # a killed process may have left unsynced records, which clients are about to see
+        self._mark_file = os.open(self._folder / MARK_FILE, os.O_WRONLY | os.O_CREAT, 0o644)
+        self._mark(mark.zxid)
+        sync(self._mark_file)
+        sync_directory(self._folder)
 
     def run(self) -> None:
         try:
             while (items := self._journal.take(wait=self._snapshot is None)) is not None:
                 self._write(items)
-                self._go_on_with_snapshot()
+                self._continue_snapshot()
+            sync(self._mark_file)
         except OSError as error:
             self._loop.call_soon_threadsafe(self._journal.report_failure, error)
         finally:
+            os.close(self._mark_file)
             os.close(self._file)
             self._loop.call_soon_threadsafe(self._journal.report_end)
 
-    def _write(self, items: list[bytes | State]) -> None:
-        group: list[bytes] = []
+    def _write(self, items: list[_Record | State]) -> None:
+        group: list[_Record] = []
         for item in items:
-            if isinstance(item, bytes):
+            if isinstance(item, _Record):
                 group.append(item)
             else:
                 self._write_group(group)
@@ -234,20 +166,25 @@ class _Writer:
                 self._begin_snapshot(item)
         self._write_group(group)
 
-    def _write_group(self, group: list[bytes]) -> None:
+    def _write_group(self, group: list[_Record]) -> None:
         if group:
-            _write_all(self._file, b"".join(group))
+            _write_all(self._file, b"".join(each.data for each in group))
             sync(self._file)
+            self._mark(group[-1].zxid)
             self._loop.call_soon_threadsafe(self._journal.report_durable, len(group))
 
+    def _mark(self, zxid: int) -> None:
+        os.pwrite(self._mark_file, CommitMark(zxid, self._first_log).encode(), 0)
+
     def _begin_snapshot(self, state: State) -> None:
-        """From here on a new log; a snapshot that is not finished yet gives way to this newer one."""
-        new_log = _new_log(self._folder, state.zxid)
-        os.close(self._file)
-        self._file = os.open(new_log, os.O_WRONLY | os.O_APPEND)
+        """Start a new log and a snapshot. Finish the previous snapshot first, or under load none would ever end."""
+        while self._snapshot is not None:
+            self._continue_snapshot()
+        previous, self._file = self._file, os.open(_new_log(self._folder, state.zxid), os.O_WRONLY | os.O_APPEND)
+        os.close(previous)
         self._snapshot = _written_in_portions(self._folder, state)
 
-    def _go_on_with_snapshot(self) -> None:
+    def _continue_snapshot(self) -> None:
         if self._snapshot is not None and next(self._snapshot, self) is self:
             self._snapshot = None
 
@@ -257,39 +194,26 @@ def _written_in_portions(folder: Path, state: State) -> Iterator[None]:
     path = folder / f"snapshot-{state.zxid:016x}"
     partial = path.with_name(path.name + _PARTIAL)
     with partial.open("wb") as file:
-        file.write(_SNAPSHOT_HEAD)
+        file.write(SNAPSHOT_HEADER)
         for payload in encode_state(state):
             file.write(record(payload))
             yield
         file.flush()
         sync(file.fileno())
     partial.rename(path)
-    _sync_folder(folder)
+    sync_directory(folder)
     for kind in ("snapshot", "log"):
-        for zxid, old in _files(folder, kind):
+        for zxid, old in files_of(folder, kind):
             if zxid < state.zxid:
                 old.unlink()
     for leftover in folder.glob("snapshot-*" + _PARTIAL):
         leftover.unlink()
 
 
-def sync(file: int) -> None:
-    """Return when all that was written to the file is on disk."""
-    os.fdatasync(file)
-
-
 def _new_log(folder: Path, zxid: int) -> Path:
     path = folder / f"log-{zxid:016x}"
-    _write_whole(path, _LOG_HEAD)
-    _sync_folder(folder)
+    write_durably(path, LOG_HEADER)
     return path
-
-
-def _write_whole(path: Path, data: bytes) -> None:
-    with path.open("wb") as file:
-        file.write(data)
-        file.flush()
-        sync(file.fileno())
 
 
 def _write_all(file: int, data: bytes) -> None:
@@ -298,27 +222,11 @@ def _write_all(file: int, data: bytes) -> None:
         rest = rest[os.write(file, rest) :]
 
 
-def _truncate(path: Path, length: int) -> None:
-    with path.open("r+b") as file:
-        file.truncate(length)
-        sync(file.fileno())
-
-
-def _sync_folder(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
-
-
 def _exclusive_lock(folder: Path) -> int:
     descriptor = os.open(folder / "lock", os.O_RDWR | os.O_CREAT, 0o644)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         os.close(descriptor)
-        raise JournalInUse(
-            f"another coordinator works in {folder}; stop it or give this one its own folder"
-        ) from None
+        raise JournalInUse(f"{folder} is in use by another coordinator. Stop it, or use another directory.") from None
     return descriptor

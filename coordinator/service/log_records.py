@@ -16,7 +16,8 @@ from coordinator.core.tree import AclSet, Change, DataSet, Node, NodeCreated, No
 from coordinator.primitives.acl import OPEN_TO_ALL, Acl
 from coordinator.wire.jute import Reader, Truncated, Writer
 
-_RECORD_HEADER = struct.Struct(">II")
+RECORD_HEADER = struct.Struct(">II")
+_PAYLOAD_BYTES = 1 << 20
 
 
 class _Kind(IntEnum):
@@ -36,19 +37,19 @@ class Unreadable(ValueError):
 
 
 def record(payload: bytes) -> bytes:
-    return _RECORD_HEADER.pack(len(payload), zlib.crc32(payload)) + payload
+    return RECORD_HEADER.pack(len(payload), zlib.crc32(payload)) + payload
 
 
 def whole_records(data: bytes, offset: int) -> tuple[list[bytes], int]:
     """The payloads from `offset` up to the first record that is not whole, and where that one starts."""
     payloads: list[bytes] = []
-    while offset + _RECORD_HEADER.size <= len(data):
-        length, checksum = _RECORD_HEADER.unpack_from(data, offset)
-        payload = data[offset + _RECORD_HEADER.size : offset + _RECORD_HEADER.size + length]
+    while offset + RECORD_HEADER.size <= len(data):
+        length, checksum = RECORD_HEADER.unpack_from(data, offset)
+        payload = data[offset + RECORD_HEADER.size : offset + RECORD_HEADER.size + length]
         if not length or len(payload) < length or zlib.crc32(payload) != checksum:
             break
         payloads.append(payload)
-        offset += _RECORD_HEADER.size + length
+        offset += RECORD_HEADER.size + length
     return payloads, offset
 
 
@@ -114,19 +115,19 @@ def encode_state(state: State, nodes_per_payload: int = 500) -> Iterator[bytes]:
     for session in state.sessions:
         _write_session(head, session)
     yield head.finish()
-    items = list(state.nodes.items())
-    for start in range(0, len(items), nodes_per_payload):
-        portion = items[start : start + nodes_per_payload]
-        writer = Writer().int32(len(portion))
-        for path, node in portion:
-            _write_node(writer, path, node)
-        yield writer.finish()
+    writer, count = Writer(), 0
+    for number, (path, node) in enumerate(state.nodes.items(), 1):
+        _write_node(writer, path, node)
+        count += 1
+        if count == nodes_per_payload or writer.size >= _PAYLOAD_BYTES or number == len(state.nodes):
+            yield Writer().int32(count).finish() + writer.finish()
+            writer, count = Writer(), 0
 
 
 def decode_state(payloads: list[bytes]) -> State:
     """Raises Unreadable, also when portions are missing."""
     if not payloads:
-        raise Unreadable("a snapshot without a head")
+        raise Unreadable("the first record is missing")
     try:
         head = Reader(payloads[0])
         zxid, expected = head.int64(), head.int64()

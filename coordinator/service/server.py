@@ -22,7 +22,7 @@ from coordinator.core.sessions import PASSWORD_LENGTH
 from coordinator.core.watches import Notification
 from coordinator.primitives.shielded import shielded
 from coordinator.service.connection import Connection
-from coordinator.service.journal import Journal
+from coordinator.service.journal import Journal, Recovered
 from coordinator.wire import four_letter
 from coordinator.wire.four_letter import ServerStatus
 from coordinator.wire.protocol import (
@@ -42,17 +42,27 @@ _BACKLOG = 512
 class CoordinatorServer:
     """One server. After `start()` it serves at `address` until `stop()`."""
 
-    def __init__(self, listen: str, folder: Path, *, tick_ms: int = 2000, snapshot_every: int = 100_000) -> None:
+    def __init__(
+        self,
+        listen: str,
+        folder: Path,
+        *,
+        tick_ms: int = 2000,
+        snapshot_every: int = 100_000,
+        snapshot_bytes: int = 64 << 20,
+    ) -> None:
         """`listen` is `host:port` (port 0: any free one); `folder` holds the journal.
 
-        Sessions last between 2 and 20 ticks. A snapshot is written every `snapshot_every` transactions.
+        Session timeouts range from 2 to 20 ticks. A snapshot is written after `snapshot_every` transactions, or when
+        the log reaches `snapshot_bytes` or the size of the tree at the previous snapshot, whichever is larger.
         """
         self.address = listen
         self.failure: asyncio.Future[None] | None = None
         self._folder = folder
         self._tick_ms = tick_ms
         self._snapshot_every = snapshot_every
-        self._since_snapshot = 0
+        self._snapshot_bytes = snapshot_bytes
+        self._since_snapshot = self._log_bytes = self._tree_bytes = 0
         self._connections: dict[int, Connection] = {}  # by peer number
         self._open: dict[Connection, None] = {}
         self._held: deque[tuple[int, Connection, bytes | None]] = deque()
@@ -76,10 +86,13 @@ class CoordinatorServer:
             self._listener = await loop.create_server(
                 lambda: Connection(self), host.strip("[]"), int(port), backlog=_BACKLOG, start_serving=False
             )
+            self._journal.start(self._processor.zxid)
         except BaseException:
+            if self._listener is not None:
+                self._listener.close()
+                self._listener = None
             await self._journal.close()
             raise
-        self._journal.start(self._processor.zxid)
         self._host, self._port = self._listener.sockets[0].getsockname()[:2]
         self.address = f"[{self._host}]:{self._port}" if ":" in self._host else f"{self._host}:{self._port}"
         await self._listener.start_serving()
@@ -104,7 +117,6 @@ class CoordinatorServer:
 
     def _recovered_processor(self) -> Processor:
         now = time.time()
-        recovered = self._journal.recover()
         # On an empty folder zxids start above those of any earlier life, and session ids always do: clients that
         # lived through the wipe would otherwise be locked out.
         processor = Processor(
@@ -112,10 +124,16 @@ class CoordinatorServer:
             first_zxid=int(now) << 20,
             first_session_id=(1 << 56) | (int(now * 1000) & 0xFFFFFFFFFF) << 16,
         )
-        if recovered.state is not None:
-            processor.restore(recovered.state, self._now_ms())
-        for transaction in recovered.transactions:
-            processor.replay(transaction, self._now_ms())
+
+        def replay(recovered: Recovered) -> None:
+            if recovered.state is not None:
+                processor.restore(recovered.state, self._now_ms())
+                self._tree_bytes = processor.tree.data_size()
+            for transaction in recovered.transactions:
+                processor.replay(transaction, self._now_ms())
+
+        recovered = self._journal.recover(replay)
+        self._log_bytes = recovered.log_bytes
         self._since_snapshot = len(recovered.transactions)
         return processor
 
@@ -193,10 +211,14 @@ class CoordinatorServer:
     def _keep(self, transaction: Transaction | None) -> None:
         if transaction is None:
             return
-        self._journal.append(transaction)
+        self._log_bytes += self._journal.append(transaction)
         self._since_snapshot += 1
-        if self._since_snapshot >= self._snapshot_every:
-            self._since_snapshot = 0
+        # Comparing with the tree keeps a large tree from being rewritten for every few changes.
+        too_large = self._log_bytes >= max(self._snapshot_bytes, self._tree_bytes)
+        # When several sessions expire in one tick, the state is ahead of the log until the last one is appended.
+        if (too_large or self._since_snapshot >= self._snapshot_every) and transaction.zxid == self._processor.zxid:
+            self._since_snapshot = self._log_bytes = 0
+            self._tree_bytes = self._processor.tree.data_size()
             self._journal.snapshot(self._processor.state())
 
     def _send_events(self, notifications: Sequence[Notification]) -> None:

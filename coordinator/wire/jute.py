@@ -143,6 +143,10 @@ class Writer:
         )
         return self
 
+    @property
+    def size(self) -> int:
+        return len(self._data)
+
     def finish(self) -> bytes:
         return bytes(self._data)
 
