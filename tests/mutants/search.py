@@ -1,0 +1,58 @@
+"""The command `scripts/mutants`."""
+
+from __future__ import annotations
+
+from collections import Counter
+from fnmatch import fnmatchcase
+
+import click
+
+from benchmarks.postgres_server import postgres_binaries
+from tests.mutants.detection import DETECTED, Result, detect
+from tests.mutants.ingest import INGEST_MUTANTS
+from tests.mutants.mutant import IngestMutant, InvalidMutant, protocol_mutants
+
+
+@click.command()
+@click.argument("names", nargs=-1)
+@click.option("--first-seed", type=click.IntRange(0), default=1, show_default=True, help="Start at this seed.")
+@click.option("--seeds", type=click.IntRange(1), default=500, show_default=True, help="Seeds to try per mutant.")
+@click.option(
+    "--seconds", type=click.IntRange(1, 86_400), default=3600, show_default=True, help="Time limit per mutant."
+)
+@click.option("--list", "only_list", is_flag=True, help="List the mutants and what must detect them.")
+def main(names: tuple[str, ...], first_seed: int, seeds: int, seconds: int, only_list: bool) -> None:
+    """Check that each mutant is detected by its expected invariant or tests.
+
+    NAMES are names or shell patterns; the default is all mutants. The exit code is 0 only if all were detected.
+    """
+    try:
+        mutants = [*protocol_mutants(), *INGEST_MUTANTS]
+    except InvalidMutant as problem:
+        raise click.ClickException(str(problem)) from None
+    for name in names:
+        if not any(fnmatchcase(mutant.name, name) for mutant in mutants):
+            raise click.UsageError(f"No mutant matches {name!r}. Use --list to see their names.")
+    counts: Counter[str] = Counter()
+    for mutant in mutants:
+        if names and not any(fnmatchcase(mutant.name, name) for name in names):
+            continue
+        if only_list:
+            expected = (
+                mutant.tests if isinstance(mutant, IngestMutant) else f"{mutant.invariant}\t{mutant.description}"
+            )
+            click.echo(f"{mutant.name}\t{expected}")
+            continue
+        if isinstance(mutant, IngestMutant) and mutant.needs_postgres and postgres_binaries() is None:
+            result = Result("skipped", "PostgreSQL is not installed; run scripts/peers postgres")
+        else:
+            result = detect(mutant, range(first_seed, first_seed + seeds), seconds)
+        counts[result.status] += 1
+        click.echo(f"{result.status:8} {mutant.name}: {result.detail}")
+    if counts:
+        click.echo(", ".join(f"{count} {status}" for status, count in counts.items()))
+    raise SystemExit(int(counts[DETECTED] != counts.total()))
+
+
+if __name__ == "__main__":
+    main(prog_name="scripts/mutants")
