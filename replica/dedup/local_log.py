@@ -1,11 +1,10 @@
-"""Which blocks a table that is not replicated has had lately, and the lines on its disk that say so.
+"""The deduplication log of a non-replicated table: its window of recent ids and their records on disk.
 
-ClickHouse: MergeTreeDeduplicationLog.cpp. A file `deduplication_log_<number>.txt` has one line a record: 1 for an id
-that was added, 2 for one whose part was dropped, then the part and the id, with tabs between. All files together, in
-order, give the ids that are known, the last `window` of them. When a file has twice as many records the next one
-begins, and files whose records the later ones outnumber anyway go.
+ClickHouse: MergeTreeDeduplicationLog.cpp. Each line of `deduplication_log_<number>.txt` is a tab-separated record: 1
+(id added) or 2 (part dropped), the part name and the id. Replaying all files in order gives the last `window` ids. A
+file is rotated at twice `window` records, and deleted once the newer files hold at least `window` records.
 
-Pure: `replica.storage.local_log_files` brings the files in, and saves what comes.
+This module is pure. `replica.storage.local_log_files` reads, validates and writes the files.
 """
 
 from __future__ import annotations

@@ -47,7 +47,7 @@ class PlainState(StoredTable):
         to get a name that says something else in the log.
         """
         await self.store.load(self.now())
-        self.known_blocks = await self._log_files.load(self._window)
+        self.known_blocks = await self._log_files.load(self._window, fsync=self.store.fsync)
         last = max((part.name.max_block for part in self.store.parts()), default=0)
         self._last_block_number = max(last, self.known_blocks.last_block_number())
         await self._save_log_if_possible()

@@ -8,15 +8,16 @@ from __future__ import annotations
 from clickhouse_sim.simulation.properties.plain.parts_book import PartsBook
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from replica.storage.file_names import ATTACHING_PREFIX, DELETING_PREFIX, DETACHED
+from replica.storage.local_log_files import TORN_FOLDER
 
 NAME = "a plain table leaves nothing over"
 _LOGS = "deduplication_logs"
 
 
 def left_over(image: DiskImage, folder: str, book: PartsBook) -> list[str]:
-    """What should be gone by then: whatever is neither a part that counts, nor detached, nor a file of the log."""
+    """Return the names that are not active parts, detached parts, log files or copies of torn log records."""
     counting = set(map(str, book.active()))
-    left = [name for name in image.names(folder) if name not in (*counting, DETACHED, _LOGS)]
+    left = [name for name in image.names(folder) if name not in (*counting, DETACHED, _LOGS, TORN_FOLDER)]
     if image.exists(f"{folder}/{DETACHED}"):
         busy = (ATTACHING_PREFIX, DELETING_PREFIX)
         left += [f"{DETACHED}/{name}" for name in book.detached() if name.startswith(busy)]
