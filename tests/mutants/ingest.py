@@ -77,7 +77,7 @@ INGEST_MUTANTS = [
     _mutant(
         "destroy keeps the counts",
         f"{GATEWAY}/gateway",
-        "self._accepted = self._dropped = 0\n        self._ledger = None",
+        "self._accepted = self._dropped = 0\n            self._ledger = None",
         "self._ledger = None",
         "test_dedupe_gateway",
         "destroy",

@@ -17,7 +17,7 @@ from tests.mutants.mutant import Edit, Mutant, ProtocolMutant
 SEEDS = range(1, 4)
 
 
-def counting(new: str, old: str = "self._accepted += 1") -> ProtocolMutant:
+def counting(new: str, old: str = "self._dropped += 1") -> ProtocolMutant:
     """Return a mutant of a line that every run of the gateway executes."""
     return ProtocolMutant(
         "test", "", (Edit("clickhouse_sim/ingest/gateway/gateway.py", old, new),), COUNTED, "dedupe"
@@ -27,8 +27,8 @@ def counting(new: str, old: str = "self._accepted += 1") -> ProtocolMutant:
 @pytest.mark.parametrize(
     ("mutant", "reason"),
     [
-        (counting("self._accepted += undefined"), "F821"),
-        (counting("self._accepted +="), "(?i)syntax"),
+        (counting("self._dropped += undefined"), "F821"),
+        (counting("self._dropped +="), "(?i)syntax"),
         (counting("pass", old="no such text"), "exactly once"),
         (counting("pass", old="self"), "exactly once"),
     ],

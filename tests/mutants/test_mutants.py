@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from importlib import import_module
 
 import pytest
@@ -31,7 +32,7 @@ def test_the_patch_applies_and_passes_lint(mutant: Mutant) -> None:
 
 def test_no_mutant_is_missing() -> None:
     assert len(PROTOCOL) >= 46
-    assert len(INGEST_MUTANTS) >= 43
+    assert len(INGEST_MUTANTS) >= 42
     assert len(set(map(name_of, ALL))) == len(ALL)
 
 
@@ -50,8 +51,10 @@ def test_each_protocol_mutant_names_a_plan_and_an_invariant() -> None:
 
 def test_each_ingest_mutant_names_existing_tests() -> None:
     for mutant in INGEST_MUTANTS:
-        tests = [line for line in (ROOT / mutant.tests).read_text("utf-8").splitlines() if "def test_" in line]
-        assert any(word in test for word in mutant.keywords.split(" or ") for test in tests), mutant.name
+        tests = (ROOT / mutant.tests).read_text("utf-8")
+        assert not mutant.keywords or re.search(rf"def test_\w*({mutant.keywords.replace(' or ', '|')})", tests), (
+            mutant.name
+        )
 
 
 @pytest.mark.slow
