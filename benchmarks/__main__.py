@@ -23,7 +23,7 @@ _NAMES = ("hash", "cli", "simulate", "dedupe", "broker", "insert", "catch-up")
     type=click.IntRange(min=1),
     default=100,
     show_default=True,
-    help="insert: one-row blocks of each client in each round.",
+    help="insert: one-row blocks per client and round.",
 )
 @click.option(
     "--absent-for",
@@ -33,10 +33,10 @@ _NAMES = ("hash", "cli", "simulate", "dedupe", "broker", "insert", "catch-up")
     help="catch-up: inserts that the replica misses.",
 )
 def main(names: tuple[str, ...], inserts: int, absent_for: int) -> None:
-    """Measure speed, side by side; without NAMES everything.
+    """Run the named benchmarks, or all of them, against their baselines.
 
-    What is not installed here is named with the way to install it. Everything listens on loopback only, lies in
-    temporary folders, and is stopped and removed in the end.
+    Missing baselines are reported with an install command. Servers listen on loopback, use temporary directories,
+    and are stopped and removed on exit.
     """
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, _interrupt)
@@ -52,7 +52,7 @@ def main(names: tuple[str, ...], inserts: int, absent_for: int) -> None:
                 rows.append(Row(name, "failed", str(problem)))
                 status = 1
     except KeyboardInterrupt:
-        click.echo("Interrupted; everything is stopped.", err=True)
+        click.echo("Interrupted; all servers were stopped.", err=True)
         status = 130
     if rows:
         show(rows, on)

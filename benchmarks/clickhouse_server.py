@@ -95,7 +95,7 @@ class ClickHouseServer:
         """Start it, with what it has; returns when it answers. Raises NotMeasured when it does not."""
         command = [self._program, f"--config-file={self._folder}/config.xml"]
         self._process = Process(command, self._folder / "output")
-        self._process.wait_until(self._answers, f"ClickHouse's {self.name} serves")
+        self._process.wait_until(self._answers, f"ClickHouse's {self.name} is ready")
 
     def stop(self) -> None:
         """Let it end in order. Harmless when it is gone."""

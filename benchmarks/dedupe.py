@@ -77,7 +77,7 @@ def _as_a_filter(lines: list[str], path: Path) -> list[Row]:
     if jq is None:
         (ours,) = in_turns((lambda: _run(command),), rounds=3)
         alone = compared("chsim dedupe", _EVENTS / ours, "", None, "{:,.0f} /s", True)
-        return [alone, Row("  beside jq", "", "jq is not installed here: apt-get install jq")]
+        return [alone, Row("  compared with jq", "", "jq is not installed here: apt-get install jq")]
     ours, theirs = in_turns((lambda: _run(command), lambda: _run([jq, "-c", ".", str(path)])), rounds=3)
     return [_rate(f"chsim dedupe, {_WHAT}", ours, "jq -c .", theirs)]
 
@@ -116,5 +116,5 @@ def _on_disk(folder: Path) -> list[Row]:
     form, beside = "{:,.0f} /s", "SQLite INSERT, each synced"
     return [
         compared("ledger claims, each synced", _CLAIMS / one_by_one, beside, _CLAIMS / inserted, form, True),
-        compared(f"ledger claims, {_CLAIMS} together", _CLAIMS / together, beside, _CLAIMS / inserted, form, True),
+        compared(f"ledger claims, batches of {_CLAIMS}", _CLAIMS / together, beside, _CLAIMS / inserted, form, True),
     ]

@@ -38,7 +38,7 @@ def hashing() -> list[Row]:
     with tempfile.TemporaryDirectory(prefix="chsim-bench-") as folder:
         engine_hash = _engine_hash(folder)
         if engine_hash() != b"".join(half.to_bytes(8, "little") for half in siphash128(data)).hex().upper():
-            raise NotMeasured("the real engine hashes the same bytes to something else")
+            raise NotMeasured("chdb computed a different hash for the same bytes")
         ours, engine = in_turns((lambda: siphash128(data), engine_hash))
     return [*rows, _row("sipHash128 of chdb, one query", len(data), ours, engine)]
 

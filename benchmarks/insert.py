@@ -157,5 +157,5 @@ def _rows_of(load: Load, measured: Pairs, figures: dict[tuple[str, Load], Figure
         ours = figures[pair.name, load]
         title = f"{load.title}, on {pair.name}"
         yield compared(title, ours.rate, beside, real.rate if real else None, "{:,.1f} /s", True)
-        title = "  coordinator requests a block"
+        title = "  coordinator requests per block"
         yield compared(title, ours.requests, beside, real.requests if real else None, "{:,.1f}", False)

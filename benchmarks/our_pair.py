@@ -99,7 +99,7 @@ class OurPair:
         command = [sys.executable, "-m", "clickhouse_sim", *arguments, "--dir", str(folder)]
         process = Process(command, self._folder / f"{member}.log", {"PYTHONPATH": str(_ROOT)})
         try:
-            process.wait_until((folder / "ready.json").exists, f"our {member} serves")
+            process.wait_until((folder / "ready.json").exists, f"our {member} is ready")
         except BaseException:
             process.stop()
             raise
@@ -125,7 +125,7 @@ class OurPair:
             clients = {name: stack.enter_context(EndpointClient(self._endpoint(name))) for name in _NAMES}
             for creation in create(statement, clients):
                 if creation.error is not None:
-                    raise NotMeasured(f"our {creation.replica} makes no table: {creation.error}")
+                    raise NotMeasured(f"cannot create the table on {creation.replica}: {creation.error}")
 
 
 class FlightConnection:
@@ -141,7 +141,7 @@ class FlightConnection:
         with self._client.insert("default", "t", block.arrow.schema) as insert:
             outcome = insert.send(block.arrow)
         if outcome.status is not InsertStatus.STORED:
-            raise NotMeasured(f"our replica answers {outcome.status}: {outcome.parts}")
+            raise NotMeasured(f"the insert returned {outcome.status}: {outcome.parts}")
 
     def close(self) -> None:
         self._client.close()

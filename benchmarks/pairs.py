@@ -30,7 +30,7 @@ class Pairs:
 
     def missing(self) -> list[Row]:
         """The row that says why there is nothing to compare with; none when there is something."""
-        return [] if self.real is not None else [Row("  beside ClickHouse", "", self.why_not)]
+        return [] if self.real is not None else [Row("  compared with ClickHouse", "", self.why_not)]
 
 
 @contextmanager

@@ -59,7 +59,7 @@ def _on(database: str, address: str) -> list[Row]:
     return [
         compared(f"pushes on {database}, cache on", pushes / with_cache, beside, pushes / off, _FORM, True),
         compared(f"pushes on {database}, cache off", pushes / without, beside, pushes / off, _FORM, True),
-        compared(f"pushes on {database}, fused", pushes / off, "one by one", _FLUSHES / alone, _FORM, True),
+        compared(f"pushes on {database}, batched", pushes / off, "one by one", _FLUSHES / alone, _FORM, True),
     ]
 
 
@@ -81,5 +81,5 @@ def _memory() -> Row:
     held, _ = tracemalloc.get_traced_memory()
     tracemalloc.stop()
     return compared(
-        f"cache, {len(blocks):,} hashes", held / len(blocks), "at most", 20, "{:,.2f} bytes a hash", False
+        f"cache, {len(blocks):,} hashes", held / len(blocks), "at most", 20, "{:,.2f} bytes per hash", False
     )

@@ -50,7 +50,9 @@ class Process:
             ended = self._process.poll() is not None
             if ended or time.monotonic() > deadline:
                 tail = "\n".join(self._log.read_text(errors="replace").splitlines()[-5:])
-                raise NotMeasured(f"{what}: not so {'at its end' if ended else f'after {seconds:.0f} s'}\n{tail}")
+                raise NotMeasured(
+                    f"{'exited' if ended else f'timed out after {seconds:.0f} s'} while waiting until {what}\n{tail}"
+                )
             time.sleep(_POLL_SECONDS)
 
     def stop(self) -> None:
@@ -90,5 +92,5 @@ def wait_until(holds: Callable[[], bool], what: str, seconds: float) -> None:
     while not holds():
         waited = time.monotonic() - started
         if waited > seconds:
-            raise NotMeasured(f"{what}: not so after {seconds:.0f} s")
+            raise NotMeasured(f"timed out after {seconds:.0f} s waiting until {what}")
         time.sleep(max(_POLL_SECONDS, waited / 20))

@@ -61,9 +61,9 @@ def in_turns(
 
 def show(rows: Sequence[Row], machine: str) -> None:
     """The table, on standard output."""
-    table = Table("what", "here", "beside", "there", "ratio", "better is", title=machine)
+    table = Table("benchmark", "result", "baseline", "baseline result", "ratio", "better", title=machine)
     for row in rows:
         ratio = "" if row.ratio is None else f"{row.ratio:,.2f}"
-        better = {True: "more", False: "less", None: ""}[row.larger_is_better]
+        better = {True: "higher", False: "lower", None: ""}[row.larger_is_better]
         table.add_row(row.what, row.ours, row.beside, row.theirs, ratio, better)
     Console(width=max(_WIDTH, Console().width)).print(table)

@@ -32,8 +32,8 @@ def simulation() -> list[Row]:
         logging.disable(logging.NOTSET)
     simulated = sum(report.simulated_seconds for report in reports)
     shown = f"{simulated:,.0f} s simulated"
-    rates = [f"{_HISTORIES} histories, {_HISTORIES / seconds:.2f} a second" for seconds in (real, processor)]
+    rates = [f"{_HISTORIES} simulations, {_HISTORIES / seconds:.2f} per second" for seconds in (real, processor)]
     return [
         Row(rates[0], shown, "real time", f"{real:.1f} s", simulated / real, True),
-        Row(rates[1], shown, "processor time", f"{processor:.1f} s", simulated / processor, True),
+        Row(rates[1], shown, "CPU time", f"{processor:.1f} s", simulated / processor, True),
     ]

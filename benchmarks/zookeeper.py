@@ -38,7 +38,7 @@ class ZooKeeper:
         command = ["java", "-Xmx512m", "-cp", _class_path(), _MAIN, str(config)]
         self._process = Process(command, folder / "log")
         try:
-            self._process.wait_until(lambda: word(self.address, "isro") == "rw", "ZooKeeper serves")
+            self._process.wait_until(lambda: word(self.address, "isro") == "rw", "ZooKeeper is ready")
         except BaseException:
             self._process.stop()
             raise

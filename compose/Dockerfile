@@ -2,7 +2,7 @@
 #   docker build -f compose/Dockerfile -t clickhouse-sim .
 #
 # BASE     any image with Python 3.11 or newer as python3, and its venv module
-# INSTALL  what pip installs: the checkout, or wheels that lie in compose/wheels, without an index:
+# INSTALL  what pip installs: the checkout, or the wheels in compose/wheels, without an index:
 #          --build-arg INSTALL="--no-index --find-links /src/compose/wheels clickhouse-sim"
 ARG BASE=python:3.11-slim-bookworm
 
@@ -14,7 +14,7 @@ RUN python3 -m venv /opt/chsim \
  && /opt/chsim/bin/pip uninstall --quiet --yes pip setuptools \
  && find /opt/chsim/lib -depth -type d \( -name tests -o -name include \) -exec rm -r {} +
 
-# The same base once more: of the building nothing comes along but the finished environment.
+# The final image gets only the finished environment from the build stage.
 FROM ${BASE}
 COPY --from=build /opt/chsim /opt/chsim
 COPY compose/healthy.py /opt/chsim/healthy.py

@@ -1,4 +1,4 @@
-"""The image's health check: whether the member whose data lie in /data says that it serves, and is listened to."""
+"""The image's health check: the member in /data has reported that it is ready and accepts connections."""
 
 import json
 import socket
@@ -10,4 +10,4 @@ try:
     host, _, port = endpoint.rpartition(":")
     socket.create_connection((host, int(port)), timeout=2).close()
 except (OSError, ValueError, KeyError, TypeError) as problem:
-    sys.exit(f"not yet: {problem}")
+    sys.exit(f"not ready: {problem}")

@@ -1,4 +1,4 @@
-# Writes what the variables of the official image say into a configuration, and becomes the server.
+# Writes a configuration from the official image's environment variables, then execs the server.
 set -eu
 data=${ZOO_DATA_DIR:-/data}
 echo "${ZOO_MY_ID:-1}" >"$data/myid"

@@ -73,11 +73,11 @@ def read_vectors(path: Path) -> dict[int, Vector]:
         try:
             vectors[number] = json.loads(line)
         except ValueError as problem:
-            raise ValueError(f"line {number} is no JSON: {problem}") from None
+            raise ValueError(f"line {number} is not valid JSON: {problem}") from None
         if not isinstance(vectors[number], dict) or not isinstance(vectors[number].get("ids"), list):
-            raise ValueError(f"line {number} is no vector: an object with columns, rows and ids")
+            raise ValueError(f"line {number} is not a test vector: expected an object with columns, rows and ids")
     if not vectors:
-        raise ValueError("there is no vector in it")
+        raise ValueError("the file contains no test vectors")
     return vectors
 
 
@@ -170,7 +170,7 @@ def rows_of(vector: Vector) -> list[list[Any]]:
         return rows
     for node in ast.walk(ast.parse(vector["rows_formula"], mode="eval")):
         if isinstance(node, ast.Attribute) and node.attr not in _FORMULA_METHODS:
-            raise ValueError(f"a formula has the methods of texts and numbers only, not {node.attr}")
+            raise ValueError(f"a formula can use only string and number methods, not {node.attr}")
     return list(eval(vector["rows_formula"], {"__builtins__": _FORMULA_NAMES}))
 
 

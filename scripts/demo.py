@@ -30,6 +30,8 @@ from rich.panel import Panel
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Table
 
+from replica.protocol.plurals import counted
+
 REPLICAS = ("r1", "r2", "r3")
 VICTIM = "r3"
 FLIGHTS = 336_776
@@ -113,7 +115,7 @@ def main() -> int:
         tour(chsim, folder)
         ended = 0
     except PromiseBroken as broken:
-        console.print(Panel(f"{broken}\nLogs: {chsim.folder}/logs", title="A promise did not hold", style="red"))
+        console.print(Panel(f"{broken}\nLogs: {chsim.folder}/logs", title="A check failed", style="red"))
         ended = 1
     except KeyboardInterrupt:
         console.print("\nInterrupted.")
@@ -126,14 +128,14 @@ def main() -> int:
 
 
 def tour(chsim: Chsim, folder: Path) -> None:
-    console.print(Panel("Three replicas, one table, 336,776 flights - and one replica that dies.", title="chsim"))
+    console.print(Panel("Three replicas, one table, 336,776 flights and one crash.", title="chsim"))
     flights, later_flights = prepare_files(folder)
 
     chapter("1. A coordinator and three replicas", "chsim up --replicas 3")
     chsim.run("up", "--replicas", str(len(REPLICAS)), "--session-timeout", "3")
     require(
         {state["name"] for state in chsim.run("status") if state["state"] == "serves"} >= set(REPLICAS),
-        "all replicas run",
+        "all replicas are running",
     )
 
     chapter(
@@ -146,33 +148,34 @@ def tour(chsim: Chsim, folder: Path) -> None:
     first = insert(chsim, flights, "r1", FLIGHTS)
     require(statuses(first) == {"stored"}, "every block is stored")
 
-    chapter("4. The same file again, through r2", "every block must be recognised by its hash, whoever takes it")
+    chapter("4. The same file again, through r2", "any replica must recognize each block by its hash")
     second = insert(chsim, flights, "r2", FLIGHTS)
     require(statuses(second) == {"duplicate"}, "every block is a duplicate")
-    require(all(part["part_name"] for block in second for part in block["parts"]), "the part that holds it is named")
+    require(
+        all(part["part_name"] for block in second for part in block["parts"]),
+        "each duplicate names its original part",
+    )
     for block in second[:3]:
         holders = ", ".join(part["part_name"] for part in block["parts"])
         console.print(f"  block {block['block']}: {block['rows']:,} rows, duplicate of {holders}")
     console.print(f"  ... and so on: {len(second)} blocks, no row stored twice")
 
-    chapter(
-        "5. Small parts become large ones", "nobody asked: each replica looks for merges and writes them into the log"
-    )
+    chapter("5. Small parts are merged", "each replica selects merges in the background and writes them to the log")
     watch_merges(chsim, len(first))
 
-    chapter(f"6. More flights - and {VICTIM} dies in the middle", f"chsim kill {VICTIM}")
+    chapter(f"6. {VICTIM} is killed during another insert", f"chsim kill {VICTIM}")
     third = insert(chsim, later_flights, "r1", MORE_FLIGHTS, kill_half_way=VICTIM)
-    require(statuses(third) == {"stored"}, f"every block is stored, though {VICTIM} is dead")
+    require(statuses(third) == {"stored"}, f"every block is stored while {VICTIM} is down")
     waiting = chsim.run("queue", "flights", "--replica", VICTIM)
     known = len(chsim.run("log", "flights"))
-    console.print(f"  Of {known} entries in the log {VICTIM} has {len(waiting)} in its queue among the znodes,")
-    console.print("  and those that came later it has not even heard of.")
+    console.print(f"  Log entries: {known}. Entries in the queue of {VICTIM}: {len(waiting)}.")
+    console.print("  It has not copied the entries written since the crash.")
 
-    chapter(f"7. {VICTIM} comes back and catches up", f"chsim start {VICTIM}")
+    chapter(f"7. {VICTIM} restarts and catches up", f"chsim start {VICTIM}")
     chsim.run("start", VICTIM)
     catch_up(chsim, FLIGHTS + MORE_FLIGHTS)
 
-    chapter("8. Do they agree?", "counts, sums and distinct values of the rows; the checksum of every part")
+    chapter("8. Compare the replicas", "counts, sums and distinct values of the rows; the checksum of every part")
     compare(chsim)
     console.print(Panel(TRY_NEXT, title="What to try next"))
 
@@ -213,9 +216,9 @@ def insert(
             progress.advance(task, block["rows"])
             if kill_half_way and sum(each["rows"] for each in blocks) >= rows / 2:
                 chsim.run("kill", kill_half_way)
-                progress.console.print(f"  [red]SIGKILL[/red] to {kill_half_way}; the insert goes on")
+                progress.console.print(f"  [red]SIGKILL[/red] to {kill_half_way}; the insert continues")
                 kill_half_way = None
-    require(sum(block["rows"] for block in blocks) == rows, f"all {rows:,} rows were answered")
+    require(sum(block["rows"] for block in blocks) == rows, f"all {rows:,} rows were acknowledged")
     return blocks
 
 
@@ -229,12 +232,13 @@ def watch_merges(chsim: Chsim, blocks: int) -> None:
             waiting = len(chsim.run("queue", "flights"))
             parts = ", ".join(f"{name} {count}" for name, count in active.items())
             console.print(
-                f"  {len(log) - merges} parts inserted, {merges} merges; active parts: {parts}; waiting: {waiting}"
+                f"  {counted(len(log) - merges, 'part')} inserted, {counted(merges, 'merge')}; active parts: "
+                f"{parts}; waiting: {waiting}"
             )
             if waiting == 0 and len(set(active.values())) == 1:
                 break
             still()
-    require(merges > 0, f"parts of {blocks} blocks have merged by themselves")
+    require(merges > 0, f"parts of {blocks} blocks were merged in the background")
 
 
 def statuses(blocks: list[dict[str, Any]]) -> set[str]:
@@ -245,10 +249,10 @@ def catch_up(chsim: Chsim, rows: int) -> None:
     """Watch the revenant until it has every row."""
     with patience(f"{VICTIM} has all {rows:,} rows") as still:
         while True:
-            counted = chsim.run("sql", "SELECT count() FROM flights", "--replica", VICTIM)[0]["count()"]
+            found = chsim.run("sql", "SELECT count() FROM flights", "--replica", VICTIM)[0]["count()"]
             entries = len(chsim.run("queue", "flights", "--replica", VICTIM))
-            console.print(f"  {VICTIM}: {counted:>9,} rows, {entries:>3} entries in its queue")
-            if counted == rows and entries == 0:
+            console.print(f"  {VICTIM}: rows {found:>9,}, queue entries {entries:>3}")
+            if found == rows and entries == 0:
                 return
             still()
 
@@ -265,7 +269,7 @@ def compare(chsim: Chsim) -> None:
     for answer in answers:
         table.add_row(*answer)
     console.print(table)
-    require(answers[0][1] == f"{FLIGHTS + MORE_FLIGHTS:,}", "no row is missing, none is there twice")
+    require(answers[0][1] == f"{FLIGHTS + MORE_FLIGHTS:,}", "no row is missing or duplicated")
 
 
 def agreement(chsim: Chsim, replica: str) -> tuple[str, ...]:
@@ -283,7 +287,7 @@ def chapter(title: str, what: str) -> None:
 
 def require(holds: bool, promise: str) -> None:
     if not holds:
-        raise PromiseBroken(f"Not so: {promise}.")
+        raise PromiseBroken(f"Check failed: {promise}.")
     console.print(f"  [green]✓[/green] {promise}")
 
 
@@ -294,7 +298,7 @@ def patience(promise: str) -> Iterator[Any]:
 
     def still() -> None:
         if time.monotonic() > deadline:
-            raise PromiseBroken(f"Not so, after {PATIENCE_SECONDS:.0f} s: {promise}.")
+            raise PromiseBroken(f"Check failed after {PATIENCE_SECONDS:.0f} s: {promise}.")
         time.sleep(0.3)
 
     yield still

@@ -1,5 +1,5 @@
-# Sourced by the scripts beside it: `prepare_environment` makes the virtual environment .venv of this checkout, or
-# uses the one that is up to date. Sets $root and $venv. PYTHON names another interpreter than python3.
+# Sourced by the other scripts: `prepare_environment` creates the virtual environment .venv of this checkout, or
+# reuses it if it is up to date. Sets $root and $venv. PYTHON overrides the interpreter.
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 venv=$root/.venv

@@ -53,12 +53,12 @@ class _Commands(PoliteGroup):
 @click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100})
 @click.version_option(clickhouse_sim.__version__, prog_name="chsim")
 def main() -> None:
-    """Run a replicated ClickHouse-like cluster, ask it, break it, understand it.
+    """Run, inspect and test a model of a replicated ClickHouse cluster.
 
     \b
     chsim up --replicas 3
     chsim sql "SELECT 1"
     chsim down
 
-    Exit codes: 0 done, 1 failed, 2 wrong usage, 69 a service cannot be reached, 130 Ctrl-C.
+    Exit codes: 0 success, 1 failure, 2 usage error, 69 service unreachable, 130 Ctrl-C.
     """

@@ -144,7 +144,7 @@ class Insert:
                 return self._answers.get(timeout=min(left, _LONGEST_WAIT_SECONDS))
             except queue.Empty:
                 left -= _LONGEST_WAIT_SECONDS
-        return NetworkError(f"The server at {self._address} has not answered within {self._seconds:g} s")
+        return NetworkError(f"The server at {self._address} did not respond within {self._seconds:g} s")
 
     def close(self) -> None:
         """End the statement. Blocks that were answered stay as they were answered."""
@@ -167,7 +167,7 @@ class Insert:
     def _outcome(self, outcomes: flight.FlightMetadataReader) -> BlockOutcome:
         message = outcomes.read()
         if message is None:
-            raise NetworkError(f"The server at {self._address} ended the insert without an answer")
+            raise NetworkError(f"The server at {self._address} ended the insert without a response")
         text = message.to_pybytes()
         with suppress(ValueError):
             record = json.loads(text)
@@ -175,7 +175,9 @@ class Insert:
                 raise error_from_json(json.dumps(record["error"]))
         outcome = from_json(text)
         if not isinstance(outcome, BlockOutcome):
-            raise NetworkError(f"The server at {self._address} answered a {type(outcome).__name__} to a block")
+            raise NetworkError(
+                f"The server at {self._address} returned an unexpected {type(outcome).__name__} for a block"
+            )
         return outcome
 
 

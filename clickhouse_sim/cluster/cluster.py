@@ -22,6 +22,7 @@ from clickhouse_sim.cluster.runtime import Condition, MemberState, Runtime
 from clickhouse_sim.cluster.settings import COORDINATOR, ZOOKEEPER, Backend, Settings
 from clickhouse_sim.terminal.interrupts import signals_held
 from coordinator.api import CoordinationError
+from replica.protocol.plurals import counted
 
 DEFAULT_REPLICAS = 3
 DEFAULT_SESSION_TIMEOUT = 6.0
@@ -99,9 +100,9 @@ class Cluster:
             members = self._runtime(settings)
             state = members.state(member)
             if state.condition is Condition.PAUSED:
-                raise ClusterError(f"{member} is paused: let it go on with chsim resume {member}")
+                raise ClusterError(f"{member} is paused: resume it with chsim resume {member}")
             if _runs(state):
-                raise ClusterError(f"{member} is running already")
+                raise ClusterError(f"{member} is already running")
             if member in settings.replica_names:
                 _require_coordination(settings, members, member)
             return members.start([member])[0]
@@ -116,7 +117,7 @@ class Cluster:
         with self.folder.locked():
             members = self._with_running(member)
             if members.state(member).condition is Condition.PAUSED:
-                raise ClusterError(f"{member} is paused already: chsim resume {member}")
+                raise ClusterError(f"{member} is already paused: resume it with chsim resume {member}")
             return members.pause(member)
 
     def resume(self, member: str) -> int:
@@ -141,10 +142,10 @@ class Cluster:
             others = _named(settings, self.folder, other) if other else everybody
             added = {link_between(end, far) for end in one for far in others if far not in one}
             if not added:
-                raise ClusterError(f"{member} has nobody else to be cut off from")
+                raise ClusterError(f"there is no other member to partition {member} from")
             members = self._runtime(settings)
             if not any(_runs(members.state(name)) for name in settings.members):
-                raise ClusterError("nothing is running that could be cut off: start it with chsim up")
+                raise ClusterError("no member is running: start the cluster with chsim up")
             cuts = sorted({*self.folder.cuts(), *added})
             self._cut(members, cuts)
             return cuts
@@ -167,7 +168,7 @@ class Cluster:
         with self.folder.locked():
             members = self._runtime(settings)
             if data and settings.backend is Backend.PROCESS:
-                raise ClusterError(f"there are no volumes to remove: the data lie in {self.folder.root}")
+                raise ClusterError(f"there are no volumes to remove: the data is in {self.folder.root}")
             stopped = _stop(settings, members)
             members.clear(data=data)
             self.folder.write_cuts([])
@@ -190,8 +191,8 @@ class Cluster:
     def network_notes(self) -> list[str]:
         """What keeps members from each other, a sentence each."""
         if ProcessRuntime(self.folder, self.folder.settings(), self.command).has_lost_network():
-            return [f"Nothing passes: {NO_NETWORK}"]
-        return [f"Cut: {one} and {other}. Mend it with: chsim heal" for one, other in self.folder.cuts()]
+            return [f"Members cannot communicate: {NO_NETWORK}"]
+        return [f"Partitioned: {one} and {other}. Reconnect with: chsim heal" for one, other in self.folder.cuts()]
 
     def living_replicas(self) -> dict[str, str]:
         """Name and endpoint address of every replica that serves."""
@@ -279,13 +280,13 @@ class Cluster:
         known = self.folder.settings()
         if replicas not in (None, known.replicas):
             raise ClusterError(
-                f"{self.folder.root} holds a cluster of {known.replicas} replicas, not {replicas}:"
-                " leave --replicas out to start it again, or name another folder with --dir"
+                f"{self.folder.root} holds a cluster of {counted(known.replicas, 'replica')}, not {replicas}: omit "
+                "--replicas to restart it, or choose another directory with --dir"
             )
         if backend not in (None, known.backend):
             raise ClusterError(
-                f"{self.folder.root} holds a cluster whose backend is {known.backend}, not {backend}:"
-                " leave --backend out to start it again, or name another folder with --dir"
+                f"{self.folder.root} holds a cluster whose backend is {known.backend}, not {backend}: omit "
+                "--backend to restart it, or choose another directory with --dir"
             )
         was = coordination_of(known)
         require_same(was, coordination or was)
@@ -305,8 +306,8 @@ class Cluster:
             )
         commands = "; ".join(f"chsim start {member}" for member in down)
         return (
-            f"the cluster in {self.folder.root} is running in part: {', '.join(running)} {_is_or_are(running)} up,"
-            f" {', '.join(down)} {_is_or_are(down)} down. Start what is down with: {commands}"
+            f"the cluster in {self.folder.root} is partly running: {', '.join(running)} {_is_or_are(running)} up, "
+            f"{', '.join(down)} {_is_or_are(down)} down. Start the stopped members with: {commands}"
         )
 
 
@@ -325,7 +326,7 @@ def _serving(state: MemberState, called: str) -> str:
         case Condition.SERVES:
             return state.endpoint
         case Condition.PAUSED:
-            raise ClusterUnreachable(f"{called} is paused: let it go on with chsim resume {state.name}")
+            raise ClusterUnreachable(f"{called} is paused: resume it with chsim resume {state.name}")
         case Condition.STARTING:
             raise ClusterUnreachable(f"{called} is starting: try again")
     raise ClusterUnreachable(f"{called} is not running: start it with chsim start {state.name}")
@@ -336,7 +337,7 @@ def _require_coordination(settings: Settings, members: Runtime, replica: str) ->
     if names and not any(_runs(members.state(name)) for name in names):
         ensemble = "Keeper" if settings.keeper else "ZooKeeper"
         who = (
-            f"{ensemble}, none of whose servers runs"
+            f"{ensemble}, which has no running server"
             if settings.zookeeper
             else "the coordinator, which is not running"
         )

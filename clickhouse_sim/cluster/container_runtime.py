@@ -52,8 +52,8 @@ class ContainerRuntime:
             names = ", ".join(f"{kind} {name}" for kind, found in left.items() for name in found)
             remove = "; ".join(f"{_REMOVE[kind]} {' '.join(found)}" for kind, found in left.items())
             raise ClusterUnreachable(
-                f"the Docker engine still has {names} of an earlier cluster in {self.folder.root}, so nothing was"
-                f" started: name another folder with --dir, or remove them: {remove}"
+                f"the Docker engine still has {names} of an earlier cluster in {self.folder.root}, so nothing was "
+                f"started: choose another directory with --dir, or remove them: {remove}"
             )
 
     def prepare(self) -> None:
@@ -182,7 +182,7 @@ class ContainerRuntime:
             )
         problems = [problem for helper in helpers if (problem := _outcome(helper))]
         if problems:
-            raise ClusterError(f"the links could not be changed: {problems[0]}")
+            raise ClusterError(f"cannot update the network routes: {problems[0]}")
 
     def _own_image(self) -> str:
         """The one that the replicas have, whatever it is called now."""
@@ -223,8 +223,9 @@ class ContainerRuntime:
             for each in found:
                 if each.name in wanted and each.id not in ours[kind]:
                     raise ClusterUnreachable(
-                        f"the Docker engine has a {kind} {each.name} that is not of this cluster, so nothing was"
-                        f" started: name another folder with --dir, or remove it: {_REMOVE[kind]} {each.name}"
+                        f"the Docker engine has a {kind} {each.name} that does not belong to this cluster, so "
+                        f"nothing was started: choose another directory with --dir, or remove it: {_REMOVE[kind]} "
+                        f"{each.name}"
                     )
 
     def _name(self, member: str) -> str:
@@ -306,10 +307,10 @@ class ContainerRuntime:
             if state.running:
                 return Ready(state.pid or 0, {"endpoint": state.endpoint})
             if state.condition is Condition.STOPPED:
-                raise ClusterError(self._with_log(member, f"{member} ended while it started"))
+                raise ClusterError(self._with_log(member, f"{member} exited during startup"))
             if time.monotonic() >= deadline:
                 raise ClusterError(
-                    self._with_log(member, f"{member} does not serve after {runtime.READY_SECONDS:.0f} s")
+                    self._with_log(member, f"{member} is not ready after {runtime.READY_SECONDS:.0f} s")
                 )
             time.sleep(_POLL_SECONDS)
 
@@ -341,8 +342,8 @@ class ContainerRuntime:
     def _require_ours(self) -> None:
         if self.settings.backend is Backend.COMPOSE:
             raise ClusterError(
-                "docker compose made this cluster, and only it makes and removes containers: docker compose -f FILE"
-                " up --detach --wait, or down, with the file in compose/"
+                "this cluster is managed by Docker Compose: run docker compose -f FILE up --detach --wait, or down, "
+                "with its file in compose/"
             )
 
 
@@ -351,8 +352,8 @@ def _remove_network(network: Any) -> None:
     network.reload()
     if others := sorted(each.name for each in network.containers):
         raise ClusterError(
-            f"the members are gone, but their network stays while {', '.join(others)} is in it:"
-            f" docker network disconnect {network.name} {others[0]}, then the same command again"
+            f"the members were removed, but their network is still used by {', '.join(others)}: run docker network "
+            f"disconnect {network.name} {others[0]}, then repeat this command"
         )
     network.remove()
 

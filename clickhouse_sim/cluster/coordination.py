@@ -91,8 +91,8 @@ def _in_a_network(settings: Settings, chosen: Coordination) -> Settings:
             return replace(named, zookeeper=",".join(f"{name}:{port}" for name in named.coordinator_names))
         case ExistingZooKeeper(address):
             raise ClusterError(
-                f"the ZooKeeper at {address} need not be where containers reach it: leave --backend docker out, or"
-                " let them have their own with --coordinator zookeeper"
+                f"containers may be unable to reach the ZooKeeper at {address}: omit --backend docker, or start one "
+                "for them with --coordinator zookeeper"
             )
 
 
@@ -101,6 +101,6 @@ def require_same(known: Coordination, chosen: Coordination) -> None:
     both_existing = isinstance(known, ExistingZooKeeper) and isinstance(chosen, ExistingZooKeeper)
     if chosen != known and not both_existing:
         raise ClusterError(
-            f"the folder holds a cluster on {known}, not on {chosen}: say nothing of it to start it again, or name"
-            " another folder with --dir"
+            f"the directory holds a cluster on {known}, not on {chosen}: omit the coordinator options to restart "
+            "it, or choose another directory with --dir"
         )

@@ -61,7 +61,7 @@ class ElsewhereRuntime:
         return self.settings.zookeeper
 
     def _refuse(self) -> NoReturn:
-        raise ClusterError("the members of this cluster run elsewhere: only those who run them can do that")
+        raise ClusterError("the members of this cluster run elsewhere, so chsim cannot control them")
 
 
 def _is_listened_to(address: str) -> bool:

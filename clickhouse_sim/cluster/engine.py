@@ -26,12 +26,12 @@ def connect() -> Any:
         reason = _in_short(problem)
         if reason == _DENIED:
             raise ClusterUnreachable(
-                "this user may not speak to the Docker engine: join the group of its socket (docker, as a rule) and"
-                " log in again, or name an engine of your own with DOCKER_HOST; without one, chsim up runs processes"
+                "permission denied by the Docker engine: join the group of its socket (usually docker) and log in "
+                "again, or set DOCKER_HOST to another engine; omit --backend docker to run local processes"
             ) from None
         raise ClusterUnreachable(
-            f"no Docker engine answers ({reason}): start one, or name it with DOCKER_HOST; without one, chsim up runs"
-            " processes"
+            f"cannot reach a Docker engine ({reason}): start one or set DOCKER_HOST; omit --backend docker to run "
+            "local processes"
         ) from None
     return client
 
@@ -42,8 +42,8 @@ def require_image(client: Any, image: Image) -> None:
         client.images.get(image.name)
     except docker.errors.ImageNotFound:
         raise ClusterUnreachable(
-            f"the Docker engine has no image {image.name}, so nothing was started: get it with"
-            f" {image.how_to_get.format(image.name)}, or name another in {image.variable}"
+            f"the Docker engine has no image {image.name}, so nothing was started: get it with "
+            f"{image.how_to_get.format(image.name)}, or set {image.variable}"
         ) from None
 
 
@@ -63,11 +63,11 @@ def told_as_cluster_errors() -> Iterator[None]:
     try:
         yield
     except docker.errors.APIError as problem:
-        raise ClusterError(f"the Docker engine refuses: {problem.explanation or problem}") from None
+        raise ClusterError(f"the Docker engine rejected the request: {problem.explanation or problem}") from None
     except docker.errors.DockerException as problem:
         raise ClusterError(f"the Docker engine: {_in_short(problem)}") from None
     except requests.RequestException as problem:
-        raise ClusterUnreachable(f"the Docker engine does not answer any more ({_in_short(problem)})") from None
+        raise ClusterUnreachable(f"the Docker engine stopped responding ({_in_short(problem)})") from None
 
 
 def _in_short(problem: Exception) -> str:

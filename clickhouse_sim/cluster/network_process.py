@@ -53,7 +53,7 @@ class Network:
             member, host, port = self._far_end(*await _wanted(reader))
             link = link_between(replica, member)
             if link in self._cuts:
-                raise Refused(f"503 {replica} is cut off from {member}")
+                raise Refused(f"503 {replica} is partitioned from {member}")
             far_reader, far_writer = await _connected(host, port)
         except Refused as refusal:
             writer.write(f"HTTP/1.1 {refusal}\r\nContent-Length: 0\r\n\r\n".encode())
@@ -73,7 +73,7 @@ class Network:
             return host, LOOPBACK, port
         member = self._coordinators.get((host, port))
         if member is None:
-            raise Refused(f"403 {host}:{port} is no member of this cluster")
+            raise Refused(f"403 {host}:{port} is not a member of this cluster")
         return member, host, port
 
     async def _carry(self, link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -101,7 +101,7 @@ async def _wanted(reader: asyncio.StreamReader) -> tuple[str, int]:
     except (ValueError, OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
         raise Refused("400 CONNECT HOST:PORT is expected") from None
     if method != "CONNECT":
-        raise Refused("405 this proxy only connects")
+        raise Refused("405 this proxy supports only CONNECT")
     return host, port
 
 
@@ -148,7 +148,7 @@ def cut_in(endpoint: str, links: Iterable[Link]) -> None:
     except OSError:
         done = False
     if not done:
-        raise ClusterError("the process between the members does not answer: start them anew, chsim down; chsim up")
+        raise ClusterError("the network proxy is not responding: restart the cluster with chsim down; chsim up")
 
 
 if __name__ == "__main__":

@@ -22,7 +22,7 @@ from clickhouse_sim.cluster.settings import COORDINATOR, Settings
 _POLL_SECONDS = 0.02
 _FOLLOW_SECONDS = 0.2
 
-NO_NETWORK = "the process between the members has ended: start them anew with chsim down; chsim up"
+NO_NETWORK = "the network proxy has exited: restart the cluster with chsim down; chsim up"
 
 Launcher = Callable[[ClusterFolder, Settings, str], Sequence[str]]
 """The command line of a member's process."""
@@ -89,13 +89,13 @@ class ProcessRuntime:
         go: whose folder it is may remove it."""
         self.stop([NETWORK])
         if data:
-            raise ClusterError(f"there are no volumes: the data lie in {self.folder.root}, which can be removed")
+            raise ClusterError(f"there are no volumes: the data is in {self.folder.root}, which can be removed")
 
     def kill(self, member: str) -> int:
         process = self._running(member)
         process.send(signal.SIGKILL)
         if not process.wait_gone(runtime.STOP_SECONDS):
-            raise ClusterError(f"{member} (pid {process.pid}) does not go away")
+            raise ClusterError(f"{member} (pid {process.pid}) did not exit")
         return process.pid
 
     def pause(self, member: str) -> int:
@@ -115,14 +115,14 @@ class ProcessRuntime:
         for one, other in links:
             if not self.settings.partitionable:
                 raise ClusterError(
-                    "the members of this cluster speak to each other directly, so nothing can be cut. Start them with"
-                    " a network between them: chsim down; chsim up --partitionable"
+                    "this cluster was started without support for network partitions. Restart it with: chsim down; "
+                    "chsim up --partitionable"
                 )
             if not {one, other} & {*self.settings.replica_names}:
                 raise ClusterError(
-                    "ZooKeeper's servers speak to each other directly, so they cannot be cut off from each other:"
-                    " that takes containers (chsim up --backend docker). They can be cut off from a replica (chsim"
-                    f" partition r1 {one}), or held (chsim pause {one})"
+                    "partitioning ZooKeeper servers from each other requires containers (chsim up --backend "
+                    f"docker). You can partition one from a replica (chsim partition r1 {one}) or pause it (chsim "
+                    f"pause {one})"
                 )
         if network := self.folder.ready(NETWORK):
             network_process.cut_in(network.endpoint, links)
@@ -194,10 +194,10 @@ class ProcessRuntime:
                 return ready
             process = self.folder.process(member)
             if process is None:
-                raise ClusterError(self._with_log(member, f"{member} ended while it started"))
+                raise ClusterError(self._with_log(member, f"{member} exited during startup"))
             if time.monotonic() >= deadline:
                 raise ClusterError(
-                    self._with_log(member, f"{member} does not serve after {runtime.READY_SECONDS:.0f} s")
+                    self._with_log(member, f"{member} is not ready after {runtime.READY_SECONDS:.0f} s")
                 )
             if self.settings.zookeeper and member in self.settings.coordinator_names:
                 self._speak_for_zookeeper(member, process)

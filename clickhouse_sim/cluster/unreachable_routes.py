@@ -79,7 +79,7 @@ def _ask(kernel: socket.socket, request: bytes) -> None:
     kernel.send(request)
     for kind, body in messages(kernel.recv(1 << 16)):
         if kind == _ERROR and (number := -struct.unpack_from("=i", body)[0]):
-            raise OSError(number, "the kernel refuses a route")
+            raise OSError(number, "the kernel rejected a route")
 
 
 def _message(kind: int, flags: int, body: bytes) -> bytes:

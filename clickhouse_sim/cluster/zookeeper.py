@@ -89,8 +89,8 @@ def server_command(folder: Path) -> list[str]:
     jars = [JARS / "zookeeper.jar", JARS / "slf4j-simple.jar"]
     if java is None or not all(jar.exists() for jar in jars):
         raise ClusterError(
-            f"ZooKeeper is not installed (java and {jars[0]} are needed): get it with apt-get install zookeeper, or"
-            " leave --coordinator out for the embedded one"
+            f"ZooKeeper is not installed (java and {jars[0]} are needed): install it with apt-get install "
+            "zookeeper, or omit --coordinator to use the embedded one"
         )
     logger = "-Dorg.slf4j.simpleLogger"
     return [

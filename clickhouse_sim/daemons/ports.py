@@ -19,7 +19,7 @@ def free_port(host: str, port: int) -> int:
     except OSError as problem:
         if problem.errno == errno.EADDRINUSE:
             raise ClusterError(
-                f"port {port} of {host} is taken: another process listens on it."
-                " End that one, or choose another port with --listen (0 is any free one)"
+                f"port {port} of {host} is in use. Stop the process that listens on it, or choose another port with "
+                "--listen (0 picks a free one)"
             ) from None
-        raise ClusterError(f"{host}:{port} cannot be listened on: {problem.strerror or problem}") from None
+        raise ClusterError(f"cannot listen on {host}:{port}: {problem.strerror or problem}") from None

@@ -55,7 +55,7 @@ def serve(options: ReplicaOptions) -> None:
     """
     log_to_stderr()
     options.folder.mkdir(parents=True, exist_ok=True)
-    with hold(options.folder / "lock", f"another process serves from {options.folder}"):
+    with hold(options.folder / "lock", f"another process is using {options.folder}"):
         (options.folder / "ready.json").unlink(missing_ok=True)  # of a life that ended by force
         asyncio.run(_serve(options))
 
@@ -86,10 +86,10 @@ async def _serve(options: ReplicaOptions) -> None:
         await asyncio.wait([running, started, stopping], return_when=asyncio.FIRST_COMPLETED)
         if started.done():
             write_ready(options.folder, endpoint=f"{host}:{port}", interserver=transfer.address)
-            _log.info("%s serves on %s:%d", options.name, host, port)
+            _log.info("%s is listening on %s:%d", options.name, host, port)
             await asyncio.wait([running, stopping], return_when=asyncio.FIRST_COMPLETED)
     finally:
-        _log.info("%s stops", options.name)
+        _log.info("%s is stopping", options.name)
         (options.folder / "ready.json").unlink(missing_ok=True)
         for task in (running, started, stopping):
             task.cancel()

@@ -40,9 +40,7 @@ def _batches(source: BinaryIO, schema: TableSchema) -> Iterator[pa.RecordBatch]:
             _check_columns(stream.schema, schema)
             yield from stream
     except (pa.ArrowInvalid, OSError) as problem:
-        raise CannotParseText(
-            f"not an Arrow file or stream, or a broken one: {str(problem).splitlines()[0]}"
-        ) from None
+        raise CannotParseText(f"invalid or corrupted Arrow file or stream: {str(problem).splitlines()[0]}") from None
 
 
 def _begins_as_a_file(source: BinaryIO) -> bool:

@@ -14,6 +14,7 @@ from clickhouse_sim.formats.blocks import cut
 from clickhouse_sim.formats.column_text import text_block
 from clickhouse_sim.formats.csv_quotes import CheckedQuotes
 from replica.api.errors import CannotParseText, ClickHouseError
+from replica.protocol.plurals import counted
 from replica.schema import TableSchema
 
 _NULL = "\\N"
@@ -76,12 +77,12 @@ def _header_line(source: CheckedQuotes) -> str:
     try:
         return source.first_line().decode()
     except UnicodeDecodeError:
-        raise CannotParseText("the header is not UTF-8: is the file compressed, or of another encoding?") from None
+        raise CannotParseText("the header is not UTF-8: is the file compressed, or in another encoding?") from None
 
 
 def _check_header(names: Sequence[str], schema: TableSchema) -> None:
     if len(names) == 1 and names[0] not in schema.names and (separator := _OTHER_SEPARATOR.search(names[0])):
-        raise CannotParseText(f"the header has {separator[0]!r} between names, where a CSV file has commas")
+        raise CannotParseText(f"the header is separated by {separator[0]!r}, but CSV requires commas")
     for name in names:
         schema.column(name)
         if names.count(name) > 1:
@@ -92,9 +93,7 @@ def _translated(message: str, header: bool) -> ClickHouseError:
     width = _WRONG_WIDTH.search(message)
     if width is not None:
         row, expected, found = (int(number) for number in width.groups())
-        return CannotParseText(
-            f"Row {row - header} has {found} field{'s' * (found != 1)} where {expected} were expected."
-        )
+        return CannotParseText(f"Row {row - header} has {counted(found, 'field')}, expected {expected}.")
     if "Empty CSV file" in message:
-        return CannotParseText("the file is empty" + (": not even a header line" if header else ""))
+        return CannotParseText("the file is empty" + (": a header line is required" if header else ""))
     return CannotParseText(f"not a CSV file: {message.splitlines()[0]}")

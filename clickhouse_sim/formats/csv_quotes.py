@@ -73,7 +73,7 @@ class CheckedQuotes(io.RawIOBase):
         wrong = _TEXT_AFTER_QUOTE.match(self._rest)
         if wrong is not None:
             quoted, after = (text[-40:].decode("utf-8", "replace") for text in wrong.groups())
-            return f"after the closing quote of {quoted} comes {after!r} where a comma or the end of the line should"
+            return f"the closing quote of {quoted} is followed by {after!r} instead of a comma or the end of the line"
         if self._rest and ended:
             return 'a quote (") is opened and never closed'
         if len(self._rest) > self._longest_record:

@@ -71,7 +71,7 @@ def format_of(path: Path, reading: Reading) -> str:
     """The name of the format. Raises BadArguments for an unknown one, and for options that it has no use for."""
     name = reading.format or _by_ending(path)
     if name != "csv" and (not reading.header or reading.null_texts):
-        raise BadArguments("--no-header and --null are for CSV")
+        raise BadArguments("--no-header and --null apply only to CSV")
     return name
 
 
@@ -96,7 +96,7 @@ def _read(source: BinaryIO, name: str, schema: TableSchema, reading: Reading) ->
             return read_jsonl(source, schema, rows)
         case "arrow":
             return read_arrow(source, schema, rows)
-    raise BadArguments(f"there is no input format {name!r}")
+    raise BadArguments(f"unknown input format {name!r}")
 
 
 def _opened(path: Path) -> AbstractContextManager[BinaryIO]:
@@ -108,8 +108,10 @@ def _by_ending(path: Path) -> str:
     if found is None:
         if path.suffix.lower() in _COMPRESSED:
             raise BadArguments(
-                "compressed files are not read: decompress it into a pipe, and give - and --input-format"
+                "compressed files are not supported: decompress into a pipe and use - with --input-format"
             )
         *others, last = _FORMAT_OF
-        raise BadArguments(f"the name must end in {', '.join(others)} or {last}; or say --input-format")
+        raise BadArguments(
+            f"the file name must end in {', '.join(others)} or {last}; otherwise specify --input-format"
+        )
     return found

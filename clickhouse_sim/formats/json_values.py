@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any, NoReturn
 
 from clickhouse_sim.formats.column_text import counted_moment
+from replica.protocol.plurals import counted
 from replica.schema.types import DataType, Kind
 from replica.schema.types.containers import Tuple
 
@@ -52,7 +53,7 @@ def _inside(value: Any, data_type: DataType) -> Any:
 def _tuple(value: Any, data_type: Tuple) -> dict[str, Any]:
     if isinstance(value, list):
         if len(value) != len(data_type.elements):
-            raise ValueError(f"an array of {len(value)} values")
+            raise ValueError(f"an array of {counted(len(value), 'value')}")
         given = list(zip(data_type.field_names, value, strict=True))
     elif isinstance(value, JsonObject) and data_type.names:
         given = value.pairs

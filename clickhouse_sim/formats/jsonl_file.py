@@ -74,7 +74,7 @@ def _texts(found: JsonObject, number: int, schema: TableSchema) -> _Texts:
     for key, value in found.pairs:
         column = _column(key, number, schema)
         if key in seen:
-            raise CannotParseText(f"Row {number} gives column {key!r} twice.")
+            raise CannotParseText(f"Row {number} has column {key!r} twice.")
         seen.add(key)
         if value is not None or column.type.nullable:
             texts[key] = _spelling(value, column, number)

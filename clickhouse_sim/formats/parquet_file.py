@@ -34,4 +34,4 @@ def _batches(source: BinaryIO, schema: TableSchema) -> Iterator[pa.RecordBatch]:
                 schema.column(name)
             yield from file.iter_batches(batch_size=_BATCH_ROWS)
     except (pa.ArrowInvalid, OSError) as problem:
-        raise CannotParseText(f"not a Parquet file, or a broken one: {str(problem).splitlines()[0]}") from None
+        raise CannotParseText(f"invalid or corrupted Parquet file: {str(problem).splitlines()[0]}") from None

@@ -48,13 +48,13 @@ class PendingQuorum:
         told = [
             f"{self.table_path}: an insert has waited for its quorum since {since:%Y-%m-%d %H:%M:%S} UTC: part "
             f"{self.part} must be on {self.required} of {len(self.having) + len(self.lacking)} replicas.",
-            f"Has it: {', '.join(self.having) or 'nobody'}.",
+            f"Present on: {', '.join(self.having) or 'none'}.",
         ]
         for each in self.lacking:
             reason = reasons.get((each.replica, each.queue_entry), "").rstrip(".")
-            told.append(f"Lacks it: {each.replica}, {each.why}{f' ({reason})' if reason else ''}.")
+            told.append(f"Missing on: {each.replica}, {each.why}{f' ({reason})' if reason else ''}.")
         if self.sequential:
-            told.append("Until it has its quorum other inserts with insert_quorum_parallel = 0 are refused.")
+            told.append("Other inserts with insert_quorum_parallel = 0 are rejected until the quorum is reached.")
         return " ".join(told)
 
 
@@ -93,13 +93,13 @@ async def _lacking(session: Session, table: TableZnodes, replica: ReplicaZnodes,
     if await session.exists(replica.is_active) is None:
         return Lacking(replica.name, "which is not active")
     if entry := _leading_to(part, await znodes.entries(session, replica.queue)):
-        return Lacking(replica.name, f"whose queue has not carried out {entry} yet", entry)
+        return Lacking(replica.name, f"whose queue has not executed {entry} yet", entry)
     with contextlib.suppress(NoNode):
         pointer = int((await session.get(replica.log_pointer))[0] or b"0")
         entry = _leading_to(part, await znodes.entries(session, table.log))
         if entry and sequence_number(entry) >= pointer:
             return Lacking(replica.name, f"which has not copied {entry} from the log yet")
-    return Lacking(replica.name, "and no entry of its queue will bring it")
+    return Lacking(replica.name, "which has no queue entry for it")
 
 
 def _leading_to(part: PartName, entries: list[znodes.DecodedEntry]) -> str:

@@ -86,7 +86,7 @@ def with_session(
             async with asyncio.timeout(seconds if bounded else None):
                 return await work(session)
         except TimeoutError:
-            raise CoordinatorUnreachable(f"{address}: no answer in {seconds:g} s") from None
+            raise CoordinatorUnreachable(f"{address}: no response in {seconds:g} s") from None
         finally:
             await _closed(session)
 

@@ -19,7 +19,7 @@ from clickhouse_sim.sql.grammar import CALLS, call_arguments, call_name
 from replica.api.errors import IllegalAggregation, MultipleExpressionsForAlias
 
 _PARTS = ("with_", "joins", "expressions", "where", "group", "having", "order", "limit", "offset")
-_HINT = "Where an alias has the name of a column, table.column is the column"
+_HINT = "If an alias hides a column, write table.column to refer to the column"
 
 
 def resolve_aliases(tree: exp.Expr) -> None:

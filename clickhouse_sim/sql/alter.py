@@ -47,13 +47,13 @@ def parse_alter(cursor: Cursor) -> AlterCommand | PartitionCommand:
     """
     cursor.expect_words("ALTER")
     if not cursor.take_words("TABLE"):
-        raise NotImplementedInModel(f"ALTER {' '.join(cursor.words())}: the model alters tables only")
+        raise NotImplementedInModel(f"ALTER {' '.join(cursor.words())}: only ALTER TABLE is supported")
     database, table = cursor.table_name()
     if cursor.take_words("ON", "CLUSTER"):
-        raise NotImplementedInModel("ON CLUSTER: leave it out, chsim runs DDL on every living replica by itself")
+        raise NotImplementedInModel("ON CLUSTER is not supported: omit it, chsim runs DDL on every running replica")
     command = _action(cursor, database, table)
     if not cursor.at_end:
-        raise cursor.error("the end of the statement: the model takes one action at a time")
+        raise cursor.error("the end of the statement (only one action per ALTER is supported)")
     return command
 
 
@@ -63,5 +63,5 @@ def _action(cursor: Cursor, database: str, table: str) -> AlterCommand | Partiti
             return parse(cursor, database, table)
     known = ", ".join(map(" ".join, _ACTIONS))
     if cursor.words():
-        raise NotImplementedInModel(f"ALTER TABLE … {' '.join(cursor.words(2))}: the model has {known}")
+        raise NotImplementedInModel(f"ALTER TABLE … {' '.join(cursor.words(2))}: supported actions are {known}")
     raise cursor.error(f"one of {known}")

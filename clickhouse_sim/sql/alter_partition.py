@@ -24,10 +24,12 @@ def parse_truncate(cursor: Cursor) -> DropPartition:
     """`TRUNCATE TABLE t`, which drops every partition. Raises SqlSyntaxError and NotImplementedInModel."""
     cursor.expect_words("TRUNCATE")
     if not cursor.take_words("TABLE"):
-        raise NotImplementedInModel(f"TRUNCATE {' '.join(cursor.words())}: the model truncates tables only")
+        raise NotImplementedInModel(f"TRUNCATE {' '.join(cursor.words())}: only TRUNCATE TABLE is supported")
     database, table = cursor.table_name()
     if cursor.take_words("ON", "CLUSTER"):
-        raise NotImplementedInModel("ON CLUSTER: leave it out, the log brings it to every replica")
+        raise NotImplementedInModel(
+            "ON CLUSTER is not supported: omit it, every replica applies this statement from the log"
+        )
     cursor.take_words("SYNC")
     alter_sync = _alter_sync(cursor)
     if not cursor.at_end:
@@ -97,7 +99,7 @@ def _replacement(
 def parse_move_partition(cursor: Cursor, database: str, table: str) -> MovePartition:
     partition, partition_id = _partition(cursor)
     if not cursor.take_words("TO", "TABLE"):
-        raise NotImplementedInModel("MOVE PARTITION needs TO TABLE: the model has one disk")
+        raise NotImplementedInModel("MOVE PARTITION needs TO TABLE: disks and volumes are not supported")
     return MovePartition(database, table, *cursor.table_name(), partition, partition_id, _alter_sync(cursor))
 
 
@@ -110,20 +112,20 @@ def _partition_or_all(cursor: Cursor) -> tuple[str, str]:
 
 
 def _partition(cursor: Cursor) -> tuple[str, str]:
-    return parse_partition(cursor, _CLAUSES, "is not in the model here: name one partition")
+    return parse_partition(cursor, _CLAUSES, "is not supported here: specify one partition")
 
 
 def _part(cursor: Cursor) -> str:
     part = cursor.string("the name of a part, a string")
     if not part:
-        raise BadArguments("the name of a part is not empty")
+        raise BadArguments("a part name cannot be empty")
     return part
 
 
 def _alter_sync(cursor: Cursor) -> int:
     text = _setting(cursor, "alter_sync") or "1"
     if text not in ("0", "1", "2"):
-        raise BadArguments(f"setting alter_sync is 0, 1 or 2, not {text!r}")
+        raise BadArguments(f"setting alter_sync must be 0, 1 or 2, not {text!r}")
     return int(text)
 
 
@@ -132,5 +134,5 @@ def _setting(cursor: Cursor, known: str) -> str:
     settings = parse_settings(cursor) if cursor.take_words("SETTINGS") else {}
     for name in settings:
         if name != known:
-            raise UnknownSetting(f"the model has no setting {name} for this.{did_you_mean(name, [known])}")
+            raise UnknownSetting(f"this statement does not support the setting {name}.{did_you_mean(name, [known])}")
     return settings.get(known, "")

@@ -21,7 +21,7 @@ from replica.api.errors import (
     UnknownStorage,
 )
 
-_ENGINES = " and ".join(Engine)
+_ENGINES = ", ".join(Engine)
 DEFAULT_ZOOKEEPER_PATH = "/clickhouse/tables/{uuid}/{shard}"
 DEFAULT_REPLICA_NAME = "{replica}"
 
@@ -83,25 +83,25 @@ def parse_create(cursor: Cursor) -> Definition:
         return parse_view(cursor)
     if not cursor.take_words("TABLE"):
         raise NotImplementedInModel(
-            f"CREATE {' '.join(cursor.words(1))}: the model creates tables and materialized views only"
+            f"CREATE {' '.join(cursor.words(1))}: only tables and materialized views are supported"
         )
     if_not_exists = cursor.take_words("IF", "NOT", "EXISTS")
     database, table = cursor.table_name()
     uuid = cursor.string("the UUID of the table") if cursor.take_words("UUID") else ""
     if cursor.take_words("ON", "CLUSTER"):
-        raise NotImplementedInModel("ON CLUSTER: leave it out, chsim runs DDL on every living replica by itself")
+        raise NotImplementedInModel("ON CLUSTER is not supported: omit it, chsim runs DDL on every running replica")
     if cursor.words(1) in (("AS",), ("CLONE",)):
-        raise NotImplementedInModel("CREATE TABLE … AS: name the columns instead")
+        raise NotImplementedInModel("CREATE TABLE … AS is not supported: list the columns instead")
     if cursor.words() == ("ENGINE",):
         return parse_alias(cursor, database, table, uuid, if_not_exists=if_not_exists)
     columns = _columns(cursor)
     clauses = _clauses(cursor)
     if clauses.engine is None:
-        raise SqlSyntaxError(f"ENGINE is missing; the model has {_ENGINES}")
+        raise SqlSyntaxError(f"ENGINE is missing; supported engines: {_ENGINES}")
     primary_key = clauses.expressions.get("PRIMARY KEY", "")
     order_by = clauses.expressions.get("ORDER BY", primary_key)
     if not order_by:
-        raise BadArguments("an ORDER BY is missing; for a table without sorting say ORDER BY tuple()")
+        raise BadArguments("ORDER BY is missing; for an unsorted table use ORDER BY tuple()")
     return CreateTable(
         database=database,
         table=table,
@@ -142,7 +142,7 @@ def _columns(cursor: Cursor) -> tuple[ColumnDefinition, ...]:
 def _column(cursor: Cursor) -> ColumnDefinition:
     name = cursor.name("the name of a column")
     if (name.upper(),) in _NOT_COLUMNS and len(cursor.words(2)) == 2:
-        raise NotImplementedInModel(f"{name.upper()} in a column list is not in the model")
+        raise NotImplementedInModel(f"{name.upper()} in a column list is not supported")
     if not cursor.words():
         raise cursor.error(f"the type of column {name}")
     type_text = cursor.skip_balanced(*_COLUMN_WORDS)
@@ -157,7 +157,7 @@ def _column(cursor: Cursor) -> ColumnDefinition:
         check_expression(default, f"the DEFAULT of column {name}")
     if not cursor.at_end and cursor.tokens[cursor.position].token_type not in (TokenType.COMMA, TokenType.R_PAREN):
         word = " ".join(cursor.words(1)) or cursor.statement
-        raise NotImplementedInModel(f"{word} of column {name} is not in the model")
+        raise NotImplementedInModel(f"{word} of column {name} is not supported")
     return ColumnDefinition(name, type_text, default)
 
 
@@ -181,7 +181,7 @@ def _clauses(cursor: Cursor) -> _Clauses:
         elif clause in ("PARTITION BY", "PRIMARY KEY", "ORDER BY"):
             clauses.expressions[clause] = _expression(cursor, clause)
         else:
-            raise NotImplementedInModel(f"{clause} of a table is not in the model")
+            raise NotImplementedInModel(f"{clause} of a table is not supported")
     return clauses
 
 
@@ -199,14 +199,16 @@ def _engine(cursor: Cursor) -> _EngineClause:
     cursor.take(TokenType.EQ)
     name = cursor.name("the name of an engine")
     if name == ALIAS:
-        raise BadArguments(f"Storage {ALIAS} does not support explicit column definitions: leave them out")
+        raise BadArguments(f"Storage {ALIAS} does not support explicit column definitions: omit them")
     if name not in list(Engine):
-        raise UnknownStorage(f"engine {name} is not in the model, which has {_ENGINES} and {ALIAS}")
+        raise UnknownStorage(f"engine {name} is not supported; use {_ENGINES} or {ALIAS}")
     engine = Engine(name)
     no_arguments = not cursor.take(TokenType.L_PAREN) or cursor.take(TokenType.R_PAREN)
     if engine is Engine.MERGE_TREE:
         if not no_arguments:
-            raise NumberOfArgumentsDoesntMatch(f"{engine} takes no arguments: keys come in clauses of their own")
+            raise NumberOfArgumentsDoesntMatch(
+                f"{engine} takes no arguments: use the PARTITION BY and ORDER BY clauses"
+            )
         return _EngineClause(engine)
     if no_arguments:
         return _EngineClause(engine, DEFAULT_ZOOKEEPER_PATH, DEFAULT_REPLICA_NAME)

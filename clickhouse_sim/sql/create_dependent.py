@@ -26,13 +26,15 @@ def parse_view(cursor: Cursor) -> CreateView:
     database, view = cursor.table_name()
     uuid = cursor.string("the UUID of the view") if cursor.take_words("UUID") else ""
     if cursor.take_words("ON", "CLUSTER"):
-        raise NotImplementedInModel("ON CLUSTER: leave it out, chsim runs DDL on every living replica by itself")
+        raise NotImplementedInModel("ON CLUSTER is not supported: omit it, chsim runs DDL on every running replica")
     if cursor.words() in _FOREIGN:
-        raise NotImplementedInModel(f"{cursor.words()[0]} of a materialized view: the model has TO target AS SELECT")
+        raise NotImplementedInModel(
+            f"{cursor.words()[0]} is not supported in a materialized view: use TO target AS SELECT"
+        )
     cursor.expect_words("TO")
     target_database, target = cursor.table_name()
     if not cursor.at_end and cursor.tokens[cursor.position].token_type is TokenType.L_PAREN:
-        raise NotImplementedInModel("the columns of a view cannot be named: they are those that its SELECT gives")
+        raise NotImplementedInModel("a view cannot have a column list: its SELECT defines the columns")
     cursor.expect_words("AS")
     text = cursor.text_between(cursor.position, len(cursor.tokens))
     source = _source_of(text)
@@ -45,9 +47,7 @@ def _source_of(select: str) -> tuple[str, str]:
     tables = parse_select(select).tables
     if len(tables) != 1:
         named = ", ".join(map(str, tables)) or "none"
-        raise NotImplementedInModel(
-            f"the SELECT of a view reads one table, the one whose inserts it follows: {named}"
-        )
+        raise NotImplementedInModel(f"the SELECT of a view must read exactly one table: {named}")
     return tables[0].database, tables[0].table
 
 

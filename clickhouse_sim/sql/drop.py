@@ -15,11 +15,11 @@ def parse_drop(cursor: Cursor) -> DropTable:
     cursor.expect_words("DROP")
     only_view = cursor.take_words("VIEW")
     if not only_view and not cursor.take_words("TABLE"):
-        raise NotImplementedInModel(f"DROP {' '.join(cursor.words())}: the model drops tables and views only")
+        raise NotImplementedInModel(f"DROP {' '.join(cursor.words())}: only tables and views are supported")
     if_exists = cursor.take_words("IF", "EXISTS")
     database, table = cursor.table_name()
     if cursor.take_words("ON", "CLUSTER"):
-        raise NotImplementedInModel("ON CLUSTER: leave it out, chsim runs DDL on every living replica by itself")
+        raise NotImplementedInModel("ON CLUSTER is not supported: omit it, chsim runs DDL on every running replica")
     cursor.take_words("SYNC") or cursor.take_words("NO", "DELAY")
     if not cursor.at_end:
         raise cursor.error("SYNC or the end of the statement")

@@ -185,7 +185,7 @@ def lookup(name: str) -> tuple[Function, bool]:
     if base != name and conditional is not None and conditional.aggregate:
         return conditional, True
     known = [*_ANY_CASE, *_EXACT_CASE]
-    raise UnknownFunction(f"SELECT knows no function {name}.{did_you_mean(name, known)}")
+    raise UnknownFunction(f"unknown function {name} in SELECT.{did_you_mean(name, known)}")
 
 
 def is_aggregate(name: str) -> bool:

@@ -16,6 +16,7 @@ from clickhouse_sim.sql.tokens import Cursor
 from replica.api.commands import InsertOptions, RowSource
 from replica.api.errors import DuplicateColumn, NotImplementedInModel, SqlSyntaxError, UnknownFormat
 from replica.expression.syntax import float_text
+from replica.protocol.plurals import counted
 from replica.protocol.quoting import did_you_mean, literal_bytes
 from replica.schema import Kind, TableSchema
 
@@ -67,7 +68,8 @@ class InsertValues:
         for number, row in enumerate(self.rows, start=1):
             if len(row) != len(names):
                 raise SqlSyntaxError(
-                    f"Row {number} has {len(row)} values for {len(names)} columns ({', '.join(names)})."
+                    f"Row {number} has {counted(len(row), 'value')} for {counted(len(names), 'column')} "
+                    f"({', '.join(names)})."
                 )
         columns = {
             name: _spelled_for(schema, name, [row[index] for row in self.rows]) for index, name in enumerate(names)
@@ -114,7 +116,7 @@ def parse_insert(cursor: Cursor) -> InsertStatement:
     cursor.expect_words("INTO")
     cursor.take_words("TABLE")
     if cursor.words() == ("FUNCTION",):
-        raise NotImplementedInModel("INSERT INTO FUNCTION is not in the model")
+        raise NotImplementedInModel("INSERT INTO FUNCTION is not supported")
     database, table = cursor.table_name()
     columns = _column_list(cursor)
     options = insert_options(parse_settings(cursor)) if cursor.take_words("SETTINGS") else InsertOptions()
@@ -154,7 +156,7 @@ def _format_name(cursor: Cursor) -> str:
     name = cursor.name("the name of a format")
     if name not in FORMATS:
         raise UnknownFormat(
-            f"Unknown format {name}.{did_you_mean(name, FORMATS)} The model reads {', '.join(FORMATS)}."
+            f"Unknown format {name}.{did_you_mean(name, FORMATS)} Supported formats: {', '.join(FORMATS)}."
         )
     if not cursor.at_end:
         raise cursor.error("the end of the statement")

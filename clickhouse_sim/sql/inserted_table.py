@@ -53,7 +53,7 @@ def parse_inserted_table(text: str) -> CreateTable:
     """
     cursors = [each for each in split_statements(text) if _makes_a_table(each)]
     if len(cursors) != 1:
-        raise BadArguments(f"there are {len(cursors)} CREATE TABLE statements, and one is needed")
+        raise BadArguments(f"expected one CREATE TABLE statement, found {len(cursors)}")
     return _table(cursors[0])
 
 
@@ -127,7 +127,7 @@ def _column(cursor: Cursor, columns: _Columns) -> str:
         columns.others[name] = kind
         return name
     if not type_text:
-        raise NotImplementedInModel(f"column {name} has no type: write it, SHOW CREATE TABLE tells it")
+        raise NotImplementedInModel(f"column {name} has no type: copy it from SHOW CREATE TABLE")
     if kind:
         check_expression(expression or "", f"the DEFAULT of column {name}")
     columns.carried.append(ColumnDefinition(name, type_text, expression))
@@ -183,7 +183,9 @@ def _engine(cursor: Cursor) -> str:
     cursor.take(TokenType.EQ)
     name = cursor.name("the name of an engine")
     if not name.endswith(_FAMILY):
-        raise UnknownStorage(f"engine {name} has no deduplication ids: only those of the {_FAMILY} family have")
+        raise UnknownStorage(
+            f"engine {name} has no deduplication ids: only engines of the {_FAMILY} family have them"
+        )
     first = ""
     if cursor.take(TokenType.L_PAREN):
         if name.startswith(("Replicated", "Shared")) and cursor.words() == () and not cursor.at_end:
@@ -205,8 +207,8 @@ def _check_computable(columns: _Columns, partition_by: str) -> None:
         for name in _names_in(expression):
             if name in columns.others:
                 raise NotImplementedInModel(
-                    f"{what} reads column {name}, which is {columns.others[name]}: the model does not compute it. "
-                    "Write its expression in its place"
+                    f"{what} reads column {name}, which is {columns.others[name]} and is not computed here. Replace "
+                    "it with its expression"
                 )
 
 

@@ -16,7 +16,7 @@ def parse_partition(cursor: Cursor, clauses: tuple[tuple[str, ...], ...], all_is
     if cursor.take_words("ID"):
         partition_id = cursor.string("the id of a partition, a string")
         if not partition_id:
-            raise BadArguments("the id of a partition is not empty")
+            raise BadArguments("a partition id cannot be empty")
         return "", partition_id
     if cursor.take_words("ALL"):
         raise NotImplementedInModel(f"PARTITION ALL {all_is}")

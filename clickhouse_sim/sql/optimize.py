@@ -43,11 +43,13 @@ def parse_optimize(cursor: Cursor) -> Optimization:
     cursor.expect_words("TABLE")
     database, table = cursor.table_name()
     if cursor.take_words("ON", "CLUSTER"):
-        raise NotImplementedInModel("ON CLUSTER: leave it out, a merge is written into the log for all replicas")
+        raise NotImplementedInModel(
+            "ON CLUSTER is not supported: omit it, every replica executes the merge from the log"
+        )
     partition = partition_id = ""
     if cursor.take_words("PARTITION"):
         partition, partition_id = parse_partition(
-            cursor, _CLAUSES, "of OPTIMIZE TABLE: leave it out, and every partition is meant"
+            cursor, _CLAUSES, "is not supported in OPTIMIZE TABLE: omit it to optimize every partition"
         )
     final = cursor.take_words("FINAL")
     columns: tuple[str, ...] = ()
@@ -61,7 +63,7 @@ def parse_optimize(cursor: Cursor) -> Optimization:
     if not cursor.at_end:
         word = " ".join(cursor.words())
         if (word,) in (*_CLAUSES, ("DRY",), ("PARTS",)) and not (word == "FINAL" and final):
-            raise NotImplementedInModel(f"{word} of OPTIMIZE TABLE is not in the model, or not at this place")
+            raise NotImplementedInModel(f"{word} is not supported at this position in OPTIMIZE TABLE")
         raise cursor.error("the end of the statement")
     command = OptimizeTable(database, table, partition, partition_id, final, deduplicate, columns)
     return Optimization(command, all_but)
@@ -77,7 +79,7 @@ def _columns(cursor: Cursor) -> tuple[str, ...]:
 def _column(cursor: Cursor) -> str:
     name = cursor.name("the name of a column")
     if cursor.take(TokenType.L_PAREN):
-        raise NotImplementedInModel(f"DEDUPLICATE BY {name}(…) is not in the model: name the columns, or say *")
+        raise NotImplementedInModel(f"DEDUPLICATE BY {name}(…) is not supported: list the columns or use *")
     return name
 
 
@@ -85,12 +87,12 @@ def _excepted(cursor: Cursor) -> tuple[str, ...]:
     """What comes after the star of DEDUPLICATE BY."""
     if not cursor.take_words("EXCEPT"):
         if cursor.words():
-            raise NotImplementedInModel(f"DEDUPLICATE BY * {' '.join(cursor.words())} is not in the model")
+            raise NotImplementedInModel(f"DEDUPLICATE BY * {' '.join(cursor.words())} is not supported")
         return ()
     if not cursor.take(TokenType.L_PAREN):
         return (cursor.name("the name of a column"),)
     if cursor.take(TokenType.STRING):
-        raise NotImplementedInModel("DEDUPLICATE BY * EXCEPT with a pattern is not in the model: name the columns")
+        raise NotImplementedInModel("DEDUPLICATE BY * EXCEPT with a pattern is not supported: list the columns")
     columns = _columns(cursor)
     cursor.expect(TokenType.R_PAREN, "the end of the list of columns")
     return columns

@@ -63,7 +63,7 @@ def _error_of(client: EndpointClient, statement: Definition | DropTable | AlterS
 def schema_of(client: EndpointClient, database: str, table: str) -> TableSchema:
     """The columns of a table. Raises UnknownTable; TableIsReadOnly for a system table."""
     if database == SYSTEM:
-        raise TableIsReadOnly(f"system.{table} is for reading: it tells about the server")
+        raise TableIsReadOnly(f"Cannot insert into system.{table}: system tables are read-only")
     rows = client.execute(DescribeTable(database, table))
     return TableSchema.from_definitions(
         ColumnDefinition(row["name"], row["type"], row["default_expression"] or None) for row in rows

@@ -236,7 +236,7 @@ def _name_tables(tree: exp.Expr) -> tuple[TableName, ...]:
     tables: set[TableName] = set()
     for table in list(tree.find_all(exp.Table)):
         if not isinstance(table.this, exp.Identifier):
-            raise NotImplementedInModel(f"table functions are not in the model: {table.sql('clickhouse')}")
+            raise NotImplementedInModel(f"table functions are not supported: {table.sql('clickhouse')}")
         if not table.db and table.name in common:
             continue
         name = TableName(table.db or "default", table.name)
@@ -260,7 +260,7 @@ def _take_sequential_consistency(tree: exp.Query) -> bool:
         return False
     value = given[0].expression.sql().lower()
     if value not in ("0", "1", "true", "false"):
-        raise BadArguments(f"setting {_SEQUENTIAL} is 0 or 1, not {value!r}")
+        raise BadArguments(f"setting {_SEQUENTIAL} must be 0 or 1, not {value!r}")
     tree.set("settings", None)
     return value in ("1", "true")
 
@@ -272,25 +272,25 @@ def _refuse_foreign_parts(tree: exp.Expr) -> None:
     for group in tree.find_all(exp.Group):
         _refuse_unless_in(group, _GROUP_PARTS, " of GROUP BY")
     if any(limit.expressions for limit in tree.find_all(exp.Limit)):
-        raise NotImplementedInModel("LIMIT … BY is not in the model")
+        raise NotImplementedInModel("LIMIT … BY is not supported")
     for set_operation in tree.find_all(exp.SetOperation):
         for part in ("settings", "format"):
             if set_operation.args.get(part):
-                raise NotImplementedInModel(f"{part.upper()} in SELECT is not in the model")
+                raise NotImplementedInModel(f"{part.upper()} in SELECT is not supported")
     for join in tree.find_all(exp.Join):
         strictness = " ".join(filter(None, (join.args.get("global") and "GLOBAL", join.method, join.kind)))
         if strictness.upper() not in _JOIN_KINDS:
-            raise NotImplementedInModel(f"{strictness.upper()} JOIN is not in the model")
+            raise NotImplementedInModel(f"{strictness.upper()} JOIN is not supported")
     for kind, meaning in ((exp.Final, "FINAL"), (exp.TableSample, "SAMPLE"), (exp.Placeholder, "query parameters")):
         if tree.find(kind):
-            raise NotImplementedInModel(f"{meaning} in SELECT is not in the model")
+            raise NotImplementedInModel(f"{meaning} in SELECT is not supported")
 
 
 def _refuse_unless_in(node: exp.Expr, known: frozenset[str], suffix: str = " in SELECT") -> None:
     for part, value in node.args.items():
         if value and part.rstrip("_") not in known:
             hint = ": use --format" if part == "format" else ""
-            raise NotImplementedInModel(f"{part.replace('_', ' ').upper()}{suffix} is not in the model{hint}")
+            raise NotImplementedInModel(f"{part.replace('_', ' ').upper()}{suffix} is not supported{hint}")
 
 
 # --- DuckDB's words ------------------------------------------------------------------------------------------

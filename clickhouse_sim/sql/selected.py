@@ -16,6 +16,7 @@ import pyarrow.compute as pc
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE, cut
 from clickhouse_sim.sql.select import Query, TableName, scanned
 from replica.api.errors import NotImplementedInModel, NumberOfColumnsDoesntMatch
+from replica.protocol.plurals import counted
 from replica.protocol.quoting import STAND_IN
 from replica.schema import Kind, TableSchema, conform
 from replica.schema.types import DataType
@@ -69,7 +70,8 @@ def selected_blocks(selected: Selected, columns: Sequence[str], schema: TableSch
     names, width = columns or schema.names, selected.rows.num_columns
     if width != len(names):
         raise NumberOfColumnsDoesntMatch(
-            f"The SELECT has {width} columns, and {len(names)} are to be filled ({', '.join(names)})."
+            f"The SELECT returns {counted(width, 'column')}, but the INSERT expects {len(names)} "
+            f"({', '.join(names)})."
         )
     return cut(conform(selected.into(schema, names), schema).to_batches(), MAX_INSERT_BLOCK_SIZE)
 
@@ -158,8 +160,8 @@ def _instants(local: pa.Array, zone: str) -> pa.Array:
     seconds = pc.fill_null(_seconds(local), 0).to_numpy()
     if (twice := np.flatnonzero(shown_twice(seconds, zone))).size:
         raise NotImplementedInModel(
-            f"The clocks of {zone} show {local[int(twice[0])]} twice, and SELECT computes with the time of day: "
-            "select the column as it is and use it in no expression, or keep it in UTC"
+            f"Local time {local[int(twice[0])]} is ambiguous in {zone}, and SELECT computes in local time: select "
+            "the column without using it in an expression, or store it in UTC"
         )
     return pc.subtract(local, pa.array(offsets_at_local_times(seconds, zone), pa.duration("s")))
 
@@ -171,7 +173,7 @@ def _seconds(times: pa.Array) -> pa.Array:
 def _only(zones: Set[str]) -> str:
     if len(zones) > 1:
         raise NotImplementedInModel(
-            f"A time that may be of several zones ({', '.join(sorted(zones))}) cannot be inserted in the model: "
-            "select times of one zone in each column, without a subquery"
+            f"Cannot insert a time that may belong to several zones ({', '.join(sorted(zones))}): select times of "
+            "one zone in each column, without a subquery"
         )
     return next(iter(zones), "UTC")

@@ -61,7 +61,7 @@ def insert_options(settings: Mapping[str, str]) -> InsertOptions:
     for name in settings:
         if name not in kinds:
             raise UnknownSetting(
-                f"the model has no setting {name} for INSERT.{did_you_mean(name, kinds)} It has {', '.join(kinds)}."
+                f"unknown INSERT setting {name}.{did_you_mean(name, kinds)} Supported settings: {', '.join(kinds)}."
             )
     values: dict[str, Any] = {name: _typed(name, value, kinds[name]) for name, value in settings.items()}
     options = InsertOptions(**values)
@@ -72,20 +72,20 @@ def insert_options(settings: Mapping[str, str]) -> InsertOptions:
 def _typed(name: str, value: str, kind: type) -> str | bool | int | float:
     if kind is bool:
         if value.lower() not in _BOOLEANS:
-            raise BadArguments(f"setting {name} is 0 or 1, not {value!r}")
+            raise BadArguments(f"setting {name} must be 0 or 1, not {value!r}")
         return _BOOLEANS[value.lower()]
     if kind is int:
         if not value.isdecimal():
-            raise BadArguments(f"setting {name} is a whole number, not {value!r}")
+            raise BadArguments(f"setting {name} must be a whole number, not {value!r}")
         if len(value) > _MOST_DIGITS:
-            raise BadArguments(f"setting {name} is a number of at most {_MOST_DIGITS} digits, not {value}")
+            raise BadArguments(f"setting {name} must be a number of at most {_MOST_DIGITS} digits, not {value}")
         return int(value)
     if kind is float:
         if not _DOUBLE.fullmatch(value):
-            raise BadArguments(f"setting {name} is a number like 0.2, not {value!r}")
+            raise BadArguments(f"setting {name} must be a number like 0.2, not {value!r}")
         return float(value)
     if issubclass(kind, StrEnum):
         if value not in list(kind):
-            raise BadArguments(f"setting {name} is one of {', '.join(kind)}, not {value!r}")
+            raise BadArguments(f"setting {name} must be one of {', '.join(kind)}, not {value!r}")
         return kind(value)
     return value

@@ -33,7 +33,9 @@ def parse_show(cursor: Cursor) -> ShowTables | ShowCreateTable:
     if cursor.take_words("CREATE"):
         _refuse_other_than_table(cursor, "SHOW CREATE")
         return ShowCreateTable(*cursor.table_name())
-    raise NotImplementedInModel(f"SHOW {' '.join(cursor.words())}: the model has SHOW TABLES and SHOW CREATE TABLE")
+    raise NotImplementedInModel(
+        f"SHOW {' '.join(cursor.words())}: only SHOW TABLES and SHOW CREATE TABLE are supported"
+    )
 
 
 def parse_exists(cursor: Cursor) -> ExistsTable:
@@ -48,4 +50,4 @@ def _refuse_other_than_table(cursor: Cursor, what: str) -> None:
     words = cursor.words(2)
     if cursor.take_words("TABLE") or (len(words) == 2 and cursor.take_words("VIEW")) or len(words) < 2:
         return
-    raise NotImplementedInModel(f"{what} {words[0]}: the model has {what} TABLE and {what} VIEW")
+    raise NotImplementedInModel(f"{what} {words[0]}: only {what} TABLE and {what} VIEW are supported")

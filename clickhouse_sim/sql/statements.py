@@ -121,7 +121,7 @@ def _parse(cursor: Cursor) -> Statement:
     if first == "EXISTS":
         return _whole(cursor, parse_exists(cursor))
     if first in _ABSENT:
-        raise NotImplementedInModel(f"{first} is not in the model")
+        raise NotImplementedInModel(f"{first} is not supported")
     raise cursor.error("CREATE, ALTER, DROP or OPTIMIZE TABLE, INSERT, SELECT, SYSTEM, SHOW, EXISTS or DESCRIBE")
 
 

@@ -36,7 +36,9 @@ def parse_system(cursor: Cursor) -> SystemCommand:
 
 def _refuse_cluster(cursor: Cursor) -> None:
     if cursor.words(2) == ("ON", "CLUSTER"):
-        raise NotImplementedInModel("ON CLUSTER: a SYSTEM statement is for one server, say which with --replica")
+        raise NotImplementedInModel(
+            "ON CLUSTER is not supported: a SYSTEM statement runs on one server, choose it with --replica"
+        )
 
 
 def _command(cursor: Cursor) -> SystemCommand:
@@ -55,7 +57,7 @@ def _command(cursor: Cursor) -> SystemCommand:
     if cursor.take_words("FLUSH", "ASYNC", "INSERT", "QUEUE"):
         return _flush(cursor)
     if cursor.words():
-        raise NotImplementedInModel(f"SYSTEM {' '.join(cursor.words(2))}: the model has SYSTEM {_KNOWN}")
+        raise NotImplementedInModel(f"SYSTEM {' '.join(cursor.words(2))} is not supported; use SYSTEM {_KNOWN}")
     raise cursor.error(_KNOWN)
 
 
@@ -68,7 +70,7 @@ def _switch(cursor: Cursor, *, stop: bool) -> SwitchAction:
     names = ", ".join(Action)
     if cursor.words():
         word = "STOP" if stop else "START"
-        raise NotImplementedInModel(f"SYSTEM {word} {' '.join(cursor.words(2))}: the model has {names}")
+        raise NotImplementedInModel(f"SYSTEM {word} {' '.join(cursor.words(2))}: supported actions are {names}")
     raise cursor.error(f"one of {names}")
 
 
@@ -77,7 +79,9 @@ def _sync(cursor: Cursor) -> SyncReplica:
     for mode in (SyncMode.STRICT, SyncMode.LIGHTWEIGHT, SyncMode.PULL):
         if cursor.take_words(mode):
             if cursor.take_words("FROM"):
-                raise NotImplementedInModel(f"SYNC REPLICA … {mode} FROM: the model waits for all replicas")
+                raise NotImplementedInModel(
+                    f"SYNC REPLICA … {mode} FROM is not supported: omit FROM to wait for entries from all replicas"
+                )
             return SyncReplica(database, table, mode)
     return SyncReplica(database, table)
 
@@ -94,6 +98,6 @@ def _flush(cursor: Cursor) -> FlushAsyncInserts:
 def _drop_replica(cursor: Cursor) -> DropReplica:
     replica = cursor.string("the name of a replica, a string")
     if not cursor.take_words("FROM", "TABLE"):
-        raise NotImplementedInModel("SYSTEM DROP REPLICA needs FROM TABLE and a table: the model drops one at a time")
+        raise NotImplementedInModel("SYSTEM DROP REPLICA needs FROM TABLE and a table name")
     database, table = cursor.table_name()
     return DropReplica(database, table, replica)

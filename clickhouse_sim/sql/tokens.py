@@ -135,7 +135,7 @@ class Cursor:
     def error(self, expected: str) -> SqlSyntaxError:
         """What is wrong here, with the place."""
         if self.at_end:
-            return SqlSyntaxError(f"the statement ends where {expected} should come")
+            return SqlSyntaxError(f"expected {expected}, but the statement ends")
         token = self.tokens[self.position]
         found = self.text[token.start : token.end + 1]
         return SqlSyntaxError(

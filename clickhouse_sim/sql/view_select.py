@@ -26,7 +26,7 @@ class DuckDbEngine:
         query = _parsed(select)
         table = TableName(*source)
         if query.tables != (table,):
-            raise NotImplementedInModel(f"the SELECT of a view reads its source, {table}, and nothing else: {select}")
+            raise NotImplementedInModel(f"the SELECT of a view can read only its source, {table}: {select}")
         selected = Selected.by(query, {table: (rows.select(query.needed(schema)), schema)}, self._duckdb)
         return selected.into(target, selected.rows.column_names)
 

@@ -34,7 +34,7 @@ def _paths_of(table: exp.Table) -> list[str]:
     paths = [path for each in _conjuncts(where.this) for path in _named(each, names)] if where is not None else []
     if not paths:
         raise BadArguments(
-            "SELECT from system.zookeeper needs the paths to list in its WHERE: path = '/like/this' or path IN (…)"
+            "SELECT from system.zookeeper needs a path condition in WHERE: path = '/like/this' or path IN (…)"
         )
     return paths
 

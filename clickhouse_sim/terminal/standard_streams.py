@@ -25,4 +25,4 @@ def refuse_closed_output() -> None:
 
 def _refuse_closed(stream: object, name: str) -> None:
     if stream is None:
-        raise OSError(errno.EBADF, f"{name} is closed; give it a file, a pipe or /dev/null")
+        raise OSError(errno.EBADF, f"{name} is closed; redirect it to a file, a pipe or /dev/null")

@@ -114,7 +114,7 @@ class AsyncInserts:
             async with asyncio.timeout(seconds):
                 return await shielded(answer)
         except TimeoutError:
-            error = f"the rows still wait after {seconds} s (wait_for_async_insert_timeout); insert them again"
+            error = f"the rows are still queued after {seconds} s (wait_for_async_insert_timeout); retry the insert"
             return _without_answer(insert, deduplication, InsertStatus.UNKNOWN, error)
 
     async def flush(self, wanted: Callable[[Shape], bool] = lambda shape: True) -> None:
@@ -129,7 +129,7 @@ class AsyncInserts:
 
     def _add(self, database: str, table: str, options: InsertOptions, block: pa.Table) -> QueuedInsert:
         if not self._is_open:
-            raise Aborted("This server is starting or stopping and takes no asynchronous inserts: try again")
+            raise Aborted("This server is starting or stopping and does not accept asynchronous inserts: try again")
         self._came += 1
         shape = Shape(database, table, tuple(block.column_names), replace(options, insert_deduplication_token=""))
         insert = QueuedInsert(f"insert-{self._came}", self._clock.now(), options.insert_deduplication_token, block)
@@ -172,7 +172,9 @@ class AsyncInserts:
 def _outcome_of(flush: asyncio.Task[BlockOutcome]) -> BlockOutcome | ClickHouseError:
     """What a flush has come to. One that was cut off, or failed in no way that is known, may have stored the rows."""
     if flush.cancelled():
-        return UnknownStatusOfInsert("The insert was cut off, so the rows may be stored or not: insert them again")
+        return UnknownStatusOfInsert(
+            "The insert was interrupted, so the rows may or may not be stored: retry the insert"
+        )
     problem = flush.exception()
     if problem is None:
         return flush.result()
@@ -181,7 +183,7 @@ def _outcome_of(flush: asyncio.Task[BlockOutcome]) -> BlockOutcome | ClickHouseE
     message = "An asynchronous insert failed unexpectedly"
     flush.get_loop().call_exception_handler({"message": message, "exception": problem, "task": flush})
     return UnknownStatusOfInsert(
-        f"{message}, so the rows may be stored or not: {type(problem).__name__}: {problem}. Insert them again"
+        f"{message}, so the rows may or may not be stored: {type(problem).__name__}: {problem}. Retry the insert"
     )
 
 

@@ -118,12 +118,12 @@ def _check_sanity(state: TableState, registered: list[PartName], unexpected: Ite
         return
     missing = [name for name in registered if state.store.active_containing(name) is None]
     raise TooManyUnexpectedDataParts(
-        f"The local set of parts of table {state.full_name} doesn't look like the set of parts in ZooKeeper: "
-        f"{rows} rows of {all_rows} total rows in filesystem are suspicious. There are {len(suspicious)} unexpected "
-        f"parts with {rows} rows, {len(missing)} missing parts. More than replicated_max_ratio_of_wrong_parts = "
-        f"{ratio:g}: this may be the disk or the name of another replica. If it is not, and those parts may go to "
-        f"detached/, create the znode {state.znodes.force_restore_data}, or an empty file {FORCE_FILE} in the "
-        f"server's folder and restart it"
+        f"The local set of parts of table {state.full_name} doesn't look like the set of parts in ZooKeeper: {rows} "
+        f"rows of {all_rows} total rows in filesystem are suspicious. There are {len(suspicious)} unexpected parts "
+        f"with {rows} rows, {len(missing)} missing parts. This exceeds replicated_max_ratio_of_wrong_parts = "
+        f"{ratio:g}: the disk or the replica name may be wrong. To start anyway and move those parts to detached/, "
+        f"create the znode {state.znodes.force_restore_data}, or an empty file {FORCE_FILE} in the server's "
+        "directory and restart it"
     )
 
 

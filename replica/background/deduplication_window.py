@@ -101,7 +101,7 @@ class DeduplicationWindow:
             del self._known[each.name]  # another replica was quicker, or wrote it: the next look will tell
             return False
         except RequestRefused as problem:
-            log.warning("%s: cannot forget a deduplication id: %s", self._state.full_name, problem)
+            log.warning("%s: cannot evict a deduplication id: %s", self._state.full_name, problem)
             return False
         del self._known[each.name]
         return True

@@ -78,7 +78,7 @@ def plan_trimming(
     if not victims:
         return None
     if len(behind) == sum(not reader.is_lost for reader in readers):
-        raise AllReplicasLost("All replicas are behind the log that is kept, or lost: no log entry is removed")
+        raise AllReplicasLost("All replicas are lost or behind the retained log, so the log is not trimmed")
     lost = [reader for reader in readers if reader.is_lost and not reader.is_active]
     return Trimming(victims, _host_versions(behind), _host_versions(lost))
 
@@ -157,7 +157,9 @@ async def _mark_lost(session: ServerSession, table: TableZnodes, host_versions: 
             await session.multi([Check(znodes.host, version), Set(znodes.is_lost, b"1")])
         except MultiFailed as failure:
             if isinstance(failure.error, BadVersion):
-                raise ReplicaStatusChanged(f"Replica {znodes.root} became active: it is not lost") from failure
+                raise ReplicaStatusChanged(
+                    f"Replica {znodes.root} became active, so it was not marked lost"
+                ) from failure
             raise failure.error from failure
         log.warning("replica %s has missed too much of the log and is marked lost", znodes.root)
 

@@ -70,8 +70,8 @@ async def _most_advanced(session: ServerSession, znodes: ReplicaZnodes) -> Repli
             best, least = candidate, to_do
     if best is None:
         raise AllReplicasLost(
-            f"All replicas of {table.root} are lost: there is none to clone. Choose the one with the best "
-            f"data and set its znode is_lost to 0, as {znodes.is_lost}: the others will become copies of it"
+            f"All replicas of {table.root} are lost, so there is none to clone. Choose the one with the best data "
+            f"and set its is_lost znode (such as {znodes.is_lost}) to 0; the others will clone it"
         )
     return best
 

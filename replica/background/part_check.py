@@ -93,7 +93,7 @@ async def _unexpected(state: TableState, part: StoredPart) -> float | None:
     age = state.now() - part.modification_time
     if age < YOUNG_PART_SECONDS:
         return min(YOUNG_PART_SECONDS, YOUNG_PART_SECONDS - age)  # longer only says that the clock was set back
-    log.warning("%s: part %s is here but not registered, detaching it", state.full_name, part.name)
+    log.warning("%s: part %s is on the disk but not registered, detaching it", state.full_name, part.name)
     await state.store.detach(part, "unexpected")
     return None
 
@@ -128,7 +128,7 @@ async def _search(state: TableState, session: ServerSession, puller: Puller, nam
     has_piece = False
     for replica, parts in await _parts_of_replicas(state, session):
         if any(each.contains(name) for each in parts):
-            log.info("%s: missing part %s is to be had from replica %s", state.full_name, name, replica)
+            log.info("%s: missing part %s is available from replica %s", state.full_name, name, replica)
             return
         has_piece = has_piece or any(name.contains(each) for each in parts)
     making = _entry_making(state, name)
@@ -138,7 +138,7 @@ async def _search(state: TableState, session: ServerSession, puller: Puller, nam
                 state.check_part(source)
         return
     if has_piece:
-        log.info("%s: waiting until missing part %s is made of the parts that it covers", state.full_name, name)
+        log.info("%s: waiting for missing part %s to be merged from the parts that it covers", state.full_name, name)
         return
     if await replace_by_empty_part(state, session, puller, name):
         await state.note_progress()

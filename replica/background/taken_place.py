@@ -24,13 +24,13 @@ class TakenPlace:
         if owner != self._owner:
             self._owner, self._seen_since = owner, now
         left = self._seen_since + timeout_seconds - now
-        appears = f"Replica {self._znodes.root} appears to be already active: session {owner:#x} holds its place"
+        appears = f"Replica {self._znodes.root} appears to be already active: session {owner:#x} holds is_active"
         if left > 0:
             return (
-                f"{appears}. If that is of a server that was killed, it ends within {math.ceil(left)} s and this one "
-                f"starts then; if another server runs under the same name, stop one of them"
+                f"{appears}. If the server was killed, its session expires within {math.ceil(left)} s and this "
+                "replica then starts; if another server runs under the same name, stop one of them"
             )
         return (
-            f"{appears}, for {math.floor(now - self._seen_since)} s now, which is longer than a session outlives its "
-            f"server ({timeout_seconds:g} s): another server runs under the same name, stop one of them"
+            f"{appears} after {math.floor(now - self._seen_since)} s, longer than the session timeout "
+            f"({timeout_seconds:g} s): another server runs under the same name, stop one of them"
         )

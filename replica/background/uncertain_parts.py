@@ -43,4 +43,4 @@ async def _put_away(state: TableState, part: StoredPart, only_copy: bool) -> Non
         else:
             await state.store.delete(part)
     except OSError as problem:
-        log.error("%s: cannot put part %s away: %s", state.full_name, part.name, problem)
+        log.error("%s: cannot discard part %s: %s", state.full_name, part.name, problem)

@@ -148,9 +148,9 @@ class DeduplicationInfo:
         """
         if not self.describes_block:
             raise NotImplementedInModel(
-                f"Cannot filter {len(offsets)} of {len(self.tokens)} deduplicated blocks of the insert: they have "
-                f"{self.rows} rows, and the block {self.block.num_rows}, because a view that changes the number of "
-                "rows was passed on the way. Only the whole insert can be deduplicated here"
+                f"Cannot filter {len(offsets)} of {len(self.tokens)} deduplicated blocks of the insert: a view "
+                f"changed the number of rows from {self.rows} to {self.block.num_rows}. Only the whole insert can "
+                "be deduplicated here"
             )
         kept = [offset for offset in range(len(self.tokens)) if offset not in offsets]
         tokens = [self.tokens[offset] for offset in kept]

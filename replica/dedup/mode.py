@@ -64,9 +64,9 @@ def _of_select(options: InsertOptions) -> Deduplication:
         case DeduplicateInsertSelect.FORCE_ENABLE:
             if not stable:
                 raise DeduplicationIsNotPossible(
-                    f"{setting}, but the SELECT may give other rows when it runs again: add ORDER BY ALL or an "
+                    f"{setting}, but the SELECT may return different rows on a retry: add ORDER BY ALL or an "
                     "insert_deduplication_token, or set deduplicate_insert_select to enable_when_possible, which "
-                    "does without deduplication then"
+                    "skips deduplication in this case"
                 )
             return Deduplication(True, setting)
         case DeduplicateInsertSelect.ENABLE_WHEN_POSSIBLE if not stable:

@@ -75,7 +75,9 @@ class ReplicatedTable:
         """Make or join the table in the coordination service. Raises as `create_or_join`; may be repeated."""
         session = self.state.server.sessions.current
         if session is None:
-            raise CoordinatorUnreachable(self.state.server.sessions.last_error or "this server has no session now")
+            raise CoordinatorUnreachable(
+                self.state.server.sessions.last_error or "this server has no session with the coordinator"
+            )
         await create_or_join(session, self.state.znodes, self.state.structure, self.creator_info)
 
     async def load(self) -> None:
@@ -182,7 +184,7 @@ class ReplicatedTable:
         except TimeoutError:
             raise TimeoutExceeded(
                 f"{self.state.full_name} is registered again, but not all of its parts are attached after "
-                f"{seconds:g} s; this goes on in the background. {self.state.readonly_reason}".rstrip()
+                f"{seconds:g} s; this continues in the background. {self.state.readonly_reason}".rstrip()
             ) from None
 
     @contextlib.contextmanager
@@ -190,7 +192,7 @@ class ReplicatedTable:
         try:
             yield
         except CoordinationError as problem:
-            raise KeeperException(f"{what} of {self.state.full_name} did not get to its end: {problem}") from problem
+            raise KeeperException(f"{what} of {self.state.full_name} did not finish: {problem}") from problem
 
     async def _wait_for(self, parts: list[PartName]) -> None:
         queue = self.state.queue

@@ -64,18 +64,18 @@ class Views:
         if isinstance(definition, CreateAlias):
             return self._checked_alias(definition)
         if self._engine is None:
-            raise SupportIsDisabled("This server has no query engine, and no materialized views without one")
+            raise SupportIsDisabled("This server has no query engine, which materialized views require")
         source = (definition.source_database, definition.source_table)
         source_schema = self.storage(source).state.structure.schema
         if isinstance(self.get(source), CreateView):
             raise NotImplementedInModel(
-                f"{'.'.join(source)} is a view, and nothing is inserted into it: read its target, "
+                f"{'.'.join(source)} is a view and receives no inserts: select from its target, "
                 f"{self.storage(source).state.full_name}"
             )
         target_name = (definition.target_database, definition.target_table)
         if isinstance(self.get(target_name), CreateView):
             raise NotImplementedInModel(
-                f"{'.'.join(target_name)} is a view: name its target, {self.storage(target_name).state.full_name}"
+                f"{'.'.join(target_name)} is a view: use its target, {self.storage(target_name).state.full_name}"
             )
         target = self.storage(target_name).state.structure.schema
         empty = source_schema.arrow_schema.empty_table()
@@ -84,7 +84,7 @@ class Views:
             if name not in target:
                 raise ThereIsNoColumn(
                     f"SELECT query outputs column with name {name!r}, which is not found in the target table "
-                    f"{'.'.join(target_name)}.{did_you_mean(name, target.names)} Use AS to give it the name of one"
+                    f"{'.'.join(target_name)}.{did_you_mean(name, target.names)} Use AS to match a target column"
                 )
         conform(_one_empty_chunk(selected.schema), target)
         columns = tuple(ColumnDefinition(name, target.column(name).type.text) for name in selected.column_names)
@@ -98,7 +98,7 @@ class Views:
             case CreateAlias():
                 raise BadArguments(f"Alias table cannot refer to another Alias table, and {'.'.join(target)} is one")
             case CreateView():
-                raise NotImplementedInModel(f"{'.'.join(target)} is a view: an Alias of the model is one of a table")
+                raise NotImplementedInModel(f"{'.'.join(target)} is a view, but an Alias must refer to a table")
         return definition
 
     # --- what a name stands for --------------------------------------------------------------------------------
@@ -139,7 +139,7 @@ class Views:
         except UnknownTable:
             of = f"view {view.database}.{view.table}"
             if isinstance(alias := self.get(name), CreateAlias):
-                of = f"alias {'.'.join(name)}, and so of {of}"
+                of = f"alias {'.'.join(name)}, used by {of},"
                 name = (alias.target_database, alias.target_table)
             raise UnknownTable(
                 f"Target table {'.'.join(name)} of {of} does not exist: create it, or drop the view"
@@ -187,7 +187,7 @@ class Views:
 
     def _passage(self, view: CreateView, source: Name) -> Passage:
         if self._engine is None:
-            raise SupportIsDisabled("This server has no query engine, and no materialized views without one")
+            raise SupportIsDisabled("This server has no query engine, which materialized views require")
         return Passage(
             self._engine,
             f"{view.database}.{view.table}",

@@ -67,7 +67,7 @@ def type_of_divide(left: DataType, right: DataType) -> DataType:
 def type_of_modulo(left: DataType, right: DataType) -> DataType:
     """Of `%`: the width of the right side, or twice that and signed if the left side is signed."""
     if left.kind in _MOMENTS and _is_number(right):
-        raise NotImplementedInModel(f"The model has no remainder of a {left}: take that of a number.")
+        raise NotImplementedInModel(f"The % operator is not supported for {left}: use a number.")
     _require_numbers("modulo", left, right)
     if Kind.FLOAT in (left.kind, right.kind):
         return _FLOAT64
@@ -101,7 +101,7 @@ def _type_of_sum(function: str, left: DataType, right: DataType, signed: bool) -
 def _moved(function: str, moment: DataType, amount: DataType) -> DataType:
     if amount.kind is Kind.FLOAT:
         raise NotImplementedInModel(
-            f"The model moves a {moment} by whole numbers only, not by {amount} ({function})."
+            f"Only integers can be added to or subtracted from a {moment}, not {amount} ({function})."
         )
     return moment
 
@@ -141,7 +141,7 @@ def evaluate_sum(operation: Callable[..., np.ndarray]) -> Callable[[tuple[Vector
 def _refuse_beyond_int64(amount: Vector) -> None:
     beyond = amount.values > np.iinfo(np.int64).max
     if np.any(beyond if amount.nulls is None else beyond & ~amount.nulls):
-        raise DecimalOverflow(f"Numeric overflow: no moment can be moved by more than {np.iinfo(np.int64).max}.")
+        raise DecimalOverflow(f"Numeric overflow: a date or time offset cannot exceed {np.iinfo(np.int64).max}.")
 
 
 def evaluate_modulo(arguments: tuple[Vector, ...], result: DataType) -> Vector:

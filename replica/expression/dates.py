@@ -86,7 +86,7 @@ def type_of_date(argument: DataType) -> DataType:
     """Of toDate: Date."""
     if argument.kind not in (*_MOMENTS, Kind.STRING):
         raise IllegalTypeOfArgument(
-            f"Illegal type {argument} of argument of function toDate. In the model: Date, DateTime or String."
+            f"Illegal type {argument} of argument of function toDate. Supported types: Date, DateTime or String."
         )
     return _DATE
 

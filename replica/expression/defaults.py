@@ -63,7 +63,7 @@ def _in_order_of_need(expressions: dict[str, Expression | None]) -> list[str]:
     while waiting:
         ready = [name for name in waiting if not _needs(expressions[name]) & set(waiting)]
         if not ready:
-            raise CyclicAliases(f"The DEFAULT expressions of the columns {', '.join(waiting)} need each other.")
+            raise CyclicAliases(f"The DEFAULT expressions of the columns {', '.join(waiting)} depend on each other.")
         ordered += ready
         waiting = [name for name in waiting if name not in ready]
     return ordered

@@ -45,7 +45,7 @@ class Function:
             return NULL_TYPE
         for argument in arguments:
             if argument.kind not in _COMPUTED and argument.kind not in self.also:
-                raise NotImplementedInModel(f"The model has no function {self.name} of {argument.with_article}.")
+                raise NotImplementedInModel(f"Function {self.name} is not supported for {argument.with_article}.")
         plain = self.result(*(argument.with_nullable(False) for argument in arguments))
         return plain.with_nullable(any(argument.nullable for argument in arguments))
 
@@ -82,6 +82,6 @@ def function_named(name: str) -> Function:
         return _FUNCTIONS[name]
     except KeyError:
         raise UnknownFunction(
-            f"The model has no function {name}.{did_you_mean(name, _FUNCTIONS)}"
-            f" It has {', '.join(_FUNCTIONS)}, tuple."
+            f"Unknown function {name}.{did_you_mean(name, _FUNCTIONS)} Supported functions: "
+            f"{', '.join(_FUNCTIONS)}, tuple."
         ) from None

@@ -74,7 +74,9 @@ def compile_partition_key(
             raise BadArguments(f"Floating point partition key is not supported: {expression.text}.")
         if expression.type.kind is Kind.IPV4 and (expression.type.nullable or expression.of_dictionary):
             # ClickHouse's ids have quotes and dots then: '1.2.3.4'.
-            raise NotImplementedInModel(f"The model has no partitions by {expression.full_type}: {expression.text}.")
+            raise NotImplementedInModel(
+                f"Partitioning by {expression.full_type} is not supported: {expression.text}."
+            )
     return key
 
 

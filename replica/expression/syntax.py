@@ -192,8 +192,8 @@ def _constant(parsed: exp.Expr) -> int | float | str | bool | None:
     if isinstance(parsed, exp.Literal):
         return str(parsed.this) if parsed.is_string else _number(parsed.this)
     raise NotImplementedInModel(
-        f"{parsed.sql(dialect='clickhouse')!r} ({parsed.key}) is no expression that the model has: it has columns,"
-        f" numbers, strings, NULL, true and false, the operators {' '.join(_SYMBOLS.values())}, and functions."
+        f"{parsed.sql(dialect='clickhouse')!r} ({parsed.key}) is not a supported expression. Use columns, numbers, "
+        f"strings, NULL, true and false, the operators {' '.join(_SYMBOLS.values())}, and functions."
     )
 
 

@@ -217,7 +217,7 @@ class PartCommit(PieceCommit):
         """
         if known := await self._look(session):
             return await self._without(known)
-        raise _TryAgain("a deduplication id of the block was there, and gone when it was read")
+        raise _TryAgain("a conflicting deduplication id was removed before it could be read")
 
     # --- the ends --------------------------------------------------------------------------------------------
 
@@ -267,7 +267,7 @@ class PartCommit(PieceCommit):
                     return f"Unknown quorum status: {reason}. Insert the same block again"
         except (ClickHouseError, SessionLost) as problem:  # the table may be restarting, or be dropped
             return (
-                f"Whether a duplicate waits for its quorum could not be seen: {problem}. Insert the same block again"
+                f"Cannot check whether the original part reached its quorum: {problem}. Insert the same block again"
             )
         return ""
 
@@ -277,5 +277,6 @@ class PartCommit(PieceCommit):
         return self._outcome(
             InsertStatus.UNKNOWN,
             part_name=str(part.name),
-            error="the session was lost during the commit and no later one answered; insert the same block again",
+            error="the session was lost during the commit and the result could not be checked; insert the same "
+            "block again",
         )

@@ -58,7 +58,7 @@ class LocalCommit(PieceCommit):
             return self._outcome(
                 InsertStatus.UNKNOWN,
                 part_name=str(name),
-                error=f"the part is there, but its deduplication id could not be written: {problem}; insert the same "
-                "block again",
+                error=f"the part was stored, but its deduplication id could not be written: {problem}; insert "
+                "the same block again",
             )
         return self._outcome(InsertStatus.STORED, part_name=str(name))

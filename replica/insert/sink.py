@@ -144,7 +144,7 @@ async def push_to_views(
     computations = outcome.data_hash_computations
     for dependent in dependents:
         if dependent.views[:-1] in ends:
-            error = "not tried, because the table before it does not have the rows for certain"
+            error = "skipped because the upstream table may not have the rows"
             view = ViewOutcome(dependent.views, dependent.state.full_name, error=error)
         else:
             info = dependent.info(source)
@@ -192,7 +192,7 @@ async def _store(
     for piece, temporary in written:
         if _may_be_missing(outcomes):
             await table.store.discard(temporary)
-            outcomes.append(_not_stored(piece, "not tried, because an earlier partition of the same block failed"))
+            outcomes.append(_not_stored(piece, "skipped because an earlier partition of the same block failed"))
         else:
             commit = commit_of(table, piece, temporary, quorum)
             outcomes.append(await commit.run())
@@ -222,7 +222,7 @@ def tell_part_log(table: StoredTable, commit: PieceCommit, outcome: PartOutcome,
     piece = commit.piece
     error, exception = {
         InsertStatus.STORED: (0, ""),
-        InsertStatus.DUPLICATE: (InsertWasDeduplicated.code, f"Its rows are in part {outcome.part_name} already"),
+        InsertStatus.DUPLICATE: (InsertWasDeduplicated.code, f"Its rows are already in part {outcome.part_name}"),
         InsertStatus.NOT_STORED: (commit.error_code, outcome.error),
         InsertStatus.UNKNOWN: (UnknownStatusOfInsert.code, outcome.error),
     }[outcome.status]

@@ -36,4 +36,4 @@ def commit_of(
             return PartCommit(table, piece, temporary, quorum)
         case PlainState():
             return LocalCommit(table, piece, temporary)
-    raise LogicalError(f"Nothing can be inserted into {table.full_name}")
+    raise LogicalError(f"Cannot insert into {table.full_name}")

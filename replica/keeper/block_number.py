@@ -51,8 +51,8 @@ class BlockNumberLock:
         if self.number < HIGH_BLOCK_NUMBER:
             return ""
         return (
-            f"block number {self.number} is near the last one, {LAST_BLOCK_NUMBER}: before it comes, move the "
-            f"partition to a new table ({self.path.rpartition('/')[0]})"
+            f"block number {self.number} is near the maximum, {LAST_BLOCK_NUMBER}: move the partition to a new "
+            f"table ({self.path.rpartition('/')[0]})"
         )
 
     async def release(self) -> None:
@@ -62,7 +62,7 @@ class BlockNumberLock:
         except NoNode:
             pass  # a commit or a DROP PARTITION has taken it away
         except CoordinationError as problem:
-            log.info("the lock of block number %d goes with its session: %s", self.number, problem)
+            log.info("the lock on block number %d will be released when its session ends: %s", self.number, problem)
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,8 +141,8 @@ class BlockNumbers:
         if lock.number > LAST_BLOCK_NUMBER:
             await lock.release()
             raise UnexpectedNodeInZooKeeper(
-                f"{path} is past {LAST_BLOCK_NUMBER}, the last block number that a partition can have: it takes no "
-                "more inserts. Move it to a new table"
+                f"{path} exceeds the maximum block number, {LAST_BLOCK_NUMBER}, so the partition accepts no more "
+                "inserts. Move it to a new table"
             )
         if lock.warning:
             log.warning("%s", lock.warning)

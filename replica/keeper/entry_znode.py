@@ -19,15 +19,15 @@ def read_entry(path: str, data: bytes, stat: Stat, settings: MergeTreeSettings) 
         return LogEntry.from_znode(data, stat, newest)
     except UnknownFormatVersion as problem:
         raise UnknownFormatVersion(
-            f"{_refusal(path, problem)}. This replica reads versions up to {newest}: upgrade it (or raise "
-            "max_log_entry_format_version, if that is what holds it), else correct or remove the znode"
+            f"{_refusal(path, problem)}. This replica reads versions up to {newest}: upgrade it, raise "
+            "max_log_entry_format_version, or correct or remove the znode"
         ) from problem
     except ClickHouseError as problem:
         raise type(problem)(f"{_refusal(path, problem)}. Correct or remove the znode") from problem
 
 
 def _refusal(path: str, problem: ClickHouseError) -> str:
-    return f"Cannot read the log entry in {path}, and take none behind it: {problem.message}"
+    return f"Cannot read the log entry in {path}, so later entries are blocked: {problem.message}"
 
 
 def entry_bytes(entry: LogEntry, settings: MergeTreeSettings) -> bytes:
@@ -35,7 +35,7 @@ def entry_bytes(entry: LogEntry, settings: MergeTreeSettings) -> bytes:
     needed, newest = entry.written_format_version, settings.max_log_entry_format_version
     if needed > newest:
         raise SupportIsDisabled(
-            f"An entry of type {entry.type} like this one needs log entry format version {needed}, and this replica "
-            f"writes versions up to {newest}: raise max_log_entry_format_version once every replica can read {needed}"
+            f"This entry of type {entry.type} needs log entry format version {needed}, and this replica writes "
+            f"versions up to {newest}: raise max_log_entry_format_version once every replica can read {needed}"
         )
     return entry.to_text().encode()

@@ -133,8 +133,8 @@ class ServerSession:
             if failure.index == len(operations):
                 await self._session.close()
                 if isinstance(failure.error, NoNode):
-                    raise SessionLost(f"{failure.error} was removed, which every session needs") from failure
-                raise SessionLost("this server has a later session") from failure
+                    raise SessionLost(f"{failure.error} was removed, but every session requires it") from failure
+                raise SessionLost("this server has a newer session") from failure
             raise
         return results[:-1]
 
@@ -205,10 +205,10 @@ class SessionKeeper:
                     continue
                 self.last_error = ""
                 self._told = None
-                log.info("session %#x is there", self._session.session_id)
+                log.info("session %#x established", self._session.session_id)
                 self._arrived.set()
                 await self._session.wait_dead()
-                log.warning("session %#x is lost", self._session.session_id)
+                log.warning("session %#x lost", self._session.session_id)
         finally:
             if self._session is not None:
                 await self._session.close()
@@ -218,4 +218,4 @@ class SessionKeeper:
         now = asyncio.get_running_loop().time()
         if self._told is None or self._told[0] != self.last_error or now - self._told[1] >= _TELL_AGAIN_SECONDS:
             self._told = (self.last_error, now)
-            log.warning("no session with the coordination service yet, trying again: %s", self.last_error)
+            log.warning("cannot connect to the coordinator, retrying: %s", self.last_error)

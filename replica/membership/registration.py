@@ -55,7 +55,7 @@ async def create_or_join(
             if not isinstance(failure.error, NodeExists):
                 raise failure.error from failure
     raise ReplicaAlreadyExists(
-        f"Something at {table.root} keeps this table from being made: look with `chsim znodes`"
+        f"Existing znodes at {table.root} prevent creating this table: inspect them with `chsim znodes`"
     )
 
 
@@ -93,9 +93,9 @@ async def _adopt(session: ServerSession, znodes: ReplicaZnodes, contents: Replic
     for (name, value), answer in zip(expected, found, strict=True):
         if answer is None or answer[1].num_children or not _is_pristine(name, answer[0].decode(), value):
             raise ReplicaAlreadyExists(
-                f"Replica {znodes.root} exists already (its {name} is in use). Each server needs a name of its own,"
-                f" as '{{replica}}' gives it; if this is one that has lost its disk, first let another replica"
-                f" SYSTEM DROP REPLICA '{znodes.name}' FROM TABLE …"
+                f"Replica {znodes.root} already exists (its {name} is in use). Each server needs a unique name, "
+                "such as '{replica}'. If this server lost its disk, first run on another replica: SYSTEM DROP "
+                f"REPLICA '{znodes.name}' FROM TABLE …"
             )
 
 

@@ -41,7 +41,7 @@ async def check_registered(session: ServerSession, znodes: ReplicaZnodes, full_n
         table = await session.exists(znodes.table.root)
         gone = f"the znodes of replica {znodes.name}" if table is not None else "the znodes of the table"
         raise TableIsReadOnly(
-            f"{gone} are gone from {znodes.table.root}: SYSTEM RESTORE REPLICA {full_name} makes them again"
+            f"{gone} are gone from {znodes.table.root}: run SYSTEM RESTORE REPLICA {full_name} to recreate them"
         )
 
 
@@ -49,7 +49,7 @@ async def check_restorable(state: TableState) -> None:
     """Raises BadArguments when there is nothing to restore, KeeperException when nobody can tell."""
     session = state.server.sessions.current
     if session is None:
-        reason = state.server.sessions.last_error or "this server has no session now"
+        reason = state.server.sessions.last_error or "this server has no session with the coordinator"
         raise KeeperException(f"{state.full_name} cannot be restored: {reason}")
     if not state.is_readonly:
         raise BadArguments(f"Replica must be readonly to be restored, and {state.znodes.root} is active")
@@ -95,7 +95,7 @@ async def attach_restored_parts(state: TableState, session: ServerSession) -> No
             state.restored.set()
             return
         except (ClickHouseError, CoordinationError, OSError) as problem:
-            log.warning("%s: not all parts are attached again: %s", state.full_name, problem)
+            log.warning("%s: some parts were not reattached: %s", state.full_name, problem)
             await asyncio.sleep(_RETRY_SECONDS)
 
 

@@ -52,15 +52,15 @@ async def drop_other_replica(state: TableState, name: str) -> None:
     """
     session, table = state.writable_session(), state.znodes.table
     if name == state.znodes.name:
-        raise BadArguments(f"{name} is the replica that is asked: it goes with DROP TABLE {state.full_name}")
+        raise BadArguments(f"Cannot drop the local replica {name}: use DROP TABLE {state.full_name}")
     names = await session.children(table.replicas)
     if name not in names:
-        raise BadArguments(f"{table.root} has no replica {name!r}, but {', '.join(names)}")
+        raise BadArguments(f"{table.root} has no replica {name!r}; its replicas are {', '.join(names)}")
     replica = table.replica(name)
     if await session.exists(replica.is_active) is not None:
         raise TableWasNotDropped(
-            f"Replica {name} of {state.full_name} is active and stays: drop the table on its own server instead. "
-            "If that has died, its session ends within the session timeout"
+            f"Cannot drop replica {name} of {state.full_name} because it is active: drop the table on that server "
+            "instead. If the server has crashed, retry after the session timeout"
         )
     await unregister_replica(session, replica)
 
@@ -133,7 +133,7 @@ async def _delete_at_once(session: ServerSession, paths: Sequence[str]) -> None:
     try:
         await session.multi_checked(_deletes(paths))
     except MultiFailed as failure:
-        log.info("%s cannot be removed together: %s", ", ".join(paths[:3]), failure)
+        log.info("%s cannot be removed in one transaction: %s", ", ".join(paths[:3]), failure)
         for path in paths:
             with contextlib.suppress(NotEmpty):
                 await _delete(session, path)

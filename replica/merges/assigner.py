@@ -153,7 +153,7 @@ class MergeAssigner:
         znodes = self._state.znodes
         registered = await self._session.get_many([znodes.part(str(name)) for name in sources])
         if None in registered:
-            return Assignment.RETRY, "a source part is not registered any more"
+            return Assignment.RETRY, "a source part is no longer registered"
         entry = LogEntry(
             type=EntryType.MERGE_PARTS,
             create_time=int(self._state.now()),
@@ -170,7 +170,7 @@ class MergeAssigner:
             await self._session.multi_checked([create, Set(znodes.table.log, b"", log_version)])
         except MultiFailed as failure:
             if isinstance(failure.error, BadVersion):
-                return Assignment.RETRY, "the log moved on"
+                return Assignment.RETRY, "the log changed"
             raise failure.error from failure
         assert entry.new_part is not None
         return Assignment.CREATED, entry.new_part

@@ -40,7 +40,7 @@ def by_itself(table: StoredTable, max_bytes: int) -> Choice:
     """What is worth merging though nobody asks."""
     return lambda predicate: (
         select_merge(ranges(parts_to_merge(table), predicate), max_bytes, table.structure.settings)
-        or "nothing is worth it"
+        or "no merge is worthwhile"
     )
 
 
@@ -54,4 +54,4 @@ def _best(table: StoredTable, predicate: MergePredicate) -> Sequence[PartToMerge
     settings = table.structure.settings
     max_bytes = settings.max_bytes_to_merge_at_max_space_in_pool
     found = select_merge(ranges(parts_to_merge(table), predicate), max_bytes, settings, aggressive=True)
-    return found or "no two neighbouring parts may be merged now"
+    return found or "no adjacent parts can be merged now"

@@ -23,6 +23,7 @@ from replica.expression.compile import Expression, compile_node
 from replica.expression.key import Key, compile_partition_key
 from replica.expression.syntax import Node, parse_list
 from replica.metadata.partition_id import UNPARTITIONED, partition_id
+from replica.protocol.plurals import counted
 from replica.schema.conform import conform
 from replica.schema.memory import is_numeric, null_map, stored_values
 from replica.schema.table import Column, TableSchema
@@ -102,7 +103,8 @@ class PartitionKey:
         expressions = self.key.expressions
         if len(constants) != len(expressions):
             raise BadArguments(
-                f"PARTITION {text} has {len(constants)} values, the key ({self.text}) {len(expressions)}."
+                f"PARTITION {text} has {counted(len(constants), 'value')}, but the key ({self.text}) has "
+                f"{len(expressions)}."
             )
         if not expressions:
             return UNPARTITIONED
@@ -115,9 +117,7 @@ class PartitionKey:
             block = conform(pa.table(values), schema)
         except _NO_VALUE as problem:
             types = ", ".join(str(expression.full_type) for expression in expressions)
-            raise type(problem)(
-                f"PARTITION {text} is no value of the key ({self.text}), which is of {types}."
-            ) from None
+            raise type(problem)(f"PARTITION {text} does not match the key ({self.text}) of type {types}.") from None
         ((partition, _),) = PartitionKey.compile(", ".join(names), schema).split(block)
         return partition
 
@@ -125,7 +125,7 @@ class PartitionKey:
 def _constant(node: Node, schema: TableSchema) -> pa.Array:
     expression = compile_node(node, schema)
     if not expression.constant:
-        raise BadArguments(f"PARTITION takes constants, and {expression.text} is none.")
+        raise BadArguments(f"PARTITION requires constants, but {expression.text} is not constant.")
     return expression.evaluate(pa.table({"": [None]}))
 
 

@@ -38,7 +38,7 @@ _DECIMALS = {4: b"\x13", 8: b"\x14", 16: b"\x15", 32: b"\x17"}
 def check_partition_id(text: str) -> str:
     """The text, if it can be a partition id at all; BadArguments if not. Ids from outside become names of files."""
     if not _ID.fullmatch(text):
-        raise BadArguments(f"{text!r} is not a partition id: those have only digits, ASCII letters and hyphens.")
+        raise BadArguments(f"{text!r} is not a partition id: use only digits, ASCII letters and hyphens.")
     return text
 
 
@@ -108,7 +108,7 @@ def _tagged(data_type: DataType, value: pa.Array) -> bytes:
             + struct.pack("<Q", len(keys))
             + b"".join(_TUPLE + _all_tagged(list(zip(data_type.nested, pair, strict=True))) for pair in pairs)
         )
-    raise NotImplementedInModel(f"The model has no partitions by {data_type}.")
+    raise NotImplementedInModel(f"Partitioning by {data_type} is not supported.")
 
 
 def _all_tagged(values: list[tuple[DataType, pa.Array]]) -> bytes:

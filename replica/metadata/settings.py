@@ -35,7 +35,9 @@ class Setting:
         """Raises BadArguments for text that is no number within the setting's limits, or none of its names."""
         if isinstance(self.default, DeduplicationVersion):
             if text not in list(DeduplicationVersion):
-                raise BadArguments(f"Setting {self.name} is one of {', '.join(DeduplicationVersion)}, not {text!r}")
+                raise BadArguments(
+                    f"Setting {self.name} must be one of {', '.join(DeduplicationVersion)}, not {text!r}"
+                )
             return DeduplicationVersion(text)
         if isinstance(self.default, float):
             if not _RATIO.fullmatch(text):
@@ -85,28 +87,26 @@ class MergeTreeSettings:
     ratio and `insert_deduplication_version`, which is a setting of the server there."""
 
     index_granularity: int = _setting(
-        8192, "stands in the `metadata` znode, where replicas must agree on it", least=1, readonly=True
+        8192, "Stored in the `metadata` znode; must be the same on all replicas", least=1, readonly=True
     )
-    fsync_after_insert: int = _switch(1, "parts are durable before they count")
-    replicated_deduplication_window: int = _setting(10000, "so many block ids are kept; 0: no deduplication")
-    replicated_deduplication_window_seconds: int = _setting(
-        3600, "and no block id that is so much older than the newest"
-    )
+    fsync_after_insert: int = _switch(1, "Sync a part to disk before it becomes active")
+    replicated_deduplication_window: int = _setting(10000, "Number of block ids to keep; 0 disables deduplication")
+    replicated_deduplication_window_seconds: int = _setting(3600, "Maximum age of a block id, relative to the newest")
     non_replicated_deduplication_window: int = _setting(
-        0, "so many block ids are kept by a MergeTree table, in its own log; 0: no deduplication there"
+        0, "Number of block ids that a MergeTree table keeps in its local log; 0 disables deduplication"
     )
     replicated_deduplication_window_for_async_inserts: int = _setting(
-        10000, "so many ids stay in `async_blocks`, which only older versions of deduplication write"
+        10000, "Number of ids to keep in `async_blocks`, which only legacy deduplication writes"
     )
     replicated_deduplication_window_seconds_for_async_inserts: int = _setting(
-        604_800, "and no id that is so much older than the newest there"
+        604_800, "Maximum age of an id in `async_blocks`, relative to the newest"
     )
     insert_deduplication_version: DeduplicationVersion = field(
         default=DeduplicationVersion.NEW_UNIFIED_HASH,
         metadata={
             "default": DeduplicationVersion.NEW_UNIFIED_HASH,
-            "description": "which ids are checked and written: `old_separate_hashes` those in `blocks` and "
-            "`async_blocks`, `new_unified_hash` those in `deduplication_hashes`, `compatible_double_hashes` both",
+            "description": "Where ids are checked and written: `old_separate_hashes` uses `blocks` and "
+            "`async_blocks`, `new_unified_hash` uses `deduplication_hashes`, `compatible_double_hashes` uses both",
             "type": "InsertDeduplicationVersions",
             "least": 0,
             "most": 0,
@@ -115,80 +115,81 @@ class MergeTreeSettings:
         },
     )
     max_replicated_logs_to_keep: int = _setting(
-        1000, "an inactive replica that is further behind is marked lost", type="NonZeroUInt64", least=1
+        1000,
+        "An inactive replica more than this many log entries behind is marked lost",
+        type="NonZeroUInt64",
+        least=1,
     )
-    min_replicated_logs_to_keep: int = _setting(10, "so many log entries stay in any case")
-    old_parts_lifetime: int = _setting(
-        480, "seconds after which a part that another covers is deleted", type="Seconds"
-    )
-    cleanup_delay_period: int = _setting(30, "seconds between cleanups, at least")
-    max_cleanup_delay_period: int = _setting(300, "seconds between cleanups, at most")
-    cleanup_delay_period_random_add: int = _setting(10, "up to so many more seconds between cleanups, drawn")
+    min_replicated_logs_to_keep: int = _setting(10, "Minimum number of log entries to keep")
+    old_parts_lifetime: int = _setting(480, "Seconds before an outdated part is deleted", type="Seconds")
+    cleanup_delay_period: int = _setting(30, "Minimum seconds between cleanups")
+    max_cleanup_delay_period: int = _setting(300, "Maximum seconds between cleanups")
+    cleanup_delay_period_random_add: int = _setting(10, "Maximum random delay added between cleanups, in seconds")
     cleanup_thread_preferred_points_per_iteration: int = _setting(
-        150, "how much a cleanup should find to do; the delay follows it"
+        150, "Target amount of work per cleanup; the interval adapts to it"
     )
-    always_fetch_merged_part: int = _switch(0, "1: never merge, fetch what others merged")
+    always_fetch_merged_part: int = _switch(0, "If 1, fetch merged parts instead of merging locally")
     prefer_fetch_merged_part_time_threshold: int = _setting(
         3600,
-        "merges older than so many seconds, and as large as the next setting says, are fetched from others",
+        "Fetch the result of a merge older than this many seconds, if it also meets the size threshold",
         type="Seconds",
     )
     prefer_fetch_merged_part_size_threshold: int = _setting(
-        10 << 30, "merges of at least so many bytes, and as old as the setting before says, are fetched"
+        10 << 30, "Fetch the result of a merge of at least this many bytes, if it also meets the time threshold"
     )
-    max_replicated_merges_in_queue: int = _setting(1000, "with so many in its queue a replica assigns no more")
-    merge_selecting_sleep_ms: int = _setting(5000, "between looks for a merge, at least; new parts wake it")
-    max_merge_selecting_sleep_ms: int = _setting(60_000, "between looks for a merge, at most")
-    max_postpone_time_for_failed_replicated_fetches_ms: int = _setting(
-        60_000, "the longest wait before a failed fetch is tried again"
+    max_replicated_merges_in_queue: int = _setting(
+        1000, "A replica stops assigning merges when this many are in its queue"
     )
-    max_postpone_time_for_failed_replicated_merges_ms: int = _setting(
-        60_000, "the longest wait before a failed merge is tried again"
+    merge_selecting_sleep_ms: int = _setting(
+        5000, "Minimum interval between merge selections; a new part triggers one sooner"
     )
+    max_merge_selecting_sleep_ms: int = _setting(60_000, "Maximum interval between merge selections")
+    max_postpone_time_for_failed_replicated_fetches_ms: int = _setting(60_000, "Maximum backoff after a failed fetch")
+    max_postpone_time_for_failed_replicated_merges_ms: int = _setting(60_000, "Maximum backoff after a failed merge")
     max_postpone_time_for_failed_replicated_tasks_ms: int = _setting(
-        300_000, "the longest wait before any other failed entry is tried again"
+        300_000, "Maximum backoff after any other failed entry"
     )
     max_postpone_time_for_failed_mutations_ms: int = _setting(
-        300_000, "the same for mutations, which always fail: they are not in the model yet"
+        300_000, "Maximum backoff after a failed mutation; mutations are not supported and always fail"
     )
-    max_parts_to_merge_at_once: int = _setting(100, "sources of one merge, at most")
-    min_parts_to_merge_at_once: int = _setting(0, "sources of one merge, at least")
-    min_age_to_force_merge_seconds: int = _setting(0, "parts of that age merge whatever their sizes")
-    merge_selector_base: int = _setting(5, "how balanced a merge must be", type="Float")
-    merge_selector_window_size: int = _setting(1000, "only so many last parts of a partition are looked at")
+    max_parts_to_merge_at_once: int = _setting(100, "Maximum number of source parts in a merge")
+    min_parts_to_merge_at_once: int = _setting(0, "Minimum number of source parts in a merge")
+    min_age_to_force_merge_seconds: int = _setting(0, "Parts of this age are merged regardless of size")
+    merge_selector_base: int = _setting(5, "How balanced the part sizes of a merge must be", type="Float")
+    merge_selector_window_size: int = _setting(1000, "Number of newest parts per partition considered for a merge")
     merge_selector_enable_heuristic_to_remove_small_parts_at_right: int = _switch(
-        1, "a tiny last part waits for the next merge"
+        1, "Leave a very small last part for a later merge"
     )
     merge_selector_enable_heuristic_to_lower_max_parts_to_merge_at_once: int = _switch(
-        1, "the more parts, the smaller the merges"
+        1, "Merge fewer parts at once as the part count grows"
     )
     merge_selector_heuristic_to_lower_max_parts_to_merge_at_once_exponent: int = _setting(
-        5, "how fast merges get smaller with the number of parts", tier="Experimental"
+        5, "How quickly merges shrink as the part count grows", tier="Experimental"
     )
-    parts_to_throw_insert: int = _setting(3000, "with so many active parts in a partition no INSERT begins")
-    allow_nullable_key: int = _switch(0, "1: keys may be Nullable")
-    allow_floating_point_partition_key: int = _switch(0, "1: PARTITION BY may be a float")
+    parts_to_throw_insert: int = _setting(3000, "Reject inserts when a partition has this many active parts")
+    allow_nullable_key: int = _switch(0, "If 1, allow Nullable keys")
+    allow_floating_point_partition_key: int = _switch(0, "If 1, allow floating-point partition keys")
     number_of_free_entries_in_pool_to_lower_max_size_of_merge: int = _setting(
-        8, "with fewer free slots in the pool, only smaller merges"
+        8, "Lower the maximum merge size when the pool has fewer free slots"
     )
     max_bytes_to_merge_at_max_space_in_pool: int = _setting(
-        150 << 30, "the largest merge while the pool has free slots"
+        150 << 30, "Maximum merge size when the pool has enough free slots"
     )
-    max_bytes_to_merge_at_min_space_in_pool: int = _setting(1 << 20, "the largest merge when it has none")
+    max_bytes_to_merge_at_min_space_in_pool: int = _setting(1 << 20, "Maximum merge size when the pool is full")
     replicated_max_ratio_of_wrong_parts: float = _ratio(
-        0.5, "with a larger share of its rows in parts that are not registered, a table does not start"
+        0.5, "A table does not start if a larger share of its rows is in unregistered parts"
     )
     detach_old_local_parts_when_cloning_replica: int = _switch(
-        1, "what a lost replica has and its source has not goes to `detached/`; 0: it is deleted"
+        1, "When cloning, detach local parts that the source lacks; if 0, delete them"
     )
     number_of_free_entries_in_pool_to_execute_mutation: int = _setting(
-        20, "for mutations, which are not in the model yet"
+        20, "Applies to mutations, which are not supported"
     )
-    max_number_of_mutations_for_replica: int = _setting(0, "for mutations, which are not in the model yet")
+    max_number_of_mutations_for_replica: int = _setting(0, "Applies to mutations, which are not supported")
     max_log_entry_format_version: int = _setting(
         NEWEST_FORMAT_VERSION,
-        "ours: from 4 to 7; the replica writes no log entry of a newer format and stops copying the log before one, "
-        "as a server of an older release would",
+        "Newest log entry format (4 to 7) that the replica reads and writes, to imitate an older release; not a "
+        "ClickHouse setting",
         least=USUAL_FORMAT_VERSION,
         most=NEWEST_FORMAT_VERSION,
     )
@@ -231,7 +232,7 @@ SETTINGS: Mapping[str, Setting] = {
 def nearest(name: str) -> str:
     """What to say of a name that is no setting."""
     near = difflib.get_close_matches(name, SETTINGS, n=1, cutoff=0.0)
-    return f"the nearest that this model knows is {near[0]} (docs/settings.md)"
+    return f"the closest supported setting is {near[0]} (docs/settings.md)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -264,13 +265,13 @@ class ServerSettings:
             if name not in known:
                 near = difflib.get_close_matches(name, known, n=1, cutoff=0.0)
                 raise UnknownSetting(
-                    f"Unknown server setting {name}: the nearest that this model knows is {near[0]} "
+                    f"Unknown server setting {name}: the closest supported setting is {near[0]} "
                     "(docs/server-settings.md)"
                 )
             whole = isinstance(known[name], int)
             value = _whole_number(name, text) if whole else _number(name, text)
             if not value and name != "insert_keeper_max_retries":
-                raise BadArguments(f"Setting {name} must be above 0")
+                raise BadArguments(f"Setting {name} must be greater than 0")
             values[name] = value
         return ServerSettings(**values)
 
@@ -283,5 +284,5 @@ def _whole_number(name: str, text: str) -> int:
 
 def _number(name: str, text: str) -> float:
     if not re.fullmatch(r"[0-9]{1,9}(\.[0-9]{1,9})?", text):
-        raise BadArguments(f"Setting {name} takes a number, as 1.5, not {text!r}")
+        raise BadArguments(f"Setting {name} takes a number like 1.5, not {text!r}")
     return float(text)

@@ -13,6 +13,7 @@ from replica.api.errors import IncompatibleColumns, MetadataMismatch, ThereIsNoC
 from replica.expression import Key, check_defaults, check_primary_key, compile_key
 from replica.metadata.partition import PartitionKey
 from replica.metadata.settings import MergeTreeSettings
+from replica.protocol.plurals import counted
 from replica.schema import TableSchema
 
 
@@ -77,11 +78,11 @@ class TableStructure:
         """Raises IncompatibleColumns or MetadataMismatch, with the columns or the first line that differ."""
         if columns_text != self.columns_text:
             raise IncompatibleColumns(
-                f"The table at {where} has other columns: {_other_columns(columns_text, self.columns_text)}"
+                f"The table at {where} has different columns: {_other_columns(columns_text, self.columns_text)}"
             )
         if metadata_text != self.metadata_text:
             raise MetadataMismatch(
-                f"The table at {where} is of another kind: {_first_difference(metadata_text, self.metadata_text)}"
+                f"The table at {where} has different metadata: {_first_difference(metadata_text, self.metadata_text)}"
             )
 
 
@@ -91,12 +92,12 @@ def _other_columns(theirs: str, ours: str) -> str:
     only_theirs = [line for line in their_columns if line not in our_columns]
     only_ours = [line for line in our_columns if line not in their_columns]
     if only_theirs and only_ours:
-        return f"it has {_listed(only_theirs)}, the statement {_listed(only_ours)}"
+        return f"it has {_listed(only_theirs)}, but the statement has {_listed(only_ours)}"
     if only_theirs:
-        return f"it has also {_listed(only_theirs)}, which the statement lacks"
+        return f"it also has {_listed(only_theirs)}, which the statement lacks"
     if only_ours:
         return f"it has no {_listed(only_ours)}, which the statement has"
-    return f"they come in another order: {_listed(their_columns)} there, {_listed(our_columns)} in the statement"
+    return f"the order differs: {_listed(their_columns)} in the table, {_listed(our_columns)} in the statement"
 
 
 def _listed(columns: list[str]) -> str:
@@ -107,5 +108,5 @@ def _first_difference(theirs: str, ours: str) -> str:
     their_lines, our_lines = theirs.splitlines(), ours.splitlines()
     for their_line, our_line in zip(their_lines, our_lines, strict=False):
         if their_line != our_line:
-            return f"it says {their_line!r}, the statement {our_line!r}"
-    return f"it has {len(their_lines)} lines, the statement makes {len(our_lines)}"
+            return f"it has {their_line!r}, but the statement has {our_line!r}"
+    return f"it has {counted(len(their_lines), 'line')}, but the statement produces {len(our_lines)}"

@@ -45,7 +45,7 @@ async def _in_detached(state: TableState, entry: LogEntry) -> str | None:
             if part_header(await detached.files(each.folder)).total == entry.part_checksum:
                 return each.folder
         except ClickHouseError as problem:
-            log.warning("%s: %s in detached/ is no part: %s", state.full_name, each.folder, problem)
+            log.warning("%s: %s in detached/ is not a valid part: %s", state.full_name, each.folder, problem)
     return None
 
 

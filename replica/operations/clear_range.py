@@ -27,7 +27,7 @@ def refuse_undecided_parts(state: TableState, drop_range: PartName) -> None:
     for part in parts_inside(state, drop_range):
         if part.state is PartState.PRE_ACTIVE:
             raise PartIsTemporarilyLocked(
-                f"It is not known yet whether part {part.name} was committed: {drop_range} is dropped once it is"
+                f"The commit of part {part.name} is unresolved: {drop_range} will be dropped once it is resolved"
             )
 
 

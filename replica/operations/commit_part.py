@@ -121,7 +121,7 @@ async def _register(
             return
         except MultiFailed as failure:
             if failure.index < len(not_failed):
-                raise NoReplicaHasPart("The part has failed its quorum while it was fetched") from failure
+                raise NoReplicaHasPart("The part failed its quorum during the fetch") from failure
             if not isinstance(failure.error, NodeExists):
                 raise failure.error from failure
             # It was registered meanwhile, by another replica or by an earlier try whose answer was lost.

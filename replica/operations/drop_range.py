@@ -27,7 +27,7 @@ async def drop_range(state: TableState, session: ServerSession, queued: QueuedEn
     """
     dropped = queued.entry.drop_range
     if dropped is None:
-        raise LogicalError(f"Log entry {queued.znode_name} does not say what it drops")
+        raise LogicalError(f"Log entry {queued.znode_name} has no range to drop")
     await remove_covered_entries(state, session, dropped, queued.entry)
     refuse_undecided_parts(state, dropped)
     if queued.entry.is_detach:

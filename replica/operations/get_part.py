@@ -144,11 +144,11 @@ async def _address(state: TableState, session: ServerSession, replica: ReplicaZn
 def _check_free(state: TableState, name: PartName) -> None:
     """Whether a part of that name may be fetched now; raises PartIsTemporarilyLocked or NotDone."""
     if any(fetch.part == name for fetch in state.running.fetches):
-        raise NotDone(f"Part {name} is being fetched already")
+        raise NotDone(f"Part {name} is already being fetched")
     if state.store.pre_active(name) is not None:
-        raise PartIsTemporarilyLocked(f"Part {name} is on the disk of an insert that is not decided yet")
+        raise PartIsTemporarilyLocked(f"Part {name} is on the disk from an insert whose commit is unresolved")
     if state.store.get(name) is not None:
-        raise NotDone(f"Part {name} is still on the disk, outdated: it is to be deleted first")
+        raise NotDone(f"An outdated copy of part {name} is still on the disk and must be deleted first")
 
 
 async def _download(state: TableState, fetch: RunningFetch) -> TemporaryPart:

@@ -124,7 +124,7 @@ def _is_needed(state: TableState, name: PartName) -> bool:
 
 def _tell(state: TableState, part: StoredPart) -> None:
     loss = NoReplicaHasPart(
-        f"Part {part.name} is lost for ever: no replica has it, and none will make it. An empty part takes its place"
+        f"Part {part.name} is lost forever: no replica has it or can produce it. It is replaced by an empty part"
     )
     log.error("%s: %s", state.full_name, loss)
     state.part_log.add(

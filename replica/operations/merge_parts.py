@@ -44,7 +44,7 @@ async def merge_parts(state: TableState, session: ServerSession, queued: QueuedE
     except ChecksumDoesntMatch as problem:
         # The first replica that registered the part defines its content.
         log.warning(
-            "%s: the merge into %s gave other content, fetching it: %s", state.full_name, entry.new_part, problem
+            "%s: the merge into %s produced different data, fetching it: %s", state.full_name, entry.new_part, problem
         )
         await _fetch(state, session, queued)
 
@@ -71,7 +71,7 @@ async def _fetch(state: TableState, session: ServerSession, queued: QueuedEntry)
 def result_of(entry: LogEntry) -> PartName:
     """The part that a merge makes."""
     if entry.new_part is None:
-        raise LogicalError(f"A merge of {entry.source_parts} does not say what it makes")
+        raise LogicalError(f"The merge of {entry.source_parts} has no result part")
     return entry.new_part
 
 

@@ -10,7 +10,7 @@ from replica.protocol.log_entry import EntryType
 from replica.scheduling.queue import QueuedEntry
 
 _DEPRECATED = (EntryType.CLEAR_COLUMN, EntryType.CLEAR_INDEX)
-_REMEDY = "remove its znode from the queue, and restart the replica, if nobody needs it"
+_REMEDY = "if the entry is not needed, remove its znode from the queue and restart the replica"
 
 
 def refusal(queued: QueuedEntry) -> ClickHouseError:
@@ -18,6 +18,6 @@ def refusal(queued: QueuedEntry) -> ClickHouseError:
     kind, name = queued.entry.type, queued.znode_name
     if kind in _DEPRECATED:
         return LogicalError(
-            f"Unexpected log entry type: {kind} ({name}). No server since 20.3 writes it or carries it out: {_REMEDY}"
+            f"Unexpected log entry type: {kind} ({name}). No server since 20.3 writes or executes it: {_REMEDY}"
         )
     return NotImplementedInModel(f"Log entry {name} is {kind}, which this model cannot execute: {_REMEDY}")

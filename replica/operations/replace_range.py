@@ -38,7 +38,7 @@ async def replace_range(state: TableState, session: ServerSession, queued: Queue
     """
     replace, dropped = queued.entry.replace_range, queued.entry.drop_range
     if replace is None:
-        raise LogicalError(f"Log entry {queued.znode_name} does not say what it replaces")
+        raise LogicalError(f"Log entry {queued.znode_name} has no range to replace")
     if dropped is not None:
         await remove_covered_entries(state, session, dropped, queued.entry)
         refuse_undecided_parts(state, dropped)
@@ -79,7 +79,7 @@ async def _bring(
         try:
             return await state.store.copy(source.store, original), part.new
         except NoSuchDataPart as problem:
-            log.info("%s: %s is on its way out of its table: %s", state.full_name, part.source, problem)
+            log.info("%s: %s is being removed from its table: %s", state.full_name, part.source, problem)
     replica = await exact_source(state, session, part.new)
     if replica is not None:
         return await download(state, session, replica, part.new), part.new

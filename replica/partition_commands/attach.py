@@ -73,7 +73,7 @@ async def _attach(table: StoredTable, name: PartName) -> None:
     tell_part_log(table, commit, outcome, started)
     if outcome.status is InsertStatus.UNKNOWN:
         raise UnknownStatusOfInsert(
-            f"Part {name} may be attached as {outcome.part_name}, or is lost: {outcome.error}"
+            f"Part {name} was either attached as {outcome.part_name} or lost: {outcome.error}"
         )
     if outcome.status is InsertStatus.NOT_STORED:
         raise table.commit_failure(f"Part {name} is not attached and stays in detached/: {outcome.error}")
@@ -82,4 +82,4 @@ async def _attach(table: StoredTable, name: PartName) -> None:
 def _check_columns(table: StoredTable, name: PartName, image: PartImage) -> None:
     columns = dict(image.files.files)[COLUMNS_FILE].decode()
     if columns != part_columns_text(table.structure.schema):
-        raise IncompatibleColumns(f"Part {name} has other columns than {table.full_name}: {columns!r}")
+        raise IncompatibleColumns(f"Part {name} has different columns from {table.full_name}: {columns!r}")

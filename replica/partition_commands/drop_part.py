@@ -68,10 +68,10 @@ def _check_droppable(state: TableState, name: PartName) -> None:
         raise NoSuchDataPart(f"Part {name} is not an active part of {state.full_name} here, so it cannot be dropped")
     covering = state.queue.virtual_parts.containing(name)
     if covering is None or covering.is_fake_drop_range:
-        raise PartIsTemporarilyLocked(f"Part {name} is going to be dropped already")
+        raise PartIsTemporarilyLocked(f"Part {name} is already scheduled to be dropped")
     if covering != name:
         raise PartIsTemporarilyLocked(f"Part {name} has already been assigned a merge into {covering}")
     for queued in state.queue:
         replace = queued.entry.replace_range
         if replace is not None and any(not each.new.is_disjoint(name) for each in replace.parts):
-            raise PartIsTemporarilyLocked(f"Part {name} comes from {queued.znode_name}, a REPLACE_RANGE not done yet")
+            raise PartIsTemporarilyLocked(f"Part {name} comes from {queued.znode_name}, an unfinished REPLACE_RANGE")

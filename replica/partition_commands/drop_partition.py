@@ -39,7 +39,7 @@ async def drop_partition(state: TableState, command: DropPartition) -> None:
 
 def too_many_tries(state: TableState) -> CannotAssignAlter:
     return CannotAssignAlter(
-        f"Others change whole partitions of {state.full_name} all the time: given up after {TRIES} tries"
+        f"Concurrent partition commands keep changing {state.full_name}: gave up after {TRIES} attempts"
     )
 
 

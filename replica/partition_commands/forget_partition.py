@@ -87,7 +87,7 @@ async def _why_not_empty(
     answers = await session.get_many([replica.queue_entry(name) for name in names])
     for name, answer in zip(names, answers, strict=True):
         if answer is not None and partition_id in _partitions(LogEntry.from_znode(*answer)):
-            return f"{replica.name} has not done {name} yet"
+            return f"{replica.name} has not executed {name} yet"
     for part in filter(None, map(PartName.try_parse, await session.children(replica.parts))):
         if part.partition_id == partition_id:
             return f"{replica.name} has part {part}"
@@ -100,4 +100,4 @@ def _partitions(entry: LogEntry) -> set[str]:
 
 
 def _in_use(partition_id: str) -> CannotForgetPartition:
-    return CannotForgetPartition(f"Partition {partition_id} is not empty: something is being inserted into it")
+    return CannotForgetPartition(f"Partition {partition_id} is not empty: an insert is in progress")

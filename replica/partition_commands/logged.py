@@ -36,7 +36,7 @@ class Logged:
 def check_alter_sync(alter_sync: int) -> None:
     """Raises BadArguments."""
     if alter_sync not in (0, 1, 2):
-        raise BadArguments(f"setting alter_sync is 0, 1 or 2, not {alter_sync}")
+        raise BadArguments(f"setting alter_sync must be 0, 1 or 2, not {alter_sync}")
 
 
 async def wait_until_done(state: TableState, entries: Sequence[Logged], alter_sync: int) -> None:
@@ -55,8 +55,8 @@ async def wait_until_done(state: TableState, entries: Sequence[Logged], alter_sy
     inactive = [name for name, is_done in zip(names, done, strict=True) if not is_done]
     if inactive:
         raise Unfinished(
-            f"It is in the log, but {', '.join(inactive)} is not active and has not carried it out within "
-            f"{patience:g} s (replication_wait_for_inactive_replica_timeout); it will once it is back"
+            f"The entry is in the log, but {', '.join(inactive)} is not active and has not executed it within "
+            f"{patience:g} s (replication_wait_for_inactive_replica_timeout); it will do so when it returns"
         )
 
 
@@ -89,8 +89,8 @@ async def _done(state: TableState, replica: ReplicaZnodes, entry: Logged, patien
             return False
         await _wait(change)
     raise TimeoutExceeded(
-        f"It is in the log, but {replica.name} has not carried it out after {_LONGEST_WAIT_SECONDS:g} s; "
-        "system.replication_queue there says why"
+        f"The entry is in the log, but {replica.name} has not executed it after {_LONGEST_WAIT_SECONDS:g} s; see "
+        "system.replication_queue on that replica"
     )
 
 

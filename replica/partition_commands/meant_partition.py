@@ -26,5 +26,5 @@ def one_partition(table: StoredTable, value: str, partition_id: str) -> str:
     """As `meant_partition`, where every partition cannot be meant. Raises BadArguments then."""
     meant = meant_partition(table, value, partition_id)
     if meant is None:
-        raise BadArguments("Name one partition: PARTITION and its value, or PARTITION ID and its id")
+        raise BadArguments("Specify one partition: PARTITION value or PARTITION ID 'id'")
     return meant

@@ -34,7 +34,7 @@ async def move_partition(state: TableState, command: MovePartition) -> None:
     check_alter_sync(command.alter_sync)
     destination = other_table(state, command.to_database, command.to_table)
     if destination is state:
-        raise BadArguments(f"MOVE PARTITION moves to another table, and {state.full_name} is the same")
+        raise BadArguments(f"Cannot move a partition from {state.full_name} to the same table")
     check_same_structure(state, destination)
     partition_id = one_partition(state, command.partition, command.partition_id)
     session = state.writable_session()
@@ -62,7 +62,7 @@ async def _announce(state: TableState, session: ServerSession, version: int) -> 
     except MultiFailed as failure:
         if isinstance(failure.error, BadVersion):
             raise CannotAssignAlter(
-                f"Another statement changes whole partitions of {state.full_name} now: try again"
+                f"Another partition command is running on {state.full_name}: try again"
             ) from failure
         raise failure.error from failure
 
@@ -97,7 +97,7 @@ async def _drop(
         results = await session.multi_checked([create, Set(log, b""), Delete(delimiter.path)])
     except CoordinationError as problem:
         raise KeeperException(
-            f"The parts are in the other table, but whether they are still in {state.full_name} is not known: "
-            f"look, and drop partition {drop_range.partition_id} there ({problem})"
+            f"The parts are in the destination table but may also still be in {state.full_name}: check it and drop "
+            f"partition {drop_range.partition_id} there ({problem})"
         ) from problem
     return Logged.made(entry, results[0])

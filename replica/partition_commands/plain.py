@@ -49,8 +49,8 @@ async def carry_out_plain(state: PlainState, command: PartitionCommand) -> None:
             raise NotImplementedInModel("FORGET PARTITION is not supported by storage MergeTree")
         case ReplacePartition() | MovePartition():
             raise NotImplementedInModel(
-                f"Table {state.full_name} is not replicated: the model has REPLACE PARTITION, ATTACH PARTITION FROM "
-                "and MOVE PARTITION TO TABLE between replicated tables only"
+                f"Table {state.full_name} is not replicated: REPLACE PARTITION, ATTACH PARTITION FROM and MOVE "
+                "PARTITION TO TABLE are supported between replicated tables only"
             )
 
 

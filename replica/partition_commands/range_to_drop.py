@@ -68,4 +68,4 @@ async def _wait_until_gone(session: ServerSession, path: str, patience_seconds: 
                     return
                 await change.wait()
     except TimeoutError:
-        raise TimeoutExceeded(f"{path} is held by something that is no insert: try again later") from None
+        raise TimeoutExceeded(f"{path} is held by an operation other than an insert: try again later") from None

@@ -6,6 +6,7 @@ import re
 
 from replica.api.errors import CannotParseText, LogicalError
 from replica.protocol.part_name import PartName
+from replica.protocol.plurals import counted
 
 _ESCAPES = {"\\": "\\\\", "\n": "\\n", "\t": "\\t", "\r": "\\r", "\0": "\\0", "\b": "\\b", "\f": "\\f", "'": "\\'"}
 _UNESCAPES = {escape[1]: character for character, escape in _ESCAPES.items()}
@@ -97,9 +98,9 @@ class EntryReader:
         try:
             chunk = self._text[self._position :].encode()[:size].decode()
         except UnicodeError:
-            raise self._unexpected(f"{size} bytes of UTF-8") from None
+            raise self._unexpected(f"{counted(size, 'byte')} of UTF-8") from None
         if len(chunk.encode()) < size:
-            raise self._unexpected(f"{size} bytes")
+            raise self._unexpected(f"{counted(size, 'byte')}")
         self._position += len(chunk)
         self._take("\n")
         return chunk

@@ -232,7 +232,7 @@ T = TypeVar("T")
 
 def _present(value: T | None, entry: LogEntry) -> T:
     if value is None:
-        raise LogicalError(f"Log entry of type {entry.type} lacks what the type needs: {entry}")
+        raise LogicalError(f"Log entry of type {entry.type} lacks a required field: {entry}")
     return value
 
 
@@ -275,7 +275,7 @@ def _read_merge(reader: EntryReader, version: int) -> dict[str, Any]:
         while option := next((option for option in _MERGE_OPTIONS if reader.at(option)), None):
             name, read = _MERGE_OPTIONS[option]
             if name in fields:
-                raise CannotParseText(f"Cannot parse log entry: the line {option!r} stands there twice")
+                raise CannotParseText(f"Cannot parse log entry: the line {option!r} appears twice")
             fields[name] = read(reader, option)
     return fields
 

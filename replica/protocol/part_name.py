@@ -90,7 +90,7 @@ class PartName:
             left.partition_id != right.partition_id or left.max_block >= right.min_block
             for left, right in pairwise(sources)
         ):
-            raise LogicalError(f"Parts {', '.join(map(str, sources))} are no range to merge. It is a bug.")
+            raise LogicalError(f"Parts {', '.join(map(str, sources))} do not form a range to merge. It is a bug.")
         return cls(
             sources[0].partition_id,
             sources[0].min_block,

@@ -20,16 +20,18 @@ _REPLICA_NAME = re.compile(r"[^/\x00-\x1f\x7f-\x9f]+")
 def checked_table_path(path: str) -> str:
     """The path if it can be a table's root. Raises BadArguments."""
     if not _PATH.fullmatch(path) or any(step in (".", "..") for step in path.split("/")):
-        raise BadArguments(f"{path!r} cannot be a table's path in the coordination service: write /like/this")
+        raise BadArguments(f"{path!r} is not a valid table path: use the form /like/this")
     if path.split("/")[1] in _RESERVED:
-        raise BadArguments(f"{path!r} cannot be a table's path: /{path.split('/')[1]} belongs to the service itself")
+        raise BadArguments(
+            f"{path!r} is not a valid table path: /{path.split('/')[1]} is reserved by the coordinator"
+        )
     return path
 
 
 def checked_replica_name(name: str) -> str:
     """The name if it can be a replica's znode. Raises BadArguments."""
     if not _REPLICA_NAME.fullmatch(name) or name in (".", ".."):
-        raise BadArguments(f"{name!r} cannot be a replica's name: it must be one step of a znode path")
+        raise BadArguments(f"{name!r} is not a valid replica name: it must be a single znode path component")
     return name
 
 

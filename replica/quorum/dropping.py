@@ -23,7 +23,7 @@ async def refuse_quorum_part(session: ServerSession, table: TableZnodes, name: P
     That is one that waits for its quorum, or the last one of its partition that reached it: readers go by that.
     """
     if await pending_quorum(session, table, name) is not None:
-        raise NotImplementedInModel(f"Part {name} waits for its quorum, so it cannot be dropped")
+        raise NotImplementedInModel(f"Part {name} is waiting for its quorum, so it cannot be dropped")
     last = LastParts.parse((await session.get(table.quorum_last_part))[0])
     if last.by_partition.get(name.partition_id) == name:
         raise NotImplementedInModel(

@@ -50,7 +50,7 @@ async def give_up_quorum(state: TableState, session: ServerSession, entry: LogEn
     try:
         await session.multi_checked(operations)
     except MultiFailed as failure:
-        log.info("%s: the quorum of part %s is not given up: %s", state.full_name, part, failure)
+        log.info("%s: cannot mark the quorum of part %s as failed: %s", state.full_name, part, failure)
         return False
     log.warning("%s: part %s has failed its quorum: no active replica has it", state.full_name, part)
     return True

@@ -111,9 +111,9 @@ class InsertQuorum:
     def _required(self, registered: Sequence[str]) -> int:
         if self._state.znodes.name not in registered:
             raise TooFewLiveReplicas(
-                f"Replica {self._state.znodes.name} is not among the registered ones "
-                f"({', '.join(registered) or 'there are none'}): nobody can say what a quorum of "
-                f"{self._state.full_name} is. See SYSTEM RESTORE REPLICA. This attempt wrote nothing"
+                f"Replica {self._state.znodes.name} is not among the registered replicas "
+                f"({', '.join(registered) or 'there are none'}), so the quorum of {self._state.full_name} cannot be "
+                "determined. See SYSTEM RESTORE REPLICA. This attempt wrote nothing"
             )
         return len(registered) // 2 + 1 if self._size is None else self._size
 
@@ -128,8 +128,8 @@ class InsertQuorum:
     def unsatisfied(status: bytes) -> UnsatisfiedQuorumForPreviousWrite:
         """The refusal while another part has this status."""
         return UnsatisfiedQuorumForPreviousWrite(
-            f"Quorum for previous write has not been satisfied yet: part {QuorumStatus.parse(status).part} still "
-            f"waits for it. This attempt wrote nothing; insert again in a while. Status: {status.decode()}"
+            f"Quorum for previous write has not been satisfied yet: part {QuorumStatus.parse(status).part} is still "
+            f"waiting. This attempt wrote nothing; insert again later. Status: {status.decode()}"
         )
 
     async def refused_by_previous(self, session: ServerSession) -> UnsatisfiedQuorumForPreviousWrite:
@@ -138,7 +138,8 @@ class InsertQuorum:
             value, _ = await session.get(self._table.quorum_status)
         except NoNode:
             return UnsatisfiedQuorumForPreviousWrite(
-                "Quorum for previous write was not satisfied, but is by now. This attempt wrote nothing: insert again"
+                "Quorum for previous write was pending and has since been satisfied. This attempt wrote nothing: "
+                "insert again"
             )
         return self.unsatisfied(value)
 
@@ -182,7 +183,7 @@ class InsertQuorum:
         except SessionLost as problem:
             raise self._unknown("the session was lost while waiting for quorum") from problem
         except CoordinationError as problem:
-            raise self._unknown(f"the table's znodes are going: {problem}") from problem
+            raise self._unknown(f"the table's znodes are being removed: {problem}") from problem
 
     async def _wait_at(self, terms: QuorumTerms, path: str, part: PartName) -> None:
         while True:
@@ -266,7 +267,7 @@ class InsertQuorum:
         found = [await session.exists(znodes.is_active), await session.exists(znodes.host)]
         versions = [None if stat is None else stat.version for stat in found]
         if versions != [terms.is_active_version, terms.host_version]:
-            raise self._unknown("this replica was not active all the time")
+            raise self._unknown("this replica became inactive during the wait")
 
     @staticmethod
     def _unknown(reason: str) -> UnknownStatusOfInsert:
@@ -283,8 +284,7 @@ def asked_quorum(state: TableState, options: InsertOptions, *, is_async: bool = 
         return None
     if is_async and not options.insert_quorum_parallel:
         raise BadArguments(
-            "asynchronous inserts cannot wait for each other's quorum: set insert_quorum_parallel = 1 or "
-            "insert_quorum = 0"
+            "asynchronous inserts cannot use a sequential quorum: set insert_quorum_parallel = 1 or insert_quorum = 0"
         )
     return InsertQuorum(
         state, size, parallel=options.insert_quorum_parallel, timeout_seconds=options.insert_quorum_timeout / 1000
@@ -296,7 +296,7 @@ def quorum_size(text: str) -> int | None:
     if text == AUTO:
         return None
     if not (text.isascii() and text.isdecimal()):
-        raise BadArguments(f"setting insert_quorum is a whole number or '{AUTO}', not {text!r}")
+        raise BadArguments(f"setting insert_quorum must be a whole number or '{AUTO}', not {text!r}")
     return int(text)
 
 
@@ -316,7 +316,7 @@ async def unsettled(session: ServerSession, table: TableZnodes, part: PartName) 
         status = QuorumStatus.parse(found[0])
         if status.part == part:
             return (
-                f"the same rows are in part {part}, which still waits for its quorum: only "
+                f"the same rows are in part {part}, which is still waiting for its quorum: only "
                 f"{', '.join(sorted(status.replicas))} of {status.required} replicas have it"
             )
     return f"the same rows were in part {part}, which has failed its quorum" if failed else ""
@@ -333,5 +333,5 @@ def failed_path(table: TableZnodes, part: PartName) -> str:
 
 def _not_active(names: Sequence[str]) -> str:
     if not names:
-        return "More are not registered. "
-    return f"Not active: {', '.join(names)}. If they are gone for good, see SYSTEM DROP REPLICA. "
+        return "No other replicas are registered. "
+    return f"Not active: {', '.join(names)}. If they will not return, see SYSTEM DROP REPLICA. "

@@ -12,6 +12,7 @@ from types import MappingProxyType
 from replica.api.errors import CannotParseText, ClickHouseError
 from replica.protocol.entry_text import EntryReader, escaped
 from replica.protocol.part_name import PartName
+from replica.protocol.plurals import counted
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,9 +51,9 @@ class QuorumStatus:
             names = [reader.escaped_line() for _ in range(min(actual, len(value)))]
             reader.end()
         except ClickHouseError as problem:
-            raise CannotParseText(f"Not the status of a quorum: {value!r}: {problem}") from problem
+            raise CannotParseText(f"Invalid quorum status: {value!r}: {problem}") from problem
         if len(set(names)) != actual:
-            raise CannotParseText(f"Not the status of a quorum: {value!r} does not name {actual} replicas")
+            raise CannotParseText(f"Invalid quorum status: {value!r} does not list {counted(actual, 'replica')}")
         return QuorumStatus(part, required, frozenset(names))
 
 
@@ -92,7 +93,7 @@ class LastParts:
             version, count, *lines = text.splitlines()
             named = dict(line.split("\t") for line in lines)
             if version != "version: 2" or count != f"parts count: {len(lines)}" or len(named) != len(lines):
-                raise CannotParseText("another version, or another number of parts")
+                raise CannotParseText("unexpected version or part count")
             return LastParts({partition_id: PartName.parse(name) for partition_id, name in named.items()})
         except (ClickHouseError, ValueError) as problem:
-            raise CannotParseText(f"Not the last parts of a quorum: {value!r}: {problem}") from problem
+            raise CannotParseText(f"Invalid quorum/last_part value: {value!r}: {problem}") from problem

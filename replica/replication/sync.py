@@ -37,8 +37,8 @@ async def sync_replica(state: TableState, mode: SyncMode) -> None:
         names = remaining()
         shown = ", ".join(names[:_NAMED_IN_ERRORS]) + (", …" if len(names) > _NAMED_IN_ERRORS else "")
         raise TimeoutExceeded(
-            f"SYNC REPLICA {state.full_name}: {shown} not done after {seconds:g} s (receive_timeout); "
-            "system.replication_queue says why"
+            f"SYNC REPLICA {state.full_name}: {shown} not done after {seconds:g} s (receive_timeout); see "
+            "system.replication_queue"
         ) from None
 
 

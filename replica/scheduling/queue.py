@@ -371,7 +371,7 @@ def _apply(entry: LogEntry, parts: PartSet) -> None:
 
 def _drop_range(entry: LogEntry) -> PartName:
     if entry.drop_range is None:
-        raise LogicalError(f"Log entry of type {entry.type} does not say what it drops")
+        raise LogicalError(f"Log entry of type {entry.type} has no range to drop")
     return entry.drop_range
 
 
@@ -395,6 +395,6 @@ def _data_parts(parts: ReadablePartSet) -> list[PartName]:
 def _require_equal(found: list[PartName], expected: list[PartName]) -> None:
     if found != expected:
         raise LogicalError(
-            f"The queue's parts are not what its entries lead to: found {', '.join(map(str, found))}; "
-            f"expected {', '.join(map(str, expected))}"
+            f"The queue's parts do not match its entries: found {', '.join(map(str, found))}; expected "
+            f"{', '.join(map(str, expected))}"
         )

@@ -16,6 +16,7 @@ from replica.api.errors import (
     UnknownElementOfEnum,
     ValueIsOutOfRangeOfDataType,
 )
+from replica.protocol.plurals import counted
 from replica.schema.table import Column, TableSchema, refuse_duplicates
 from replica.schema.types.containers import converted, lengths
 from replica.schema.types.conversions import is_text, plain
@@ -74,8 +75,8 @@ def _require_equal_lengths(block: pa.Table, names: list[str], first_row: int) ->
         if len(wrong := np.flatnonzero(expected != found)):
             row = int(wrong[0])
             raise SizesOfArraysDontMatch(
-                f"Row {first_row + row}: {names[0]!r} has {int(expected[row])} elements and {name!r} has"
-                f" {int(found[row])}; in one Nested they must be equally many."
+                f"Row {first_row + row}: {names[0]!r} has {counted(int(expected[row]), 'element')} and {name!r} has "
+                f"{int(found[row])}; arrays of one Nested column must have equal lengths."
             )
 
 
@@ -100,10 +101,10 @@ def _misfit(values: pa.ChunkedArray, column: Column, first_row: int) -> ClickHou
             last = middle
     found = f"Row {first_row + first}: {_shown(values[first])} in column {column.name!r}"
     if column.type.kind is Kind.ENUM:
-        return UnknownElementOfEnum(f"{found} is no element of {column.type}.")
+        return UnknownElementOfEnum(f"{found} is not an element of {column.type}.")
     spelled = is_text(values.type)
     if spelled and not _spells_another(values[first], column):
-        return CannotParseText(f"{found} does not spell {column.type.with_article}.")
+        return CannotParseText(f"{found} cannot be parsed as {column.type.with_article}.")
     if spelled and column.type.range_text:
         return ValueIsOutOfRangeOfDataType(f"{found} is out of range of {column.type}: {column.type.range_text}.")
     return ValueIsOutOfRangeOfDataType(f"{found} does not fit {column.type}.")

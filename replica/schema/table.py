@@ -45,14 +45,14 @@ class Column:
         """The column of such a line."""
         match = _COLUMN_LINE.fullmatch(line)
         if match is None:
-            raise CannotParseText(f"not a line of a table's columns: {line!r}")
+            raise CannotParseText(f"invalid column definition: {line!r}")
         name, type_text, clauses = match.groups()
         default = None
         if clauses is not None:
             clause = _DEFAULT_CLAUSE.fullmatch(clauses)
             if clause is None:
                 raise NotImplementedInModel(
-                    f"column {unescape(name)!r} has {unescape(clauses)!r}; of such clauses the model has DEFAULT only"
+                    f"column {unescape(name)!r} has {unescape(clauses)!r}; only DEFAULT is supported"
                 )
             default = unescape(clause.group(1))
         return cls(unescape(name), parse_type(unescape(type_text)), default)
@@ -130,10 +130,10 @@ class TableSchema:
         """
         version, *rest = text.split("\n")
         if version != _VERSION_LINE:
-            raise UnknownFormatVersion(f"a table's columns begin with {_VERSION_LINE!r}, not {version!r}")
+            raise UnknownFormatVersion(f"a column list must begin with {_VERSION_LINE!r}, not {version!r}")
         count = _COUNT_LINE.fullmatch(rest[0]) if rest else None
         if count is None or rest[-1] != "" or int(count.group(1)) != len(rest) - 2:
-            raise CannotParseText(f"the count of columns does not agree with the lines of {text!r}")
+            raise CannotParseText(f"the column count does not match the lines of {text!r}")
         return cls(tuple(Column.parse(line) for line in rest[1:-1]))
 
 
@@ -142,7 +142,7 @@ def _columns_of(definition: ColumnDefinition) -> list[Column]:
     if nested is None:
         return [Column(definition.name, parse_type(definition.type), definition.default)]
     if definition.default is not None:
-        raise NotImplementedInModel(f"The model has no DEFAULT of a Nested: column {definition.name!r}.")
+        raise NotImplementedInModel(f"DEFAULT is not supported for Nested column {definition.name!r}.")
     return [Column(f"{definition.name}.{name}", data_type) for name, data_type in nested]
 
 

@@ -37,7 +37,7 @@ class Drops:
         self._macros = macros
         self._tasks = tasks
         self._unfinished: dict[tuple[str, str], asyncio.Task[None]] = {}
-        self._problem = "the coordination service does not answer"
+        self._problem = "the coordinator is not responding"
 
     def begin(self, definition: CreateTable) -> None:
         """Finish in the background what `Catalog.mark_dropped` has begun."""
@@ -56,8 +56,8 @@ class Drops:
         await asyncio.wait([finishing], timeout=PATIENCE_SECONDS)
         if not finishing.done():
             raise TableIsDropped(
-                f"Table {database}.{table} is dropped, but not all of it is gone yet: {self._problem}. "
-                "It is tried again until it works"
+                f"Table {database}.{table} is dropped, but its cleanup is incomplete: {self._problem}. It will be "
+                "retried in the background"
             )
 
     async def _finish(self, definition: CreateTable) -> None:

@@ -72,7 +72,7 @@ class Endpoint(HostedFlightServer):
     def do_action(self, context: flight.ServerCallContext, action: flight.Action) -> Iterator[bytes]:
         with sent_as_flight_errors():
             if action.type != "command":
-                raise BadArguments(f"there is no action {action.type!r} at a server's endpoint, only 'command'")
+                raise BadArguments(f"unknown action {action.type!r}: this endpoint accepts only 'command'")
             command = from_json(action.body.to_pybytes())
             if not isinstance(command, Command):
                 raise BadArguments(f"a {type(command).__name__} is not a command")
@@ -136,7 +136,7 @@ def _is_sequential(record: dict[str, Any]) -> bool:
     settings = record.get("settings", {})
     value = settings.get(_SEQUENTIAL, False) if isinstance(settings, dict) else None
     if not isinstance(value, bool) or set(settings) - {_SEQUENTIAL}:
-        raise BadArguments(f"the settings of a scan can be {{{_SEQUENTIAL}: true}} and no others")
+        raise BadArguments(f"the only supported scan setting is {{{_SEQUENTIAL}: true}}")
     return value
 
 

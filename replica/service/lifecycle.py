@@ -123,7 +123,7 @@ class TableLifecycle:
             if command.only_view and not isinstance(dependent, CreateView):
                 if dependent is None:
                     self._registry.table(*name)
-                raise IncorrectQuery(f"Table {command.database}.{command.table} is not a View: say DROP TABLE")
+                raise IncorrectQuery(f"Table {command.database}.{command.table} is not a View: use DROP TABLE")
             if dependent is not None:
                 await self._catalog.remove(dependent)
                 self._views.remove(dependent)
@@ -154,7 +154,9 @@ class TableLifecycle:
         async with self._ddl_lock:
             table = self._registry.replicated_table(command.database, command.table)
             await check_restorable(table.state)
-            await table.shut_down(TableIsBeingRestarted(f"Table {table.state.full_name} is restored: try again"))
+            await table.shut_down(
+                TableIsBeingRestarted(f"Table {table.state.full_name} is being restored: try again")
+            )
             try:
                 await put_parts_aside(table.state)
                 await self._register(self._new_instance(table))
@@ -166,7 +168,9 @@ class TableLifecycle:
         """Return True if IF NOT EXISTS applies. Raises TableAlreadyExists, UnknownDatabase and BadArguments."""
         name = (definition.database, definition.table)
         if definition.database != DEFAULT_DATABASE:
-            raise UnknownDatabase(f"Database {definition.database} does not exist: there is {DEFAULT_DATABASE}")
+            raise UnknownDatabase(
+                f"Database {definition.database} does not exist: the only database is {DEFAULT_DATABASE}"
+            )
         if not definition.table:
             raise BadArguments("A table needs a name")
         if (name in self._tables or name in self._views) and not definition.if_not_exists:

@@ -36,7 +36,7 @@ class TableRegistry:
         """Return a table that stores rows. Raises UnknownTable; NotImplementedInModel for a view or an alias."""
         if (database, name) not in self.tables and (dependent := self.views.get((database, name))) is not None:
             raise NotImplementedInModel(
-                f"{database}.{name} is a {engine_of(dependent)}: this is for tables only, as "
+                f"{database}.{name} is a {engine_of(dependent)}: this statement requires a table, such as "
                 f"{dependent.target_database}.{dependent.target_table}"
             )
         return self.views.storage((database, name))

@@ -238,4 +238,4 @@ class Server:
         for _, table in sorted(self._tables.items()):
             if isinstance(table, ReplicatedTable) and table.state.znodes.root == request.replica_path:
                 return await table.send_part(request.part_name)
-        raise NoSuchDataPart(f"No table of this server is {request.replica_path[:200]!r}")
+        raise NoSuchDataPart(f"This server has no table at {request.replica_path[:200]!r}")

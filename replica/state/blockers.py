@@ -41,4 +41,4 @@ class Blockers:
     def check(self, action: Action) -> None:
         """Raises Aborted while the action is stopped."""
         if self.is_stopped(action):
-            raise Aborted(f"{_REFUSALS[action]}: somebody said SYSTEM STOP {action}, SYSTEM START {action} ends that")
+            raise Aborted(f"{_REFUSALS[action]} by SYSTEM STOP {action}: run SYSTEM START {action} to resume")

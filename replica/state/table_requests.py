@@ -57,7 +57,7 @@ class TableRequests:
         finally:
             task.cancel()
         if task.cancelled():
-            raise Aborted(f"It was given up: {self._refusal}")
+            raise Aborted(f"The request was aborted: {self._refusal}")
         return task.result()
 
     async def end(self, refusal: ClickHouseError) -> None:

@@ -16,6 +16,7 @@ from functools import lru_cache
 from replica.api.errors import ChecksumDoesntMatch, CorruptedData, UnknownFormatVersion
 from replica.hashing.chunks import Piece, gathered
 from replica.hashing.siphash import SipHash128
+from replica.protocol.plurals import counted
 
 _TEXT_VERSION = "part checksums format version: 1"
 _TEXT_LINE = re.compile(r"(column|file|payload) (0|[1-9][0-9]{0,19}) ([0-9a-f]{32}) (\S+)")
@@ -77,19 +78,19 @@ class PartChecksums:
         """The checksums of such a text. Raises UnknownFormatVersion and CorruptedData."""
         version, *lines = text.split("\n")
         if version != _TEXT_VERSION:
-            raise UnknownFormatVersion(f"checksums of a part begin with {_TEXT_VERSION!r}, not {version!r}")
+            raise UnknownFormatVersion(f"part checksums must begin with {_TEXT_VERSION!r}, not {version!r}")
         by_kind: dict[str, list[FileChecksum]] = {"column": [], "file": [], "payload": []}
         for line in lines[:-1]:
             match = _TEXT_LINE.fullmatch(line)
             if match is None:
-                raise CorruptedData(f"not a line of a part's checksums: {line!r}")
+                raise CorruptedData(f"invalid line in part checksums: {line!r}")
             kind, size, hexadecimal, name = match.groups()
             by_kind[kind].append(FileChecksum(name, int(size), bytes.fromhex(hexadecimal)))
         if len(by_kind["payload"]) != 1:
-            raise CorruptedData(f"checksums of a part name one payload, not {len(by_kind['payload'])}")
+            raise CorruptedData(f"part checksums must list one payload, not {len(by_kind['payload'])}")
         checksums = cls(tuple(by_kind["column"]), tuple(by_kind["file"]), by_kind["payload"][0])
         if checksums.to_text() != text:
-            raise CorruptedData("checksums of a part are not in their own order, or are cut off")
+            raise CorruptedData("part checksums are out of order or truncated")
         return checksums
 
     def header(self, columns_text: str) -> PartHeader:
@@ -138,14 +139,14 @@ class PartHeader:
     def parse(cls, data: bytes) -> PartHeader:
         """The header in a part's znode, ours or ClickHouse's. Raises UnknownFormatVersion and CorruptedData."""
         if not data.startswith(_HEADER_VERSION):
-            raise UnknownFormatVersion(f"a part header begins with {_HEADER_VERSION!r}, not {data[:40]!r}")
+            raise UnknownFormatVersion(f"a part header must begin with {_HEADER_VERSION!r}, not {data[:40]!r}")
         place = len(_HEADER_VERSION) + _HASH_BYTES
         columns_hash = data[len(_HEADER_VERSION) : place]
         compressed, place = _read_varuint(data, place)
         uncompressed, place = _read_varuint(data, place)
         hashes = [data[start : start + _HASH_BYTES] for start in range(place, len(data), _HASH_BYTES)]
         if [len(each) for each in hashes] != [_HASH_BYTES] * 3:
-            raise CorruptedData(f"a part header of {len(data)} bytes is cut off or too long: {data!r}")
+            raise CorruptedData(f"a part header of {counted(len(data), 'byte')} is truncated or too long: {data!r}")
         return cls(columns_hash, compressed, uncompressed, *hashes)
 
 
@@ -169,7 +170,7 @@ def compare(ours: PartHeader, theirs: PartHeader) -> None:
     ):
         if mine != other:
             raise ChecksumDoesntMatch(
-                f"The {what} of the part are not the same: {_shown(mine)} here, {_shown(other)} there."
+                f"The part differs in its {what}: {_shown(mine)} here, {_shown(other)} on the other replica."
             )
 
 
@@ -216,7 +217,7 @@ def _read_varuint(data: bytes, place: int) -> tuple[int, int]:
         number |= (byte & 0x7F) << 7 * shift
         if byte < 0x80:
             return number, place + shift + 1
-    raise CorruptedData(f"a number at byte {place} of a part header does not end: {data!r}")
+    raise CorruptedData(f"unterminated number at byte {place} of a part header: {data!r}")
 
 
 def _shown(value: bytes | int) -> str:

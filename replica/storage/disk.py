@@ -53,7 +53,7 @@ def check_names(files: Sequence[tuple[str, bytes]]) -> None:
     """Raises BadArguments unless each name is one step of a path."""
     for name, _ in files:
         if len(path_steps(name)) != 1:
-            raise BadArguments(f"{name!r} is refused as the name of a file in a folder")
+            raise BadArguments(f"{name!r} is not a valid file name")
 
 
 class LocalDisk:
@@ -140,7 +140,7 @@ class LocalDisk:
     def _locate_entry(self, path: str) -> Path:
         """As `_locate`, for operations that would make no sense on the root."""
         if path == "":
-            raise BadArguments("this cannot be done to a server's root folder itself: name a file or folder in it")
+            raise BadArguments("this operation is not allowed on a server's root directory: specify a path inside it")
         return self._locate(path)
 
     def _write(self, place: Path, data: bytes) -> None:
@@ -223,4 +223,4 @@ def _fsync(place: Path | str, flags: int) -> None:
 
 
 def _not_plain(place: Path | str) -> BadArguments:
-    return BadArguments(f"{str(place)!r} is refused: it is not a plain file or folder of this server")
+    return BadArguments(f"{str(place)!r} is not a regular file or directory of this server")

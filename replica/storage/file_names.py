@@ -28,7 +28,7 @@ def escape_for_file_name(name: str) -> str:
     Whatever the name, the result is one harmless step of a path. Raises BadArguments for an empty name.
     """
     if not name:
-        raise BadArguments("an empty name cannot be the name of a file")
+        raise BadArguments("a file name cannot be empty")
     return _TO_ESCAPE.sub(lambda byte: b"%%%02X" % byte[0][0], name.encode()).decode()
 
 
@@ -39,8 +39,8 @@ def table_folder(database: str, table: str) -> str:
     for name, step in zip((database, table), steps, strict=True):
         if len(step) > _LONGEST_STEP:
             raise BadArguments(
-                f"The name {name[:20]}… is too long: written as a file name it has {len(step)} characters, "
-                f"and {_LONGEST_STEP} is the most"
+                f"The name {name[:20]}… is too long: as a file name it has {len(step)} characters, and the limit is "
+                f"{_LONGEST_STEP}"
             )
     return f"data/{steps[0]}/{steps[1]}"
 

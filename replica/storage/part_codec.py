@@ -85,7 +85,7 @@ def _schema_as_written(file: pq.ParquetFile) -> pa.Schema:
     """The Arrow schema that the writer keeps in the file: Parquet alone has no timestamps in seconds, for one."""
     kept = (file.metadata.metadata or {}).get(b"ARROW:schema")
     if kept is None:
-        raise ValueError("it does not say which Arrow types its columns had")
+        raise ValueError("its Arrow type metadata is missing")
     return ipc.read_schema(pa.py_buffer(base64.b64decode(kept, validate=True)))
 
 

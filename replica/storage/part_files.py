@@ -15,6 +15,7 @@ import pyarrow as pa
 
 from replica.api.errors import ChecksumDoesntMatch, ClickHouseError, CorruptedData, LogicalError
 from replica.dedup.column_stream import column_stream
+from replica.protocol.plurals import counted
 from replica.protocol.quoting import backquote
 from replica.runtime.environment import Disk, PartCodec, PartFiles
 from replica.schema import TableSchema
@@ -80,7 +81,7 @@ def build_part(rows: pa.Table, schema: TableSchema, codec: PartCodec) -> PartIma
     """
     if not rows.schema.equals(schema.arrow_schema):
         raise LogicalError(
-            f"a part of a table with {_shown(schema.arrow_schema)} has no rows of {_shown(rows.schema)}"
+            f"a table with columns {_shown(schema.arrow_schema)} cannot store rows with columns {_shown(rows.schema)}"
         )
     columns_text = part_columns_text(schema)
     payload = (codec.file_name, codec.encode(rows))
@@ -104,11 +105,12 @@ def read_part(part: PartFiles, codec: PartCodec) -> pa.Table:
     rows = codec.decode(contents[codec.file_name])
     if not rows.schema.equals(schema.arrow_schema):
         raise CorruptedData(
-            f"{codec.file_name} has {_shown(rows.schema)}, but {COLUMNS_FILE} {_shown(schema.arrow_schema)}"
+            f"{codec.file_name} has {_shown(rows.schema)}, but {COLUMNS_FILE} lists {_shown(schema.arrow_schema)}"
         )
     if contents[COUNT_FILE] != _count_text(rows):
         raise CorruptedData(
-            f"{COUNT_FILE} says {contents[COUNT_FILE]!r}, but {codec.file_name} has {rows.num_rows} rows"
+            f"{COUNT_FILE} contains {contents[COUNT_FILE]!r}, but {codec.file_name} has "
+            f"{counted(rows.num_rows, 'row')}"
         )
     _verify(stored.columns, _column_checksums(rows, schema))
     return rows
@@ -135,7 +137,7 @@ def _check_files(part: PartFiles, codec: PartCodec) -> None:
     contents = dict(part.files)
     expected = [codec.file_name, COLUMNS_FILE, COUNT_FILE, CHECKSUMS_FILE]
     if sorted(name for name, _ in part.files) != sorted(expected):
-        raise CorruptedData(f"a part has the files {expected}, not {[name for name, _ in part.files]}")
+        raise CorruptedData(f"a part must have the files {expected}, not {[name for name, _ in part.files]}")
     stored = _stored_checksums(contents)
     payload, *plain_files = ((name, contents[name]) for name in expected[:-1])
     _verify(stored.files, _file_checksums(plain_files))
@@ -145,7 +147,7 @@ def _check_files(part: PartFiles, codec: PartCodec) -> None:
 def check_checksums(part: PartFiles, verified: bytes) -> None:
     """Raises CorruptedData unless `checksums.txt` is what it was: a header does not tell the sizes in it."""
     if dict(part.files)[CHECKSUMS_FILE] != verified:
-        raise CorruptedData(f"{CHECKSUMS_FILE} is not what it was when the part was read last")
+        raise CorruptedData(f"{CHECKSUMS_FILE} has changed since the part was last read")
 
 
 @_kept_for_small_parts
@@ -173,7 +175,7 @@ async def write_part(disk: Disk, folder: str, part: PartFiles, fsync: bool) -> N
     """
     for name, _ in part.files:
         if name not in _KNOWN_FILES:
-            raise CorruptedData(f"{name!r} is not a file of a part; it has {sorted(_KNOWN_FILES)}")
+            raise CorruptedData(f"{name!r} is not a part file; expected one of {sorted(_KNOWN_FILES)}")
     await disk.write_folder(folder, part.files, fsync=fsync)
 
 
@@ -211,8 +213,8 @@ def _verify(stored: tuple[FileChecksum, ...], actual: tuple[FileChecksum, ...]) 
     for expected, found in zip(stored, actual, strict=True):
         if expected != found:
             raise ChecksumDoesntMatch(
-                f"{found.name} has {found.size} bytes with hash {found.hash.hex()}, "
-                f"not {expected.size} with {expected.hash.hex()} as {CHECKSUMS_FILE} says"
+                f"{found.name} has {counted(found.size, 'byte')} with hash {found.hash.hex()}, not {expected.size} "
+                f"with {expected.hash.hex()} as listed in {CHECKSUMS_FILE}"
             )
 
 
@@ -230,7 +232,7 @@ def _stored_schema(contents: dict[str, bytes]) -> TableSchema:
     except ClickHouseError as problem:
         raise CorruptedData(f"{COLUMNS_FILE}: {problem.message}") from problem
     if part_columns_text(schema) != text:
-        raise CorruptedData(f"{COLUMNS_FILE} is not written as the columns of a part: {text!r}")
+        raise CorruptedData(f"{COLUMNS_FILE} is not a valid column list: {text!r}")
     return schema
 
 

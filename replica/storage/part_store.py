@@ -159,7 +159,7 @@ class PartStore:
     async def publish(self, temporary: TemporaryPart, name: PartName, now: float) -> StoredPart:
         """Give it its final name, pre-active. Raises DuplicateDataPart if a part of that name is there."""
         if name in self._parts:
-            raise DuplicateDataPart(f"Part {name} exists already in {self._folder}")
+            raise DuplicateDataPart(f"Part {name} already exists in {self._folder}")
         part = _stored(name, temporary.image, now)
         self._parts[name] = part
         try:
@@ -270,7 +270,9 @@ class PartStore:
                 await self._disk.link(f"{source._path(part.name)}/{name}", f"{folder}/{name}")
         except FileNotFoundError:
             await self._disk.remove(folder)
-            raise NoSuchDataPart(f"Part {part.name} left {source._folder} while it was copied: try again") from None
+            raise NoSuchDataPart(
+                f"Part {part.name} was removed from {source._folder} while it was being copied: try again"
+            ) from None
         if self._fsync:
             await self._disk.fsync_folder(folder)
         return TemporaryPart(folder, PartImage(files, part.header))

@@ -67,7 +67,7 @@ class Columns:
         rows = list(rows)
         told: set[str] = set().union(*rows)
         if unknown := told - {column.name for column in self.columns}:
-            raise LogicalError(f"no column of this system table: {', '.join(sorted(unknown))}")
+            raise LogicalError(f"unknown columns of this system table: {', '.join(sorted(unknown))}")
         arrays = [
             pa.array(
                 [row.get(column.name, column.neutral) for row in rows]

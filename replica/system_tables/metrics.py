@@ -20,7 +20,7 @@ async def _rows(asked: Asked) -> list[Row]:
         {
             "metric": _HIGHEST_NUMBER,
             "value": asked.share.metrics.max_allocated_ephemeral_lock_sequential_number,
-            "description": "The highest block number that an insert has taken; 2147483647 is the last one there is.",
+            "description": "The highest block number allocated by an insert; the maximum is 2147483647.",
             "name": _HIGHEST_NUMBER,
         }
     ]

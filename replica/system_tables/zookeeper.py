@@ -34,11 +34,11 @@ _COLUMNS = Columns.parse("""
 async def _rows(asked: Asked) -> list[Row]:
     if not asked.paths:
         raise BadArguments(
-            "SELECT from system.zookeeper needs the paths to list in its WHERE: path = '/like/this' or path IN (…)"
+            "SELECT from system.zookeeper needs a path condition in WHERE: path = '/like/this' or path IN (…)"
         )
     session = asked.share.sessions.current
     if session is None:
-        raise KeeperException("This server has no session with the coordination service at the moment")
+        raise KeeperException("This server has no session with the coordinator at the moment")
     try:
         return [row for path in sorted(set(asked.paths)) for row in await _children(session, path, asked)]
     except CoordinationError as problem:

@@ -15,8 +15,8 @@ class ProfileEvent(StrEnum):
 
 
 DESCRIPTIONS = {
-    ProfileEvent.DUPLICATION_DATA_HASH_COMPUTATIONS: "Times that an insert's data were hashed to recognise a retry.",
-    ProfileEvent.DUPLICATED_INSERTED_BLOCKS: "Deduplication ids of inserted blocks that were there already.",
+    ProfileEvent.DUPLICATION_DATA_HASH_COMPUTATIONS: "Number of times inserted data was hashed for deduplication.",
+    ProfileEvent.DUPLICATED_INSERTED_BLOCKS: "Number of inserted deduplication ids that already existed.",
 }
 
 

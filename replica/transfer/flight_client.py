@@ -69,7 +69,7 @@ class PartClients:
 def _batches(reader: flight.FlightStreamReader, abandoned: Event) -> Iterator[pa.RecordBatch]:
     for chunk in reader:
         if abandoned.is_set():
-            raise NetworkError("nobody waits for this part any more")
+            raise NetworkError("the fetch was cancelled")
         yield chunk.data
 
 

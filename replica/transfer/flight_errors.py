@@ -56,5 +56,5 @@ def _received(problem: Exception, address: str) -> ClickHouseError:
         return error_from_json(details.decode(errors="replace"))
     reason = str(problem).split(". gRPC client debug context")[0]
     if isinstance(problem, flight.FlightServerError):
-        return ClickHouseError(f"The server at {address} failed to answer: {reason}")
+        return ClickHouseError(f"The server at {address} failed to respond: {reason}")
     return NetworkError(f"The call to {address} failed: {reason}")

@@ -49,7 +49,7 @@ class HostedFlightServer(flight.FlightServerBase):  # type: ignore[misc]  # pyar
         """
         future = self._hand_over(work)
         if not wait([future], seconds).done:
-            raise TimeoutExceeded(f"not done after {seconds:g} s; the work goes on, and its result is not awaited")
+            raise TimeoutExceeded(f"timed out after {seconds:g} s; the operation continues in the background")
         try:
             return future.result()
         except ClickHouseError:
@@ -112,7 +112,7 @@ def _hang_up(port: int) -> None:
 def request_record(data: bytes) -> dict[str, Any]:
     """The JSON object that a ticket or descriptor carries. Raises BadArguments for anything else."""
     if len(data) > _LARGEST_REQUEST:
-        raise BadArguments(f"a request of {len(data)} bytes is refused: {_LARGEST_REQUEST} is the most")
+        raise BadArguments(f"a request of {len(data)} bytes exceeds the limit of {_LARGEST_REQUEST}")
     try:
         record = json.loads(data)
     except (ValueError, RecursionError) as problem:
@@ -126,9 +126,9 @@ def text_of(record: dict[str, Any], key: str, longest: int) -> str:
     """The text under a key of a request. Raises BadArguments when there is none, or one of absurd length."""
     value = record.get(key)
     if not isinstance(value, str) or not 0 < len(value) <= longest or "\0" in value:
-        raise BadArguments(f"a request must say its {key}, a text of 1 to {longest} characters")
+        raise BadArguments(f"a request must include {key}, a string of 1 to {longest} characters")
     return value
 
 
 def _stopping() -> Aborted:
-    return Aborted("the server is stopping; ask again when it is back, or ask another replica")
+    return Aborted("the server is stopping; retry later or use another replica")

@@ -33,6 +33,6 @@ class PartServer(HostedFlightServer):
             )
             seconds = record.get("seconds")
             if not isinstance(seconds, int | float) or not 0 < seconds <= _LONGEST_WAIT_SECONDS:
-                raise BadArguments(f"a request must say in how many seconds, at most {_LONGEST_WAIT_SECONDS:g}")
+                raise BadArguments(f"a request must include a timeout of at most {_LONGEST_WAIT_SECONDS:g} seconds")
             part = self.answer(self._source.send_part(request), seconds + _GRACE_SECONDS)
             return flight.RecordBatchStream(pa.RecordBatchReader.from_batches(SCHEMA, cut(part)))

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator
 import pyarrow as pa
 
 from replica.api.errors import CorruptedData, NetworkError
+from replica.protocol.plurals import counted
 from replica.runtime.environment import PartFiles
 
 SCHEMA = pa.schema([("file", pa.string()), ("size", pa.uint64()), ("piece", pa.binary())])
@@ -37,23 +38,28 @@ def join(batches: Iterable[pa.RecordBatch]) -> PartFiles:
     name, size, content = "", 0, bytearray()
     for batch in batches:
         if batch.num_rows != 1 or not batch.schema.equals(SCHEMA):
-            raise CorruptedData(f"not a piece of a part's file: {batch.num_rows} rows of {batch.schema.names}")
+            raise CorruptedData(
+                f"invalid chunk of a part file: {counted(batch.num_rows, 'row')} of {batch.schema.names}"
+            )
         row = batch.to_pylist()[0]
         if not name:
             name, size = _announced(row["file"], row["size"], files)
         if (row["file"], row["size"]) != (name, size) or len(content) + len(row["piece"] or b"") > size:
-            raise CorruptedData(f"a piece of {row['file']!r} came where {name!r} lacked {size - len(content)} bytes")
+            raise CorruptedData(
+                f"received a chunk of {row['file']!r} while {name!r} was still missing "
+                f"{counted(size - len(content), 'byte')}"
+            )
         content += row["piece"] or b""
         if len(content) == size:
             files[name] = bytes(content)
             name, content = "", bytearray()
     if name:
-        raise NetworkError(f"the part broke off at byte {len(content)} of {size} of {name!r}")
+        raise NetworkError(f"the part was truncated at byte {len(content)} of {size} of {name!r}")
     return PartFiles(tuple(files.items()))
 
 
 def _announced(name: str | None, size: int | None, files: dict[str, bytes]) -> tuple[str, int]:
     plain = name and len(name) <= _LONGEST_NAME and not {"/", "\0"} & set(name) and name not in (".", "..")
     if not plain or name is None or size is None or name in files:
-        raise CorruptedData(f"{name!r} is refused as the name of a file of a part")
+        raise CorruptedData(f"{name!r} is not a valid name for a part file")
     return name, size

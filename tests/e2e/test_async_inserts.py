@@ -194,7 +194,7 @@ def test_what_waits_in_a_killed_server_is_not_acknowledged_and_is_sent_again_bli
     chsim.run("kill", "r1")
     status, (block,), stderr = ended(waiting)
     assert (status, block["status"]) == (69, "unknown")
-    assert "the same insert again is safe" in stderr
+    assert "safe to retry the same insert" in stderr
     assert keys_of(chsim, "killed", "r2") == []
     chsim.run("start", "r1")
     for expected in ("stored", "duplicate"):

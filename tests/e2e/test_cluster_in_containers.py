@@ -159,7 +159,7 @@ def test_what_others_made_is_neither_used_nor_removed(contained: RealCluster, en
         foreign = make()
         refused = contained.chsim.run(*up)
         assert refused.returncode == 69
-        assert f"has a {kind} {foreign.name} that is not of this cluster, so nothing was" in refused.stderr
+        assert f"has a {kind} {foreign.name} that does not belong to this cluster, so nothing was" in refused.stderr
         foreign.reload()
         foreign.remove(**options)
         for made in (engine.containers.list(all=True), engine.networks.list(), engine.volumes.list()):
@@ -278,7 +278,7 @@ def test_a_cluster_of_compose(kind: str, tmp_path: Path) -> None:
         assert '"status": "duplicate"' in asked.stdout
         assert '"type": "GET_PART"' in composed("run", "--rm", "toolbox", "log", "t").stdout
         refused = chsim.run("down")
-        assert (refused.returncode, "docker compose made" in refused.stderr) == (1, True)
+        assert (refused.returncode, "managed by Docker Compose" in refused.stderr) == (1, True)
         composed("down")
         up()
         assert chsim.records("sql", "SELECT count() AS n FROM t", "--replica", "r2") == [{"n": 2}], "volumes stay"

@@ -93,6 +93,6 @@ def test_a_network_that_has_ended_is_told(cluster: Cluster) -> None:
     os.kill(cluster.folder.process(NETWORK).pid, signal.SIGKILL)
     while cluster.folder.process(NETWORK):
         time.sleep(0.01)
-    assert "between the members has ended" in cluster.network_notes()[0]
-    with pytest.raises(ClusterError, match="between the members has ended"):
+    assert "network proxy has exited" in cluster.network_notes()[0]
+    with pytest.raises(ClusterError, match="network proxy has exited"):
         cluster.heal()

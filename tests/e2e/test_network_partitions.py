@@ -40,8 +40,8 @@ def test_a_cut_is_between_two_and_outlives_a_restart(real: RealCluster) -> None:
     real.until(lambda: any(entry["num_tries"] > 0 for entry in system_rows(address, "replication_queue")))
     assert real.keys("r1") == [1]
     notes = real.chsim.run("status").stderr
-    assert "Cut: r1 and r2." in notes
-    assert "Cut: r1 and r3." in notes
+    assert "Partitioned: r1 and r2." in notes
+    assert "Partitioned: r1 and r3." in notes
     cluster.folder.write_cuts([])  # as after a command that was killed half way
     cluster.heal()
     real.until(lambda: real.keys("r1") == [1, 2])

@@ -55,7 +55,7 @@ def test_a_paused_member_is_told_and_not_asked(sleeper: Any) -> None:
     assert "paused" in refused.stderr
     assert [row["replica"] for row in sleeper.records("sql", _CREATE)] == ["r1"]
     assert sleeper.chsim("pause", "r2").exit_code == 1
-    assert sleeper.chsim("start", "r2").stderr == "Error: r2 is paused: let it go on with chsim resume r2\n"
+    assert sleeper.chsim("start", "r2").stderr == "Error: r2 is paused: resume it with chsim resume r2\n"
     assert sleeper.chsim("resume", "r2").exit_code == 0
     assert states(sleeper)["r2"] == "serves"
     assert sleeper.chsim("resume", "r2").exit_code == 1
@@ -123,8 +123,8 @@ def test_start_waits_until_the_tables_can_be_written(toy_cluster: Any, capsys: p
     timer.join()
     told = capsys.readouterr().err.splitlines()
     assert len(told) == 2
-    assert "default.t: the session of its earlier life has not expired yet" in told[0]
-    assert told[1] == "r1 can be written."
+    assert "default.t: its previous session has not expired yet" in told[0]
+    assert told[1] == "r1 is writable."
 
 
 def test_start_gives_up_at_last(toy_cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -132,7 +132,7 @@ def test_start_gives_up_at_last(toy_cluster: Any, monkeypatch: pytest.MonkeyPatc
     toy_cluster.records("sql", _CREATE)
     toy_cluster.servers["r1"].readonly = "it is broken"
     monkeypatch.setattr(writable, "_reasons", lambda address: "default.t: it is broken")
-    with pytest.raises(ClusterError, match=r"still read-only: default\.t: it is broken"):
+    with pytest.raises(ClusterError, match=r"still read-only after .* s: default\.t: it is broken"):
         writable.wait_until_writable(Cluster(toy_cluster.folder), "r1")
 
 
@@ -225,7 +225,7 @@ def test_a_port_that_is_taken_is_named(tmp_path: Path, command: list[str]) -> No
         port = taken.getsockname()[1]
         done = serve(*command, "--listen", f"127.0.0.1:{port}", "--dir", str(tmp_path / "data"))
     assert done.returncode == 1
-    assert done.stderr.startswith(f"Error: port {port} of 127.0.0.1 is taken: another process listens on it.")
+    assert done.stderr.startswith(f"Error: port {port} of 127.0.0.1 is in use. Stop the process")
     assert "--listen" in done.stderr
 
 
@@ -234,7 +234,7 @@ def test_a_name_that_no_replica_can_have_is_refused_at_once(tmp_path: Path, name
     folder = str(tmp_path / "data")
     done = serve("replica", "serve", "--name", name, "--zookeeper", "127.0.0.1:1", "--dir", folder)
     assert done.returncode == 2
-    assert f"{name!r} cannot be a replica's name" in done.stderr
+    assert f"{name!r} is not a valid replica name" in done.stderr
 
 
 def test_a_replica_cannot_start_without_its_coordinator(toy_cluster: Any) -> None:
@@ -248,4 +248,6 @@ def test_up_says_what_of_the_cluster_is_down(toy_cluster: Any) -> None:
     """Its coordinator does not run."""
     result = toy_cluster.chsim("up")
     assert result.exit_code == 1
-    assert "r1, r2 are up, coordinator is down. Start what is down with: chsim start coordinator" in result.stderr
+    assert (
+        "r1, r2 are up, coordinator is down. Start the stopped members with: chsim start coordinator" in result.stderr
+    )

@@ -32,11 +32,11 @@ def test_a_quorum_from_pending_to_done(tmp_path: Path) -> None:
         for told in (queue.stderr, status.stderr):
             assert "/clickhouse/tables/01/t: an insert has waited for its quorum since 20" in told
             assert (
-                "part all_0_0_0 must be on 2 of 2 replicas. Has it: r1. "
-                "Lacks it: r2, whose queue has not carried out queue-0000000000 yet"
+                "part all_0_0_0 must be on 2 of 2 replicas. Present on: r1. "
+                "Missing on: r2, whose queue has not executed queue-0000000000 yet"
             ) in told
-            assert "other inserts with insert_quorum_parallel = 0 are refused" in told
-        assert "replicated fetches are cancelled now). Until" in queue.stderr
+            assert "Other inserts with insert_quorum_parallel = 0 are rejected" in told
+        assert "replicated fetches are cancelled now). Other inserts" in queue.stderr
         (entry,) = map(json.loads, queue.stdout.splitlines())
         assert (entry["replica"], entry["type"], entry["new_part_name"]) == ("r2", "GET_PART", "all_0_0_0")
         assert "replicated fetches are cancelled now" in entry["postpone_reason"]
@@ -45,7 +45,7 @@ def test_a_quorum_from_pending_to_done(tmp_path: Path) -> None:
 
         refused = chsim.run("insert", "t", str(two), "--replica", "r1", *QUORUM)
         assert (refused.returncode, refused.stdout) == (1, "")
-        assert "part all_0_0_0 still waits for it. This attempt wrote nothing" in refused.stderr
+        assert "part all_0_0_0 is still waiting. This attempt wrote nothing" in refused.stderr
         assert refused.stderr.rstrip().endswith("(UNSATISFIED_QUORUM_FOR_PREVIOUS_WRITE)")
 
         chsim.records("kill", "r2")
@@ -55,7 +55,7 @@ def test_a_quorum_from_pending_to_done(tmp_path: Path) -> None:
         assert (unreachable.returncode, unreachable.stdout) == (1, "")
         assert "Not active: r2." in unreachable.stderr
         assert unreachable.stderr.rstrip().endswith("This attempt wrote nothing (TOO_FEW_LIVE_REPLICAS)")
-        assert "Has it: r1. Lacks it: r2, which is not active." in chsim.run("queue").stderr
+        assert "Present on: r1. Missing on: r2, which is not active." in chsim.run("queue").stderr
 
         chsim.records("start", "r2")
         (again,) = chsim.records("insert", "t", str(one), "--replica", "r2", *QUORUM)

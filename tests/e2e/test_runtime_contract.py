@@ -27,7 +27,7 @@ sys.path.insert(0, sys.argv[2])
 from clickhouse_sim.cluster.folder import write_ready
 if sys.argv[3] == "broken":
     sys.exit("I cannot serve")
-print("serves on", sys.argv[1], flush=True)
+print("is listening on", sys.argv[1], flush=True)
 write_ready(pathlib.Path(sys.argv[1]), endpoint="127.0.0.1:1")
 signal.pause()
 """
@@ -178,7 +178,7 @@ def test_misuse_is_told(world: World) -> None:
     world.up(1)
     with pytest.raises(ClusterError, match="chsim down"):
         world.up()
-    with pytest.raises(ClusterError, match="running already"):
+    with pytest.raises(ClusterError, match="already running"):
         cluster.start("r1")
     for act in (cluster.kill, cluster.pause, cluster.start, cluster.partition):
         with pytest.raises(UnknownMember, match="coordinator, r1"):
@@ -187,14 +187,14 @@ def test_misuse_is_told(world: World) -> None:
     for act in (cluster.kill, cluster.pause, cluster.resume):
         with pytest.raises(ClusterError, match="r1 is not running"):
             act("r1")
-    with pytest.raises(ClusterError, match="in part"):
+    with pytest.raises(ClusterError, match="partly running"):
         world.up()
-    with pytest.raises(ClusterError, match="nobody else"):
+    with pytest.raises(ClusterError, match="no other member"):
         cluster.partition("r1", "r1")
 
 
 def test_members_that_do_not_come_up_leave_nothing(world: World) -> None:
-    with pytest.raises(ClusterError, match=r"r\d ended while it started; the last lines"):
+    with pytest.raises(ClusterError, match=r"r\d exited during startup; the last lines"):
         world.up_broken(2)
     assert not world.cluster.folder.has_cluster()
     assert world.leftovers() == []
@@ -202,7 +202,7 @@ def test_members_that_do_not_come_up_leave_nothing(world: World) -> None:
 
 def test_what_a_member_wrote(world: World) -> None:
     world.up(1)
-    assert any("serves on" in text for text in world.cluster.log("r1", 100))
+    assert any("is listening on" in text for text in world.cluster.log("r1", 100))
     assert list(world.cluster.log("r1", 0)) in ([], [""])
     followed = world.cluster.log("r1", 100, follow=True)
     assert next(followed)

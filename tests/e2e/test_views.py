@@ -63,7 +63,7 @@ def tables(chsim: Chsim) -> list[str]:
         ("SELECT k AS other FROM t", "THERE_IS_NO_COLUMN"),
         ("SELECT nothing AS k FROM t", "UNKNOWN_IDENTIFIER"),
         ("SELECT k FROM absent", "UNKNOWN_TABLE"),
-        ("SELECT 1 AS k", "reads one table"),
+        ("SELECT 1 AS k", "must read exactly one table"),
         ("SELECT FROM WHERE", "SYNTAX_ERROR"),
     ],
 )
@@ -114,7 +114,5 @@ def test_blocks_go_through_chains_and_aliases_on_all_ways_to_insert(chsim: Chsim
 
     chsim.sql("DROP TABLE last")
     refused = chsim.run("sql", "INSERT INTO source VALUES (9, 'late')")
-    assert (
-        "Target table default.last of alias default.door, and so of view default.b does not exist" in refused.stderr
-    )
+    assert "Target table default.last of alias default.door, used by view default.b, does not exist" in refused.stderr
     assert len(chsim.sql("SELECT k FROM source")) == 4

@@ -42,7 +42,7 @@ def test_works_take_turns_after_a_warm_up() -> None:
 
 def test_a_process_that_ends_too_early_is_told_with_its_last_words(tmp_path: Path) -> None:
     process = Process([sys.executable, "-c", "print('no such key'); raise SystemExit(1)"], tmp_path / "log")
-    with pytest.raises(NotMeasured, match=r"(?s)it serves: not so at its end.*no such key"):
+    with pytest.raises(NotMeasured, match=r"(?s)exited while waiting until it serves.*no such key"):
         process.wait_until(lambda: False, "it serves")
 
 

@@ -1,4 +1,4 @@
-"""The README's tour, run as a reader would run it: every line that it shows must really appear."""
+"""Run the console examples in the README and the tutorial, and check every output line that they show."""
 
 from __future__ import annotations
 
@@ -10,16 +10,18 @@ import sys
 import time
 from pathlib import Path
 
+import pytest
+
 from tests.support.paths import ROOT
 
 _BLOCK = re.compile(r"^```console\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 _STYLE = re.compile(r"\x1b\[[0-9;?]*[a-zA-Z]")
 
 
-def tour() -> list[tuple[str, list[str]]]:
-    """Each command with the lines that the README shows below it."""
+def tour(page: str) -> list[tuple[str, list[str]]]:
+    """Each command with the lines that the page shows below it."""
     steps: list[tuple[str, list[str]]] = []
-    for block in _BLOCK.findall((ROOT / "README.md").read_text()):
+    for block in _BLOCK.findall((ROOT / page).read_text()):
         for line in block.splitlines():
             if line.startswith("$ "):
                 steps.append((line[2:], []))
@@ -28,10 +30,12 @@ def tour() -> list[tuple[str, list[str]]]:
     return steps
 
 
-def test_the_tour_shows_what_really_happens(tmp_path: Path) -> None:
+@pytest.mark.parametrize("page", ["README.md", "docs/tutorial.md"])
+def test_console_examples_match_the_output(page: str, tmp_path: Path) -> None:
+    assert tour(page)
     terminal = Terminal(tmp_path)
     try:
-        for command, shown in tour():
+        for command, shown in tour(page):
             missing = terminal.run_until_shown(command, shown)
             assert missing == [], f"$ {command}\nsaid\n{terminal.last}\nand not {missing}"
     finally:

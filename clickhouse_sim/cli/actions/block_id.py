@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from clickhouse_sim.cli.actions.insert import FileInsert, require_usable
-from clickhouse_sim.cli.output.messages import counted, narrate
+from clickhouse_sim.cli.output.messages import counted, narrate, row_count
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.formats.files import read_blocks
 from clickhouse_sim.inspector import znodes
@@ -72,13 +72,13 @@ def _tell_checked(ids: list[tuple[int, BlockId]], address: str, root: str, rende
         for (number, each), there in zip(ids, found, strict=True):
             tell(_values(number, each) | _whereabouts(there), f"{_sentence(number, each)}  {_fate(there)}")
     known = sum(there is not None for there in found)
-    narrate(f"{known} of {counted(len(ids), 'id')} are in {root}/deduplication_hashes.")
+    narrate(f"{known} of {counted(len(ids), 'id')} found in {root}/deduplication_hashes.")
     if all(number == 0 for number, _ in ids):
         _tell_renumbered([each for (_, each), there in zip(ids, found, strict=True) if there is None], address, root)
     for folder, count in legacy.items():
         narrate(
-            f"{root}/{folder} has {counted(count, 'id')} of an older ClickHouse, which hashed blocks otherwise: they "
-            "look alike and mean something else, so whether these rows are among them is not known."
+            f"{root}/{folder} has {counted(count, 'id')} from an older ClickHouse, which hashed blocks differently. "
+            "These rows cannot be checked against that directory."
         )
 
 
@@ -93,7 +93,7 @@ def _tell_renumbered(missing: list[BlockId], address: str, root: str) -> None:
             for (number, other), answer in zip(others.items(), answers, strict=True):
                 if answer is not None:
                     part = answer[0].decode("utf-8", "backslashreplace")
-                    narrate(f"But as block {number} of its INSERT it is known: {other}, in part {part}.")
+                    narrate(f"The same rows exist as block {number} of an INSERT: {other}, in part {part}.")
 
     if missing:
         znodes.with_session(address, look)
@@ -124,12 +124,12 @@ def _root(check: Check, definition: CreateTable) -> str:
     if definition.uuid:
         known["uuid"] = definition.uuid
     if not (check.path or definition.zookeeper_path):
-        raise click.UsageError("the ENGINE of the table has no path in the service: give the --path.")
+        raise click.UsageError("the table's ENGINE has no ZooKeeper path: specify --path.")
     root = expanded_where_known(check.path or definition.zookeeper_path, known | dict(check.macros)).rstrip("/")
     if "{" in root:
-        raise click.UsageError(f"{root} has a macro without a value: give --macro NAME=VALUE, or the --path.")
+        raise click.UsageError(f"{root} has an undefined macro: specify --macro NAME=VALUE or --path.")
     if not root.startswith("/"):
-        raise click.UsageError(f"{root!r} is no path of a znode: it starts with a slash.")
+        raise click.UsageError(f"{root!r} is not a znode path: it must start with a slash.")
     return root
 
 
@@ -173,7 +173,7 @@ def _whereabouts(there: _Found | None) -> dict[str, Any]:
 
 
 def _sentence(number: int, each: BlockId) -> str:
-    return f"block {number:>4} {each.rows:>10,} rows  {each.block_id}"
+    return f"block {number:>4} {row_count(each.rows, 10)}  {each.block_id}"
 
 
 def _fate(there: _Found | None) -> str:

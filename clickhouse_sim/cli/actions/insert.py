@@ -85,10 +85,10 @@ class _Tally:
         """What to say of an insert that does not get to its end: how much of it is known, and what to do."""
         known = [f"Before that: {self.sentence()}."] if self.blocks else []
         if self.unanswered is not None:
-            known.append(f"Whether block {self.unanswered} was stored is not known.")
+            known.append(f"Block {self.unanswered} may or may not have been stored.")
         if not known:
             return ""
-        return " ".join([*known, f"What is stored stays; {retry_advice(self.options, self.last)}."])
+        return " ".join([*known, f"Stored blocks are kept; {retry_advice(self.options, self.last)}."])
 
 
 def run_insert(request: FileInsert, folder: Path, replica: str | None, renderer: Renderer) -> None:
@@ -145,7 +145,7 @@ def _say_farewell(tally: _Tally) -> None:
 
 
 def _tell_missing(columns: Sequence[str]) -> None:
-    narrate(f"Not in the file, so filled with defaults: {', '.join(columns)}.")
+    narrate(f"Columns missing from the file were filled with defaults: {', '.join(columns)}.")
 
 
 def _naming_blocks(blocks: Iterator[pa.Table], request: FileInsert) -> Iterator[pa.Table]:

@@ -79,7 +79,7 @@ def queue_listing(table: str | None, replica: str | None, folder: Path) -> Listi
         key=("replica", "table", "node_name"),
         spare=_QUEUE_SPARE,
         notes=[*quorums, *(queue.note() for queue in dead), *_lacking(known, table, replica)],
-        when_empty="No entry waits in a queue.",
+        when_empty="The queues are empty.",
     )
 
 
@@ -94,7 +94,7 @@ def log_listing(table: str | None, folder: Path) -> Listing:
 
     logs = znodes.with_session(cluster.coordinator_address(), read)
     if table is not None and not logs:
-        raise UnknownTable(f"no table {table} has znodes")
+        raise UnknownTable(f"no znodes found for table {table}")
     rows = [_log_row(path, entry) for path, entries in logs for entry in entries]
     return Listing(_LOG_COLUMNS, rows, key=("table", "entry"), spare=_LOG_SPARE, when_empty="The log has no entries.")
 
@@ -223,8 +223,8 @@ class _DeadQueue:
     def note(self) -> str:
         state = "is paused" if self.condition is Condition.PAUSED else "is not running"
         return (
-            f"{self.replica} {state}: its queue of {self.table_path} is read from znodes (tries and reasons"
-            f" were in its memory). Entries of the log that it has not copied yet: {self.unheard}."
+            f"{self.replica} {state}: its queue of {self.table_path} is read from znodes, without attempt counts or "
+            f"postpone reasons. Log entries not yet copied: {self.unheard}."
         )
 
     def rows(self) -> Iterator[tuple[Any, ...]]:

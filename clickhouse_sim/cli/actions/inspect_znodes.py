@@ -111,7 +111,7 @@ async def _events(session: Session, path: str) -> AsyncIterator[_Event]:
     """What changed between one look and the next. A watch says that something did, so no state is overlooked
     for long; of two changes in quick succession only the later may be seen."""
     seen = await _look(session, path)
-    narrate(f"Watching {path}{'' if seen.node else ', which is not there yet'}. Ctrl-C ends it.")
+    narrate(f"Watching {path}{'' if seen.node else ', which does not exist yet'}. Press Ctrl-C to stop.")
     while True:
         await _first_to_fire(seen.watches)
         now = await _look(session, path)
@@ -141,7 +141,7 @@ async def _first_to_fire(watches: tuple[Watch, ...]) -> None:
         for each in waits:
             each.cancel()
     if WatchOutcome.LOST in [each.result() for each in done]:
-        raise SessionLost("the session with the coordinator was lost, and the watch with it: run it again")
+        raise SessionLost("the watch ended because the session with the coordinator was lost: run the command again")
 
 
 def _differences(before: _Sight, now: _Sight) -> list[_Event]:
@@ -169,7 +169,7 @@ def _coordinator(folder: Path) -> str:
 
 def _clean(path: str) -> str:
     if not path.startswith("/"):
-        raise click.UsageError(f"{path!r} is no path of a znode: it starts with a slash, as /{path} does.")
+        raise click.UsageError(f"{path!r} is not a znode path: it must start with a slash, as in /{path}.")
     return path.rstrip("/") or "/"
 
 

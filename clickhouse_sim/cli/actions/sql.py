@@ -56,7 +56,7 @@ from replica.api.commands import (
     SystemCommand,
 )
 
-_SYNCING = "Still waiting for the queue of {}: chsim queue tells what it has to do, and why that waits."
+_SYNCING = "Still waiting for the queue of {}: run chsim queue to see the pending entries and their postpone reasons."
 
 
 def run_sql(text: str, folder: Path, replica: str | None, renderer: Renderer) -> None:
@@ -110,7 +110,7 @@ def _insert(
                 with told_if_unanswered(number, block.num_rows, renderer.record), waiting():
                     outcome = insert.send(block)
             except UNANSWERED:
-                narrate(f"Whether the rows were stored is not known; {retry_advice(options, None)}.")
+                narrate(f"The rows may or may not have been stored; {retry_advice(options, None)}.")
                 raise
             show_outcome(outcome, renderer.record)
             refuse_unstored(options, outcome)
@@ -136,16 +136,16 @@ def _ask(
             _show(describe(statement, client), renderer)
         case _ if isinstance(statement, PartitionCommand):
             client.execute(statement)
-            narrate(f"Done on {name}; if the table is replicated, its log brings it to the others.")
+            narrate(f"Done on {name}; any other replicas will apply it from the replication log.")
         case _:
             waits = told_if_slow(_SYNCING.format(name)) if isinstance(statement, SyncReplica) else nullcontext()
             with waits:
                 client.execute(statement)
-            narrate(f"Done on {name}; a SYSTEM statement is for one server only.")
+            narrate(f"Done on {name}; a SYSTEM statement affects one server only.")
 
 
 def _show(result: Answer, renderer: Renderer) -> None:
-    renderer.listing(Listing(result.columns, result.rows, null="NULL", when_empty="The answer has no rows."))
+    renderer.listing(Listing(result.columns, result.rows, null="NULL", when_empty="The query returned no rows."))
 
 
 def _define(
@@ -170,9 +170,11 @@ def _define(
         where, done = ", ".join(each.replica for each in failed), _DONE[type(statement)]
         raise ClusterError(f"{statement.table} was not {done} on {where}: {_message(failed[0])}")
     absent = [] if replica else [name for name in cluster.folder.settings().replica_names if name not in addresses]
-    if absent:
-        state, names = _LEFT[type(statement)], ", ".join(absent)
-        narrate(f"Not serving, so {state}: {names}. Once started, repeat this with --replica.")
+    for name in absent:
+        narrate(
+            f"{statement.table} was not {_DONE[type(statement)]} on {name}, which is not running. "
+            f"Run `chsim start {name}`, then repeat the statement with `--replica {name}`."
+        )
 
 
 _DONE = {
@@ -181,13 +183,6 @@ _DONE = {
     CreateAlias: "created",
     DropTable: "dropped",
     AlterSettings: "altered",
-}
-_LEFT = {
-    CreateTable: "without the table",
-    CreateView: "without the view",
-    CreateAlias: "without the alias",
-    DropTable: "still with the table",
-    AlterSettings: "still with the old settings",
 }
 
 

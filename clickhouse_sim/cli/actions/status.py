@@ -85,7 +85,7 @@ def status_listing(folder: Path) -> Listing:
     ]
     spare = ("log", "interserver", "pid", "tables", "endpoint")
     cuts = cluster.network_notes()
-    waiting = [] if known is None else [f"{each.sentence()} chsim queue tells more." for each in known.quorums]
+    waiting = [] if known is None else [f"{each.sentence()} See chsim queue for details." for each in known.quorums]
     return Listing(_COLUMNS, rows, key=("name",), spare=spare, notes=[*cuts, *waiting, *_what_grows(backlogs or [])])
 
 
@@ -97,13 +97,13 @@ def _has_quorum(member: MemberState) -> bool:
 def _what_grows(backlogs: Sequence[_Backlog]) -> list[str]:
     """Where znodes pile up: each entry that a replica does not copy or carry out is one."""
     notes = [
-        f"{each.replica} is away, and the log of {each.table_path} keeps {each.unheard} entries for it: start it, or "
-        f"give it up with SYSTEM DROP REPLICA {string_literal(each.replica)} FROM TABLE on another one."
+        f"{each.replica} is offline, and the log of {each.table_path} retains {each.unheard} entries for it: start "
+        f"it, or run SYSTEM DROP REPLICA {string_literal(each.replica)} FROM TABLE on another replica."
         for each in backlogs
         if each.is_waited_for and each.unheard >= _MANY
     ]
     notes += [
-        f"{each.replica} has {each.queued} entries in its queue of {each.table_path}: chsim queue tells why."
+        f"{each.replica} has {each.queued} entries in its queue of {each.table_path}: see chsim queue for details."
         for each in backlogs
         if each.queued >= _MANY
     ]

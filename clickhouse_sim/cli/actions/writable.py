@@ -38,13 +38,13 @@ def wait_until_writable(cluster: Cluster, member: str) -> None:
     while reasons := _reasons(cluster.chosen_replica(member)[1]):
         if time.monotonic() > deadline:
             why = ". ".join([reasons, *cluster.network_notes()])
-            raise ClusterError(f"{member} serves, but after {seconds:g} s it is still read-only: {why}")
+            raise ClusterError(f"{member} is running but still read-only after {seconds:g} s: {why}")
         if reasons != told and not _is_starting(reasons):
-            narrate(f"Waiting until {member} can be written (at most {seconds:g} s): {reasons}")
+            narrate(f"Waiting until {member} is writable (at most {seconds:g} s): {reasons}")
             told = reasons
         time.sleep(_POLL_SECONDS)
     if told:
-        narrate(f"{member} can be written.")
+        narrate(f"{member} is writable.")
 
 
 @contextmanager
@@ -80,10 +80,10 @@ def blaming_the_coordinator(cluster: Cluster) -> Iterator[None]:
         try:
             address = cluster.coordinator_address()
         except ClusterUnreachable as problem:
-            raise ClusterUnreachable(f"{error.message} ({error.name}). What is missing: {problem}") from None
+            raise ClusterUnreachable(f"{error.message} ({error.name}). Cause: {problem}") from None
         if not zookeeper.serves(address):
             raise ClusterUnreachable(
-                f"{error.message} ({error.name}). The coordination service at {address} does not answer"
+                f"{error.message} ({error.name}). The coordinator at {address} is not responding"
             ) from None
         raise
 
@@ -93,11 +93,11 @@ def _why_it_waits(cluster: Cluster, replica: str, address: str) -> str:
     try:
         reasons = _reasons(address, _ANSWER_SECONDS)
     except ClickHouseError:
-        return f"Still waiting: {replica} does not answer."
+        return f"Still waiting: {replica} is not responding."
     if not reasons:
         return ""
     coordinator = _of_the_coordinator(cluster)
-    return f"Still waiting: {replica} is read-only, and tries again for a while ({reasons}).{coordinator}"
+    return f"Still waiting: {replica} is read-only and is retrying ({reasons}).{coordinator}"
 
 
 def _of_the_coordinator(cluster: Cluster) -> str:
@@ -115,9 +115,9 @@ def _reasons(address: str, seconds: float = _SLACK_SECONDS) -> str:
 
 
 def _reason(table: dict[str, Any]) -> str:
-    why = table["zookeeper_exception"] or "no reason is told"
+    why = table["zookeeper_exception"] or "no reason reported"
     if "already active" in why:
-        why = "the session of its earlier life has not expired yet (or another server runs under its name)"
+        why = "its previous session has not expired yet (or another server runs under its name)"
     return f"{table['database']}.{table['table']}: {why}"
 
 

@@ -30,13 +30,13 @@ class _Macro(click.ParamType[tuple[str, str]]):
     "--ddl",
     required=True,
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="A file with the CREATE TABLE of the table that the rows are for.",
+    help="File with the CREATE TABLE statement of the target table.",
 )
 @reading_options
-@click.option("--check", "address", type=ZooKeeperAddress(), help="Look for the ids in this ZooKeeper or Keeper.")
-@click.option("--path", metavar="ZNODE", help="The table's path there; otherwise that of its ENGINE.")
+@click.option("--check", "address", type=ZooKeeperAddress(), help="Look up the ids in this ZooKeeper or Keeper.")
+@click.option("--path", metavar="ZNODE", help="The table's znode path. Default: the path in ENGINE.")
 @click.option(
-    "--macro", "macros", multiple=True, type=_Macro(), help="Fills in {name} in the path of the ENGINE. Repeatable."
+    "--macro", "macros", multiple=True, type=_Macro(), help="Value for {name} in the ENGINE path. Repeatable."
 )
 @output_format
 def block_id(
@@ -52,32 +52,34 @@ def block_id(
     macros: tuple[tuple[str, str], ...],
     renderer: Renderer,
 ) -> None:
-    """The deduplication ids of a file, one a block and partition, without inserting it.
+    """Compute a file's deduplication ids without inserting it.
 
     \b
     chsim block-id flights.csv --ddl flights.sql
     chsim block-id flights.csv --ddl flights.sql --check 127.0.0.1:2181 --macro shard=01
 
-    They are the ones that ClickHouse (from 26.7 on) computes for the same rows in the same blocks, and that
-    `chsim insert` gives with the same options. A block's number is in its id. ClickHouse numbers so with
-    use_strict_insert_block_limits = 1, and for --block-rows N with max_insert_block_size = N,
-    min_insert_block_size_rows = N, min_insert_block_size_bytes = 0. Else it counts the pieces that it reads before it
-    joins them: a file of more than 65,409 rows, or of several row groups or batches, may have a greater number.
+    There is one id per block and partition. The ids match those of `chsim insert` with the same options, and those
+    of ClickHouse 26.7 or newer for the same blocks.
 
-    --check says of each id whether the table has it, as which part, and since when. Of a file of one block it also
-    tells if the same rows are there under another number.
+    An id includes the block's number. ClickHouse numbers blocks the same way with use_strict_insert_block_limits =
+    1 and, for --block-rows N, max_insert_block_size = N, min_insert_block_size_rows = N and
+    min_insert_block_size_bytes = 0. Otherwise it numbers the chunks that it reads before joining them, so a file
+    with more than 65,409 rows or several row groups or batches may get a higher number.
 
-    In JSON, CSV and TSV each id comes with its identity, the text that is hashed: the hash of the rows or the token,
-    and the number of the block. Why a retry is not recognised, the first difference there tells.
+    --check reports whether the table has each id, in which part and since when. For a one-block file, it also looks
+    for the same rows under other block numbers.
+
+    JSON, CSV and TSV output includes each id's identity: the hashed text, made of the data hash or token and the
+    block number. Compare identities to see why a retry was not deduplicated.
     """
     from clickhouse_sim.cli.actions.block_id import Check, run_block_id
     from clickhouse_sim.cli.actions.insert import FileInsert
     from replica.api.commands import InsertOptions
 
     if address is None and (path or macros):
-        raise click.UsageError("--path and --macro say where to look: give --check HOST:PORT too.")
+        raise click.UsageError("--path and --macro require --check HOST:PORT.")
     if str(file) == "-" and input_format is None:
-        raise click.UsageError("Say what comes from stdin: --input-format csv, parquet, jsonl or arrow.")
+        raise click.UsageError("Reading from stdin requires --input-format csv, parquet, jsonl or arrow.")
     options = InsertOptions(insert_deduplication_token=token)
     request = FileInsert("", file, input_format, block_rows, options, header=not no_header, null_texts=null_texts)
     check = None if address is None else Check(address, path, dict(macros))

@@ -32,34 +32,34 @@ _WHAT_NEXT = """Try next:
 
 
 @click.command()
-@click.option("--replicas", type=click.IntRange(1, 32), help="How many; 3, or as many as the folder has.")
+@click.option("--replicas", type=click.IntRange(1, 32), help="Number of replicas. Default: the saved value, or 3.")
 @click.option(
     "--session-timeout",
     type=click.FloatRange(0.5, 600),
-    help="Seconds after which the coordinator gives up a silent replica; 6, or as in the folder.",
+    help="Seconds before an unresponsive replica's session expires. Default: the saved value, or 6.",
 )
 @click.option(
     "--backend",
     type=click.Choice(["process", "docker"]),
-    help="What runs them: processes, or containers of a Docker engine. Processes, or as in the folder.",
+    help="Run members as processes or Docker containers. Default: the saved value, or processes.",
 )
 @click.option(
     "--coordinator",
     type=click.Choice(["embedded", "zookeeper", "keeper"]),
-    help="What coordinates: our own, Apache ZooKeeper, or (in containers) ClickHouse Keeper. Embedded, or as in the"
-    " folder.",
+    help="The embedded coordinator, Apache ZooKeeper, or ClickHouse Keeper (containers only). Default: the "
+    "saved value, or embedded.",
 )
-@click.option("--servers", type=click.Choice(["1", "3"]), help="How many ZooKeepers or Keepers; 1.")
+@click.option("--servers", type=click.Choice(["1", "3"]), help="Number of ZooKeeper or Keeper servers. Default: 1.")
 @click.option(
     "--zookeeper",
     type=ZooKeeperAddress(),
-    help="Use this ZooKeeper or Keeper, which is there already; its chroot is made where it is missing.",
+    help="Use an existing ZooKeeper or Keeper. The chroot is created if needed.",
 )
 @click.option(
     "--partitionable/--direct",
     default=None,
-    help="Whether there is a network between processes that chsim partition can cut, or they speak to each other"
-    " directly. Directly, or as in the folder; containers always have one.",
+    help="Route traffic between processes through a proxy so that chsim partition works. Not needed for "
+    "containers. Default: the saved value, or direct.",
 )
 @server_settings
 @cluster_folder
@@ -74,7 +74,7 @@ def up(
     settings: tuple[tuple[str, str], ...],
     folder: Path,
 ) -> None:
-    """Start a coordinator and its replicas in the background.
+    """Start a coordinator and replicas in the background.
 
     \b
     chsim up --replicas 3
@@ -84,8 +84,8 @@ def up(
     chsim up --partitionable
     chsim up --setting background_fetches_pool_size=1
 
-    All members serve when it returns. In the folder of an earlier cluster, that one starts again with its data; a
-    replica that was killed there is read-only until its old session has expired.
+    Returns when all members are ready. If the directory already has a cluster, it is restarted with its data and
+    saved options. A replica that was killed stays read-only until its previous session expires.
     """
     from clickhouse_sim.cluster.settings import Backend
     from clickhouse_sim.terminal.interrupts import terminated_as_interrupted
@@ -97,16 +97,16 @@ def up(
         started = cluster.up(replicas, session_timeout, coordination, dict(settings), chosen, partitionable)
     last = started.replica_names[-1]
     narrate(_who_coordinates(started, cluster))
-    serve = "serves" if len(started.replica_names) == 1 else "serve"
-    narrate(f"{counted(len(started.replica_names), 'replica')} {serve}: {', '.join(started.replica_names)}.")
+    verb = "is" if len(started.replica_names) == 1 else "are"
+    narrate(f"{counted(len(started.replica_names), 'replica')} {verb} running: {', '.join(started.replica_names)}.")
     narrate(_WHAT_NEXT % (last, last, last))
 
 
 @click.command()
-@click.option("--volumes", is_flag=True, help="Of containers: remove the data too, and forget the cluster.")
+@click.option("--volumes", is_flag=True, help="Containers only: also delete the data and the cluster definition.")
 @cluster_folder
 def down(volumes: bool, folder: Path) -> None:
-    """Stop the cluster, replicas first; its data stay.
+    """Stop the cluster, replicas first, and keep its data.
 
     \b
     chsim down
@@ -114,17 +114,19 @@ def down(volumes: bool, folder: Path) -> None:
     stopped = _cluster(folder).down(data=volumes)
     narrate(f"Stopped {', '.join(stopped)}." if stopped else "Nothing was running.")
     if volumes:
-        narrate("The volumes are removed, with all data.")
+        narrate("Removed the volumes and all their data.")
 
 
 @click.command()
 @_member
 @cluster_folder
 def kill(member: str, folder: Path) -> None:
-    """End a replica, the coordinator or a ZooKeeper server with SIGKILL, like a crash.
+    """Crash a member with SIGKILL.
 
     \b
     chsim kill r2
+
+    A member is a replica, the coordinator or a ZooKeeper server.
     """
     pid = _cluster(folder).kill(member)
     narrate(f"Killed {member} (pid {pid}) with SIGKILL. Start it again with: chsim start {member}")
@@ -132,20 +134,20 @@ def kill(member: str, folder: Path) -> None:
 
 @click.command()
 @_member
-@click.option("--no-wait", is_flag=True, help="Return as soon as the process serves, writable or not.")
+@click.option("--no-wait", is_flag=True, help="Return once the process is running, even if its tables are read-only.")
 @cluster_folder
 def start(member: str, no_wait: bool, folder: Path) -> None:
-    """Start a replica, the coordinator or a ZooKeeper server again.
+    """Start a stopped member.
 
     \b
     chsim start r2
 
-    Returns when its tables can be written again: after a crash only the session timeout frees its place, and until
-    then it is read-only. What it waits for is told.
+    Returns when the member's tables are writable, and reports what it is waiting for. After a crash, a replica is
+    read-only until its previous session expires.
     """
     cluster = _cluster(folder)
     ready = cluster.start(member)
-    narrate(f"{member} serves on {ready.endpoint} (pid {ready.pid}).")
+    narrate(f"{member} is listening on {ready.endpoint} (pid {ready.pid}).")
     if not no_wait:
         from clickhouse_sim.cli.actions.writable import wait_until_writable
 
@@ -156,26 +158,28 @@ def start(member: str, no_wait: bool, folder: Path) -> None:
 @_member
 @cluster_folder
 def pause(member: str, folder: Path) -> None:
-    """Hold a replica or the coordinator (SIGSTOP, or a frozen container), like a stall.
+    """Suspend a member to imitate a stall.
 
     \b
     chsim pause r2
+
+    Sends SIGSTOP to a process, or freezes a container.
     """
     pid = _cluster(folder).pause(member)
-    narrate(f"Paused {member} (pid {pid}). Let it go on with: chsim resume {member}")
+    narrate(f"Paused {member} (pid {pid}). Resume it with: chsim resume {member}")
 
 
 @click.command()
 @_member
 @cluster_folder
 def resume(member: str, folder: Path) -> None:
-    """Let a paused replica or coordinator go on.
+    """Resume a paused member.
 
     \b
     chsim resume r2
     """
     pid = _cluster(folder).resume(member)
-    narrate(f"{member} (pid {pid}) goes on.")
+    narrate(f"Resumed {member} (pid {pid}).")
 
 
 @click.command()
@@ -183,31 +187,31 @@ def resume(member: str, folder: Path) -> None:
 @click.argument("other", metavar="[OTHER]", required=False, shell_complete=complete_member)
 @cluster_folder
 def partition(member: str, other: str | None, folder: Path) -> None:
-    """Cut the network between two members, or between one and all others.
+    """Partition a member from one other member or from all.
 
     \b
-    chsim partition r1                 # from everybody
-    chsim partition r1 r2              # replicas that no longer fetch from each other
-    chsim partition r1 coordinator     # from whoever coordinates, all servers of an ensemble
+    chsim partition r1                 # from all other members
+    chsim partition r1 r2              # these two cannot fetch from each other
+    chsim partition r1 coordinator     # from all coordinator servers
     chsim partition zk2                # one server of an ensemble
 
-    Clients still reach both ends. The links stay cut, also when a member is killed and started, until chsim heal.
-    Between processes, that takes a cluster started with chsim up --partitionable.
+    Clients can still reach both sides. The partition lasts until chsim heal, even if a member is restarted. A
+    cluster of processes must be started with chsim up --partitionable.
     """
     cuts = _cluster(folder).partition(member, other)
-    narrate(f"Cut: {_links(cuts)}. Mend it with: chsim heal")
+    narrate(f"Partitioned: {_links(cuts)}. Reconnect with: chsim heal")
 
 
 @click.command()
 @cluster_folder
 def heal(folder: Path) -> None:
-    """Mend every link that chsim partition cut.
+    """Remove all network partitions.
 
     \b
     chsim heal
     """
     mended = _cluster(folder).heal()
-    narrate(f"Mended: {_links(mended)}." if mended else "No link was cut.")
+    narrate(f"Reconnected: {_links(mended)}." if mended else "There are no network partitions.")
 
 
 @click.command()
@@ -215,14 +219,13 @@ def heal(folder: Path) -> None:
 @cluster_folder
 @output_format
 def status(watch: float | None, folder: Path, renderer: Renderer) -> None:
-    """What runs where, how far it is behind, what is read-only.
+    """Show each member's state, lag and read-only tables.
 
     \b
     chsim status --watch 2
 
-    The lag of a replica is the number of log entries that it has still to copy into its queue or to carry out. Nobody
-    is waited for longer than a few seconds: who is silent "does not answer". Where log or queue entries pile up, or
-    an insert waits for its quorum, that is narrated.
+    Lag is the number of log entries that a replica has yet to copy or execute. A member that does not respond
+    within a few seconds is shown as "does not answer". Backlogs and pending quorum inserts are reported on stderr.
     """
     from clickhouse_sim.cli.actions.status import status_listing
     from clickhouse_sim.cli.output.watch import show
@@ -232,16 +235,23 @@ def status(watch: float | None, folder: Path, renderer: Renderer) -> None:
 
 @click.command()
 @_member
-@click.option("-f", "--follow", is_flag=True, help="Go on with what is added, until Ctrl-C.")
-@click.option("-n", "--lines", type=click.IntRange(min=0), default=100, show_default=True, help="The last so many.")
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new lines until Ctrl-C.")
+@click.option(
+    "-n",
+    "--lines",
+    type=click.IntRange(min=0),
+    default=100,
+    show_default=True,
+    help="Number of lines to show from the end.",
+)
 @cluster_folder
 def logs(member: str, follow: bool, lines: int, folder: Path) -> None:
-    """What the process of a replica or the coordinator wrote.
+    """Print a member's process log.
 
     \b
     chsim logs r2 -n 20 -f
 
-    The replication log of a table is another thing: chsim log.
+    For a table's replication log, use chsim log.
     """
     from clickhouse_sim.cli.actions.logs import show_log
 
@@ -254,12 +264,12 @@ def _coordination(coordinator: str | None, servers: str | None, zookeeper: str |
 
     if zookeeper is not None:
         if coordinator or servers:
-            raise click.UsageError("--zookeeper names one that is there: --coordinator and --servers start others.")
+            raise click.UsageError(
+                "--zookeeper uses an existing service and cannot be combined with --coordinator or --servers."
+            )
         return ExistingZooKeeper(zookeeper)
     if servers and coordinator not in ("zookeeper", "keeper"):
-        raise click.UsageError(
-            "--servers is how many ZooKeeper servers there are: add --coordinator zookeeper (or keeper)."
-        )
+        raise click.UsageError("--servers requires --coordinator zookeeper or --coordinator keeper.")
     if coordinator == "zookeeper":
         return OwnZooKeeper(int(servers or 1))
     if coordinator == "keeper":
@@ -269,7 +279,7 @@ def _coordination(coordinator: str | None, servers: str | None, zookeeper: str |
 
 def _who_coordinates(settings: Settings, cluster: Cluster) -> str:
     if not settings.coordinator_names:
-        return f"The ZooKeeper at {settings.zookeeper} coordinates; chsim down leaves it alone."
+        return f"Using the ZooKeeper at {settings.zookeeper}; chsim down will not stop it."
     address = cluster.coordinator_address()
     if not settings.zookeeper:
         return f"The coordinator listens on {address}."

@@ -26,16 +26,20 @@ if TYPE_CHECKING:
 @click.command()
 @click.argument("text", required=False)
 @click.option("-f", "--file", type=click.File(encoding="utf-8"), help="Read the statements from a file; - is stdin.")
-@replica_option("Where to run; otherwise CREATE runs on every living replica, all else on the first.")
+@replica_option(
+    "Replica to run on. Default: all running replicas for CREATE, DROP and setting changes, otherwise the first."
+)
 @cluster_folder
 @output_format
 def sql(text: str | None, file: IO[str] | None, replica: str | None, folder: Path, renderer: Renderer) -> None:
-    """Run SQL statements, separated by `;`. Without TEXT, or for -, they are read from standard input.
+    """Run SQL statements.
 
     \b
     chsim sql "SELECT toYYYYMM(time_hour), count() FROM flights GROUP BY 1"
     chsim sql -f schema.sql
     echo "SELECT 1" | chsim sql --format csv
+
+    Separate statements with semicolons. If TEXT is omitted or is -, they are read from standard input.
     """
     from clickhouse_sim.cli.actions.sql import run_sql
 
@@ -48,7 +52,7 @@ def sql(text: str | None, file: IO[str] | None, replica: str | None, folder: Pat
 
 def _read_statements(source: IO[str]) -> str:
     if source is sys.stdin and source.isatty():
-        raise click.UsageError('Say what to run: chsim sql "SELECT 1"')
+        raise click.UsageError('No statement given. Example: chsim sql "SELECT 1"')
     try:
         return source.read()
     except UnicodeDecodeError as problem:
@@ -58,14 +62,14 @@ def _read_statements(source: IO[str]) -> str:
 @click.command()
 @click.argument("table", shell_complete=complete_table)
 @file_argument
-@replica_option("Which replica takes the rows; otherwise the first living one.")
+@replica_option("Replica to insert through. Default: the first running one.")
 @reading_options
 @click.option(
     "--setting",
     "settings",
     multiple=True,
     metavar="NAME=VALUE",
-    help="A setting of the INSERT, as SETTINGS in SQL takes it: deduplicate_insert=disable.",
+    help="An INSERT setting, such as deduplicate_insert=disable. Repeatable.",
 )
 @cluster_folder
 @output_format
@@ -90,14 +94,14 @@ def insert(
 
     FILE ends in .csv, .parquet, .jsonl, .ndjson, .arrow, .arrows or .feather, or is - for standard input.
 
-    The same rows with the same --block-rows make the same blocks, so a second run is recognised as duplicate.
-    Columns that the file lacks get their defaults. CSV: an unquoted \\N is NULL, and so is an empty field in a
-    Nullable column that is not a String.
+    The same rows and --block-rows produce the same blocks, so a second run is deduplicated. Missing columns get
+    their defaults. In CSV, an unquoted \\N is NULL, and so is an empty field in a Nullable column that is not a
+    String.
     """
     from clickhouse_sim.cli.actions.insert import FileInsert, run_insert
 
     if str(file) == "-" and input_format is None:
-        raise click.UsageError("Say what comes from stdin: --input-format csv, parquet, jsonl or arrow.")
+        raise click.UsageError("Reading from stdin requires --input-format csv, parquet, jsonl or arrow.")
     options = _insert_options(token, settings)
     request = FileInsert(table, file, input_format, block_rows, options, header=not no_header, null_texts=null_texts)
     run_insert(request, folder, replica, renderer)

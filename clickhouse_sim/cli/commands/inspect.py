@@ -26,13 +26,14 @@ if TYPE_CHECKING:
 @cluster_folder
 @output_format
 def queue(table: str | None, replica: str | None, watch: float | None, folder: Path, renderer: Renderer) -> None:
-    """What each replica has still to do, and why it waits.
+    """Show replication queues and why entries are waiting.
 
     \b
     chsim queue flights --replica r2
 
-    A living replica is asked. Of a dead or paused one the znodes are read, which know no tries and no reasons.
-    Narrated is which insert waits for its quorum: its part, since when, who has it, and who lacks it why.
+    Running replicas are queried directly. The queue of a stopped or paused replica is read from znodes, which have
+    no attempt counts or postpone reasons. Pending quorum inserts are reported on stderr, with the replicas that
+    have or lack the part.
     """
     from clickhouse_sim.cli.actions.inspect_cluster import queue_listing
     from clickhouse_sim.cli.output.watch import show
@@ -46,7 +47,7 @@ def queue(table: str | None, replica: str | None, watch: float | None, folder: P
 @cluster_folder
 @output_format
 def log(table: str | None, watch: float | None, folder: Path, renderer: Renderer) -> None:
-    """The replication log that all replicas share, decoded.
+    """Show the shared replication log.
 
     \b
     chsim log flights --watch
@@ -64,7 +65,7 @@ def log(table: str | None, watch: float | None, folder: Path, renderer: Renderer
 @cluster_folder
 @output_format
 def parts(table: str | None, replica: str | None, watch: float | None, folder: Path, renderer: Renderer) -> None:
-    """The parts on each living replica, from system.parts.
+    """List the parts on each running replica (system.parts).
 
     \b
     chsim parts flights --format tsv

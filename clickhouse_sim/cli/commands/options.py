@@ -32,9 +32,9 @@ class _Seconds(click.ParamType[float]):
         try:
             seconds = float(value)
         except ValueError:
-            self.fail(f"{value!r} are no seconds. What the list is of goes before --watch.", param, context)
+            self.fail(f"{value!r} is not a number of seconds. Put the table or path before --watch.", param, context)
         if not 0.1 <= seconds <= 3600:
-            self.fail("from 0.1 to 3600 seconds.", param, context)
+            self.fail("must be from 0.1 to 3600 seconds.", param, context)
         return seconds
 
 
@@ -45,14 +45,14 @@ cluster_folder = click.option(
     default=Path(".chsim"),
     envvar="CHSIM_DIR",
     show_default=True,
-    help="The folder of the cluster (or CHSIM_DIR).",
+    help="Cluster directory (or set CHSIM_DIR).",
 )
 output_format = click.option(
     "--format",
     "renderer",
     type=click.Choice(FORMATS),
     callback=_renderer,
-    help="Default: pretty on a terminal, jsonl in a pipe.",
+    help="Output format. Default: pretty on a terminal, jsonl in a pipe.",
 )
 watch_option = click.option(
     "--watch",
@@ -60,7 +60,7 @@ watch_option = click.option(
     flag_value=str(WATCH_SECONDS),
     type=_Seconds(),
     metavar="[SECONDS]",
-    help="Look again every second (or so many), until Ctrl-C. In a pipe only what changed is printed.",
+    help="Refresh every SECONDS (default 1) until Ctrl-C. In a pipe, print only changes.",
 )
 table_argument = click.argument("table", required=False, shell_complete=complete_table)
 
@@ -76,16 +76,27 @@ _READING_OPTIONS = (
     click.option(
         "--input-format",
         type=click.Choice(["csv", "parquet", "jsonl", "arrow"]),
-        help="What FILE is. Default: by the end of its name; needed for stdin.",
+        help="Format of FILE. Default: from its extension. Required for stdin.",
     ),
     click.option(
-        "--block-rows", type=click.IntRange(min=1), help="Rows of a block. Default: max_insert_block_size, 1048449."
+        "--block-rows", type=click.IntRange(min=1), help="Rows per block. Default: 1048449 (max_insert_block_size)."
     ),
     click.option(
-        "--token", default="", metavar="TEXT", help="insert_deduplication_token, instead of the rows' hash."
+        "--token",
+        default="",
+        metavar="TEXT",
+        help="Deduplicate by this insert_deduplication_token instead of the data hash.",
     ),
-    click.option("--null", "null_texts", multiple=True, metavar="TEXT", help="CSV: means NULL in a Nullable column."),
-    click.option("--no-header", is_flag=True, help="CSV: no header line; the columns are the table's, in order."),
+    click.option(
+        "--null",
+        "null_texts",
+        multiple=True,
+        metavar="TEXT",
+        help="CSV: read TEXT as NULL in Nullable columns. Repeatable.",
+    ),
+    click.option(
+        "--no-header", is_flag=True, help="CSV: the file has no header and lists all columns in table order."
+    ),
 )
 
 

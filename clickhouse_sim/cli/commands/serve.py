@@ -9,7 +9,7 @@ import click
 from clickhouse_sim.cli.commands.zookeeper_address import ZooKeeperAddress
 
 _data_folder = click.option(
-    "--dir", "folder", required=True, type=click.Path(file_okay=False, path_type=Path), help="Where its data lie."
+    "--dir", "folder", required=True, type=click.Path(file_okay=False, path_type=Path), help="Data directory."
 )
 
 
@@ -55,7 +55,7 @@ server_settings = click.option(
     "settings",
     type=_ServerSetting(),
     multiple=True,
-    help="A server setting, as background_fetches_pool_size=4 (docs/server-settings.md); may be repeated.",
+    help="A server setting, such as background_fetches_pool_size=4 (docs/server-settings.md). Repeatable.",
 )
 
 
@@ -71,7 +71,7 @@ def _replica_name(context: click.Context, option: click.Parameter, value: str) -
 
 @click.group()
 def coordinator() -> None:
-    """The coordination service, which speaks ZooKeeper's protocol.
+    """Run the ZooKeeper-compatible coordinator.
 
     \b
     chsim coordinator serve --dir coordinator
@@ -79,17 +79,23 @@ def coordinator() -> None:
 
 
 @coordinator.command("serve")
-@click.option("--listen", type=Address(), default="127.0.0.1:2181", show_default=True, help="Port 0: any free one.")
+@click.option(
+    "--listen",
+    type=Address(),
+    default="127.0.0.1:2181",
+    show_default=True,
+    help="Address to listen on. Port 0 picks a free port.",
+)
 @_data_folder
 @click.option(
     "--tick-ms",
     type=click.IntRange(10, 60_000),
     default=2000,
     show_default=True,
-    help="ZooKeeper's tickTime: sessions may last from 2 to 20 ticks.",
+    help="ZooKeeper's tickTime. Session timeouts range from 2 to 20 ticks.",
 )
 def serve_coordinator(listen: tuple[str, int], folder: Path, tick_ms: int) -> None:
-    """Serve until SIGTERM.
+    """Run in the foreground until SIGTERM.
 
     \b
     chsim coordinator serve --listen 127.0.0.1:2181 --dir coordinator
@@ -101,7 +107,7 @@ def serve_coordinator(listen: tuple[str, int], folder: Path, tick_ms: int) -> No
 
 @click.group()
 def replica() -> None:
-    """One server with its replicas of tables.
+    """Run a single replica server.
 
     \b
     chsim replica serve --name r1 --zookeeper 127.0.0.1:2181 --dir r1
@@ -109,23 +115,25 @@ def replica() -> None:
 
 
 @replica.command("serve")
-@click.option("--name", required=True, callback=_replica_name, help="What {replica} means in CREATE TABLE.")
+@click.option("--name", required=True, callback=_replica_name, help="Value of the {replica} macro.")
 @click.option(
-    "--zookeeper", required=True, type=ZooKeeperAddress(), help="The coordination service; its chroot must exist."
+    "--zookeeper", required=True, type=ZooKeeperAddress(), help="Coordinator address. The chroot must exist."
 )
 @_data_folder
-@click.option("--shard", default="01", show_default=True, help="What {shard} means in CREATE TABLE.")
-@click.option("--listen", type=Address(), default="127.0.0.1:0", show_default=True, help="Where clients connect.")
+@click.option("--shard", default="01", show_default=True, help="Value of the {shard} macro.")
+@click.option(
+    "--listen", type=Address(), default="127.0.0.1:0", show_default=True, help="Address to listen on for clients."
+)
 @click.option(
     "--interserver-host",
     metavar="HOST",
     default="",
-    help="Where other replicas fetch from, if it is not the host listened on (as in containers: 0.0.0.0).",
+    help="Host that other replicas fetch from, if different from the listen address (such as 0.0.0.0).",
 )
 @click.option(
     "--proxy",
     type=Address(),
-    help="An HTTP proxy (CONNECT) by way of which it speaks to the coordination service and to other replicas.",
+    help="HTTP CONNECT proxy for connections to the coordinator and other replicas.",
 )
 @click.option("--session-timeout", type=click.FloatRange(0.5, 600), default=30.0, show_default=True, help="Seconds.")
 @server_settings
@@ -140,7 +148,7 @@ def serve_replica(
     session_timeout: float,
     settings: tuple[tuple[str, str], ...],
 ) -> None:
-    """Serve until SIGTERM.
+    """Run in the foreground until SIGTERM.
 
     \b
     chsim replica serve --name r1 --zookeeper 127.0.0.1:2181 --dir r1

@@ -25,26 +25,32 @@ class _TreeByDefault(click.Group):
 
 @click.group(cls=_TreeByDefault)
 def znodes() -> None:
-    """The tree of the coordination service. Without a subcommand: `ls`.
+    """Inspect the coordinator's znodes.
 
     \b
     chsim znodes /clickhouse/tables --depth 5
     chsim znodes get /clickhouse/tables/01/flights/metadata
+
+    The default subcommand is `ls`.
     """
 
 
 @znodes.command()
 @click.argument("path", default="/")
-@click.option("--depth", type=click.IntRange(min=0), default=3, show_default=True, help="Levels below PATH.")
-@click.option("--stat", is_flag=True, help="Also versions, times, owner.")
+@click.option(
+    "--depth", type=click.IntRange(min=0), default=3, show_default=True, help="Number of levels to list below PATH."
+)
+@click.option("--stat", is_flag=True, help="Also show versions, times and the owner.")
 @watch_option
 @cluster_folder
 @output_format
 def ls(path: str, depth: int, stat: bool, watch: float | None, folder: Path, renderer: Renderer) -> None:
-    """The znodes below PATH: on a terminal as a tree, with the first line of each value.
+    """List the znodes below PATH.
 
     \b
     chsim znodes ls /clickhouse/tables --depth 5 --stat
+
+    On a terminal, prints a tree with the first line of each value.
     """
     from clickhouse_sim.cli.actions.inspect_znodes import subtree_listing
     from clickhouse_sim.cli.output.watch import show
@@ -57,7 +63,7 @@ def ls(path: str, depth: int, stat: bool, watch: float | None, folder: Path, ren
 @cluster_folder
 @output_format
 def get(path: str, folder: Path, renderer: Renderer) -> None:
-    """The whole value of one znode.
+    """Print a znode's value.
 
     \b
     chsim znodes get /clickhouse/tables/01/flights/log/log-0000000000
@@ -72,7 +78,7 @@ def get(path: str, folder: Path, renderer: Renderer) -> None:
 @cluster_folder
 @output_format
 def stat(path: str, folder: Path, renderer: Renderer) -> None:
-    """Versions, times, zxids, owner and number of children of one znode.
+    """Print a znode's versions, times, zxids, owner and child count.
 
     \b
     chsim znodes stat /clickhouse/tables/01/flights/replicas/r1/is_active
@@ -84,17 +90,17 @@ def stat(path: str, folder: Path, renderer: Renderer) -> None:
 
 @znodes.command()
 @click.argument("path")
-@click.option("--count", type=click.IntRange(min=1), help="End after so many events.")
+@click.option("--count", type=click.IntRange(min=1), help="Exit after this many events.")
 @cluster_folder
 @output_format
 def watch(path: str, count: int | None, folder: Path, renderer: Renderer) -> None:
-    """Print a line for each change of a znode or of the list of its children, until Ctrl-C.
+    """Print changes to a znode and its children until Ctrl-C.
 
     \b
     chsim znodes watch /clickhouse/tables/01/flights/log --count 1
 
-    PATH need not exist yet. ZooKeeper's watches fire once and are set again, so of changes that follow each other at
-    once only the last may be seen.
+    PATH does not have to exist yet. A watch fires once and is then set again, so rapid changes may be reported as
+    one.
     """
     from clickhouse_sim.cli.actions.inspect_znodes import watch_znode
 

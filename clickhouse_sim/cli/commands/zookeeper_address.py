@@ -20,5 +20,5 @@ class ZooKeeperAddress(click.ParamType[str]):
             if not host or not port.isdecimal() or not 0 < int(port) < 65536:
                 self.fail(f"{server!r} is not host:port, as in 127.0.0.1:2181", param, context)
         if slash and not is_valid_path(slash + chroot):
-            self.fail(f"{slash + chroot!r} cannot be the path of a znode", param, context)
+            self.fail(f"{slash + chroot!r} is not a valid znode path", param, context)
         return ",".join(servers) + slash + chroot

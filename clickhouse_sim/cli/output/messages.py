@@ -8,6 +8,8 @@ from contextlib import contextmanager
 
 import click
 
+from replica.protocol.plurals import counted as counted
+
 _QUIET_SECONDS = 3.0
 
 
@@ -33,6 +35,6 @@ def complain(sentence: str) -> None:
     click.echo(f"Error: {sentence}", err=True)
 
 
-def counted(count: int, thing: str) -> str:
-    """`1 row`, `2,000 rows`."""
-    return f"{count:,} {thing}{'' if count == 1 else 's'}"
+def row_count(rows: int, width: int) -> str:
+    """Return a row count padded so that it lines up with those on other lines."""
+    return f"{rows:>{width},} {'row ' if rows == 1 else 'rows'}"

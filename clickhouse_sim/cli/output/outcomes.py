@@ -7,11 +7,12 @@ from contextlib import contextmanager
 from dataclasses import asdict
 from typing import Any
 
-from clickhouse_sim.cli.output.messages import narrate
+from clickhouse_sim.cli.output.messages import narrate, row_count
 from clickhouse_sim.cli.output.render import Tell
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome, ViewOutcome
 from replica.api.errors import Aborted, ClickHouseError, NetworkError, UnknownStatusOfInsert
 from replica.dedup.mode import deduplication_of
+from replica.protocol.plurals import counted
 
 _USUAL = str(deduplication_of(InsertOptions()))
 
@@ -29,7 +30,7 @@ def show_outcome(outcome: BlockOutcome, tell: Tell) -> None:
     }
     fates = ", ".join(map(_fate, outcome.parts))
     behind = "".join(f"; {_name(view)}: {_fate_behind(view)}" for view in outcome.views)
-    tell(values, f"block {outcome.source_number:>4}  {outcome.rows:>9,} rows  {fates}{behind}")
+    tell(values, f"block {outcome.source_number:>4}  {row_count(outcome.rows, 9)}  {fates}{behind}")
 
 
 def _records(parts: Sequence[PartOutcome]) -> list[dict[str, Any]]:
@@ -42,7 +43,7 @@ def narrate_deduplication(outcome: BlockOutcome) -> None:
         narrate(f"Deduplication was {outcome.deduplication}.")
     others = {view.deduplication: view for view in outcome.views if view.deduplication != outcome.deduplication}
     for view in others.values():
-        narrate(f"Behind {_name(view)} deduplication was {view.deduplication}.")
+        narrate(f"For {_name(view)}, deduplication was {view.deduplication}.")
     for warning in {part.warning: None for part in outcome.parts if part.warning}:
         narrate(f"Warning: {warning}.")
 
@@ -57,7 +58,7 @@ def told_if_unanswered(number: int, rows: int, tell: Tell) -> Iterator[None]:
     try:
         yield
     except UNANSWERED as end:
-        why = end.message if isinstance(end, ClickHouseError) else "interrupted before it was answered"
+        why = end.message if isinstance(end, ClickHouseError) else "interrupted before the server responded"
         values = {
             "block": number,
             "rows": rows,
@@ -67,7 +68,7 @@ def told_if_unanswered(number: int, rows: int, tell: Tell) -> Iterator[None]:
             "parts": [],
             "views": [],
         }
-        tell(values, f"block {number:>4}  {rows:>9,} rows  {InsertStatus.UNKNOWN.value}: {why}")
+        tell(values, f"block {number:>4}  {row_count(rows, 9)}  {InsertStatus.UNKNOWN.value}: {why}")
         raise
 
 
@@ -82,8 +83,8 @@ def refuse_unstored(options: InsertOptions, outcome: BlockOutcome) -> None:
     for view in outcome.views:
         if error := view.error or ", ".join(part.error for part in _bad(view.parts)[:1]):
             raise kind(
-                f"block {outcome.source_number} is in the table, but not behind {_name(view)}: {error.rstrip('.')};"
-                f" {advice}"
+                f"block {outcome.source_number} is in the table but failed in view {_name(view)}: "
+                f"{error.rstrip('.')}; {advice}"
             )
 
 
@@ -95,8 +96,8 @@ def retry_advice(options: InsertOptions, outcome: BlockOutcome | None) -> str:
         decisions = {"": outcome.deduplication, **{f" in {view.table}": view.deduplication for view in outcome.views}}
     for where, decision in decisions.items():
         if decision.startswith("off"):
-            return f"beware: the same insert again stores twice what is there, for deduplication{where} is {decision}"
-    return "to run the same insert again is safe" + ("" if outcome else " in tables with a deduplication window")
+            return f"warning: a retry will duplicate stored rows, because deduplication{where} is {decision}"
+    return "it is safe to retry the same insert" + ("" if outcome else " in tables with a deduplication window")
 
 
 def _bad(parts: Sequence[PartOutcome]) -> list[PartOutcome]:
@@ -115,11 +116,11 @@ def _fate(part: PartOutcome) -> str:
     match part.status:
         case InsertStatus.STORED if part.removed_rows:
             of = f" of {part.duplicate_of}" if part.duplicate_of else ""
-            return f"{part.part_name} without {part.removed_rows} duplicate rows{of}"
+            return f"{part.part_name} without {counted(part.removed_rows, 'duplicate row')}{of}"
         case InsertStatus.STORED:
             return part.part_name
         case InsertStatus.DUPLICATE:
             return f"duplicate of {part.part_name}"
         case InsertStatus.QUEUED:
-            return "queued: system.asynchronous_insert_log will tell whether they are stored"
+            return "queued: see system.asynchronous_insert_log for the outcome"
     return f"{part.status.value}: {part.error}"

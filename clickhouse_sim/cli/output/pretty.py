@@ -53,7 +53,11 @@ def picture(listing: Listing, width: int) -> tuple[RenderableType, list[str]]:
     if fitting is None:
         return _unwrapped(_one_value_a_line(grid)), listing.narration
     left_out = [column for column in grid.columns if column not in fitting.columns]
-    notes = [f"Left out for the width: {', '.join(left_out)}; --format vertical shows all."] if left_out else []
+    notes = (
+        [f"Columns omitted to fit the terminal: {', '.join(left_out)}; use --format vertical to see all."]
+        if left_out
+        else []
+    )
     return _table(fitting, numeric), [*listing.narration, *notes]
 
 

@@ -35,7 +35,10 @@ def insert_progress(what: str) -> Iterator[Advance]:
 
         def advance(rows: int, blocks: int, duplicates: int) -> None:
             rate = rows / max(time.monotonic() - begun, 1e-3)
-            counts = f"{counted(rows, 'row')}, {rate:,.0f} rows/s, {counted(blocks, 'block')}, {duplicates} duplicate"
+            counts = (
+                f"{counted(rows, 'row')}, {rate:,.0f} rows/s, {counted(blocks, 'block')}, "
+                f"{counted(duplicates, 'duplicate')}"
+            )
             bar.update(task, description=f"{what}: {counts}")
 
         yield advance

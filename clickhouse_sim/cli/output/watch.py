@@ -65,7 +65,7 @@ def _looks(first: Listing, look: Look, seconds: float) -> Iterator[Listing]:
             failure = failure_of(problem)
             if failure is None or failure.exit_code != UNREACHABLE:
                 raise
-            yield replace(latest, notes=[f"Cannot be seen now: {failure.sentence}"])
+            yield replace(latest, notes=[f"Cannot refresh: {failure.sentence}"])
         else:
             yield latest
 

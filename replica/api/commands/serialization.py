@@ -108,7 +108,7 @@ def from_json(text: str | bytes) -> Any:
             )
         return kind(**record)
     except (ValueError, KeyError, TypeError, AttributeError) as problem:
-        raise BadArguments(f"not a command that this server knows: {problem}") from problem
+        raise BadArguments(f"Unrecognized command: {problem}") from problem
 
 
 def _parts(records: list[dict[str, Any]]) -> tuple[PartOutcome, ...]:

@@ -86,16 +86,16 @@ def exact_number(value: Any) -> Decimal:
     try:
         return Decimal(value.strip()) if isinstance(value, str) else Decimal(value)
     except InvalidOperation:
-        raise ValueError(f"{value!r} is no number") from None
+        raise ValueError(f"{value!r} is not a number") from None
 
 
 def whole_number(value: Any) -> int:
     """The whole number that a value is, or that a text spells. Raises ValueError."""
     if isinstance(value, str):
         if not WHOLE_NUMBER.fullmatch(value):
-            raise ValueError(f"{value!r} is no whole number")
+            raise ValueError(f"{value!r} is not an integer")
         return int(value)
     number = exact_number(value)
     if not number.is_finite() or number != number.to_integral_value():
-        raise OutOfRange(f"{value} is not whole")
+        raise OutOfRange(f"{value} is not an integer")
     return int(number)

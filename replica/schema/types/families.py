@@ -101,10 +101,10 @@ def _type(written: TypeName) -> DataType:
     name = written.name if written.name in _FAMILIES else _ALIASES.get(" ".join(written.name.upper().split()))
     if name is None:
         if written.name in _NOT_IN_THE_MODEL or written.name.startswith("Interval"):
-            raise NotImplementedInModel(f"The data type {written.name} is not in the model.")
+            raise NotImplementedInModel(f"The data type {written.name} is not supported.")
         raise UnknownType(
-            f"The model has no data type {written.name}.{did_you_mean(written.name, SUPPORTED)}"
-            f" It has {', '.join(SUPPORTED)}."
+            f"Unknown data type {written.name}.{did_you_mean(written.name, SUPPORTED)} Supported types: "
+            f"{', '.join(SUPPORTED)}."
         )
     return _FAMILIES[name](written)
 
@@ -127,7 +127,9 @@ def _numbers(written: TypeName, fewest: int, most: int) -> list[int]:
     arguments = written.arguments or ()
     if not fewest <= len(arguments) <= most:
         expected = str(fewest) if fewest == most else f"{fewest} to {most}"
-        raise NumberOfArgumentsDoesntMatch(f"{written.name} takes {expected} numbers, and has {len(arguments)}.")
+        raise NumberOfArgumentsDoesntMatch(
+            f"Wrong number of arguments for {written.name}: expected {expected}, got {len(arguments)}."
+        )
     numbers = [argument.value for argument in arguments if isinstance(argument, Number)]
     if len(numbers) != len(arguments):
         raise IllegalTypeOfArgument(f"{written.name} takes numbers only.")
@@ -138,7 +140,7 @@ def _types(written: TypeName, example: str, count: int | None = None) -> list[Da
     arguments = written.arguments or ()
     if count is not None and len(arguments) != count:
         raise NumberOfArgumentsDoesntMatch(
-            f"{written.name} takes {count} type{'s' * (count > 1)}, as in {example}, and has {len(arguments)}."
+            f"{written.name} takes {count} type{'s' * (count > 1)}, as in {example}, but got {len(arguments)}."
         )
     return [_type_argument(written, argument) for argument in arguments]
 
@@ -196,7 +198,7 @@ def _datetime(written: TypeName) -> DataType:
 def _datetime64(written: TypeName) -> DataType:
     scale, *rest = written.arguments or (Number(3),)
     if not isinstance(scale, Number):
-        raise IllegalTypeOfArgument("DateTime64 takes a scale and perhaps a time zone, as in DateTime64(3, 'UTC').")
+        raise IllegalTypeOfArgument("DateTime64 takes a scale and an optional time zone, as in DateTime64(3, 'UTC').")
     return DateTime64(_zone(written, tuple(rest)), _sub_second(scale.value, "DateTime64"))
 
 
@@ -211,7 +213,7 @@ def _time64(written: TypeName) -> DataType:
 
 def _sub_second(scale: int, name: str) -> int:
     if not 0 <= scale <= 9:
-        raise ArgumentOutOfBound(f"Scale {scale} of {name} is not between 0 and 9, which are nanoseconds.")
+        raise ArgumentOutOfBound(f"Scale {scale} of {name} is not between 0 and 9 (nanoseconds).")
     return scale
 
 
@@ -259,7 +261,7 @@ def _members(written: TypeName) -> list[tuple[str, int]]:
 def _nullable(written: TypeName) -> DataType:
     arguments = written.arguments or ()
     if len(arguments) != 1:
-        raise IllegalTypeOfArgument(f"Nullable takes one type, as in Nullable(String), and has {len(arguments)}.")
+        raise IllegalTypeOfArgument(f"Nullable takes one type, as in Nullable(String), but got {len(arguments)}.")
     (inner,) = _types(written, "Nullable(String)", 1)
     if inner.nullable or not inner.can_be_nullable:
         raise IllegalTypeOfArgument(f"Nested type {inner} cannot be inside Nullable type.")

@@ -260,7 +260,7 @@ class DateTime64(DateTime):
         if self._units_in_a_tick > 1:
             numbers = pc.fill_null(units, 0).to_numpy()
             if np.any(numbers % self._units_in_a_tick):
-                raise OutOfRange("finer than a tick")
+                raise OutOfRange("more fractional digits than the type allows")
         return instants
 
     def readable(self, values: pa.Array) -> pa.Array:

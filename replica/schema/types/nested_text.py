@@ -53,7 +53,7 @@ class NestedText:
         if match[0].upper() == "NULL":
             return None
         if quoted:
-            raise ValueError(f"{match[0]!r} stands in no quotes")
+            raise ValueError(f"{match[0]!r} must be quoted")
         return match[0].encode("utf-8", "surrogateescape")
 
     def _skip_space(self) -> None:

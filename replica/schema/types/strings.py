@@ -19,6 +19,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from replica.hashing.chunks import Piece
+from replica.protocol.plurals import counted
 from replica.protocol.quoting import STAND_IN, string_literal
 from replica.schema.types.conversions import OutOfRange, each, is_text, text_of, within
 from replica.schema.types.data_type import Conversion, DataType, Kind, fixed_bytes, with_length_before
@@ -115,7 +116,7 @@ class FixedString(FixedWidth):
 
     def _padded(self, text: bytes) -> bytes:
         if len(text) > self.length:
-            raise OutOfRange(f"{len(text)} bytes")
+            raise OutOfRange(f"{counted(len(text), 'byte')}")
         return text.ljust(self.length, b"\0")
 
     def spells_another(self, text: str) -> bool:
@@ -187,7 +188,7 @@ class EnumType(Numeric):
         numbers = pc.cast(values, self.arrow)
         known = pc.is_in(numbers, pa.array([number for _, number in self.members], self.arrow))
         if pc.any(pc.and_not(pc.is_valid(numbers), known)).as_py():
-            raise OutOfRange("no element of the enum")
+            raise OutOfRange("not an element of the enum")
         return numbers
 
     def _number(self, value: Any) -> int:
@@ -196,7 +197,7 @@ class EnumType(Numeric):
             return self._numbers[value]
         number = int(value)
         if number not in self._names:
-            raise OutOfRange(f"{value!r} is no element of the enum")
+            raise OutOfRange(f"{value!r} is not an element of the enum")
         return number
 
     def spells_another(self, text: str) -> bool:
@@ -247,7 +248,7 @@ class UuidType(FixedWidth):
 
 def _uuid_bytes(text: str) -> bytes:
     if not _UUID.fullmatch(text):
-        raise ValueError(f"{text!r} is no UUID")
+        raise ValueError(f"{text!r} is not a UUID")
     return bytes.fromhex(text.replace("-", ""))
 
 

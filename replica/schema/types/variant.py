@@ -95,7 +95,7 @@ class Variant(DataType):
             nothing = pa.nulls(len(values))
             columns = [converted(given.get(each.text, nothing), each) for each in self.alternatives]
             if any(np.sum([null_map(column) == 0 for column in columns], axis=0) > 1):
-                raise ValueError("two alternatives at once")
+                raise ValueError("more than one alternative is set")
             return pa.StructArray.from_arrays(columns, fields=self._fields, mask=self._is_null(columns))
 
         return alternatives

@@ -104,7 +104,7 @@ def test_rows_that_were_read_in_more_pieces_are_found(
     other = block_id("0", IDENTITY.replace("number-0", "number-3"))
     asyncio.run(_make(address, {f"/tables/01/t/deduplication_hashes/{other}": "0_9_9_0"}))
     result = coordinated_cluster.chsim("block-id", *files, "--check", address, "--macro", "shard=01")
-    assert f"as block 3 of its INSERT it is known: {other}, in part 0_9_9_0" in result.stderr
+    assert f"exist as block 3 of an INSERT: {other}, in part 0_9_9_0" in result.stderr
 
 
 def test_what_the_coordinator_knows(coordinated_cluster: Any, address: str, files: tuple[str, ...]) -> None:
@@ -113,8 +113,8 @@ def test_what_the_coordinator_knows(coordinated_cluster: Any, address: str, file
     first, second = (json.loads(line) for line in result.stdout.splitlines())
     assert (first["known"], first["part"], first["since"] is not None) == (True, "1_4_4_0", True)
     assert (second["known"], second["part"], second["since"]) == (False, None, None)
-    assert "1 of 2 ids are in /tables/01/t/deduplication_hashes" in result.stderr
-    assert "/tables/01/t/blocks has 1 id of an older ClickHouse" in result.stderr
+    assert "1 of 2 ids found in /tables/01/t/deduplication_hashes" in result.stderr
+    assert "/tables/01/t/blocks has 1 id from an older ClickHouse" in result.stderr
 
 
 @pytest.mark.parametrize(
@@ -122,7 +122,7 @@ def test_what_the_coordinator_knows(coordinated_cluster: Any, address: str, file
     [
         (("--check", "ADDRESS"), 2, "--macro NAME=VALUE"),
         (("--check", "ADDRESS", "--path", "/tables/02/t"), 1, "no replicated table at /tables/02/t"),
-        (("--check", "ADDRESS", "--path", "tables"), 2, "starts with a slash"),
+        (("--check", "ADDRESS", "--path", "tables"), 2, "must start with a slash"),
         (("--token", "\udcff"), 2, "not UTF-8"),
         (("--path", "/tables/01/t"), 2, "--check"),
         (("--check", "ADDRESS", "--macro", "shard"), 2, "name=value"),
@@ -148,7 +148,7 @@ def test_a_table_that_is_not_replicated_has_no_path_of_its_own(
     Path(files[2]).write_text("CREATE TABLE t (k UInt64) ENGINE = MergeTree ORDER BY k")
     result = coordinated_cluster.chsim("block-id", *files, "--check", address)
     assert (result.exit_code, result.stdout) == (2, "")
-    assert "the ENGINE of the table has no path in the service: give the --path" in result.stderr
+    assert "the table's ENGINE has no ZooKeeper path: specify --path" in result.stderr
 
 
 @pytest.mark.parametrize("ddl", ["SELECT 1", f"{DDL}; {DDL}", "CREATE TABLE t (k Dynamic) ENGINE = X", ""])

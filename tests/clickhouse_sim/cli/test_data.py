@@ -147,7 +147,7 @@ def test_a_file_is_inserted_block_by_block_and_recognised_the_second_time(cluste
         (1, 1, "stored"),
     ]
     second = cluster.chsim("insert", "t", str(three_rows), "--block-rows", "2", "--null", "NA", "--format", "pretty")
-    assert [line.split("rows  ")[1] for line in second.stdout.splitlines()] == [
+    assert [line.split(maxsplit=4)[4] for line in second.stdout.splitlines()] == [
         "duplicate of all_0_0_0",
         "duplicate of all_1_1_0",
     ]
@@ -186,7 +186,7 @@ def test_nothing_is_inserted_when_the_first_block_is_bad(cluster: Any, tmp_path:
     result = cluster.chsim("insert", "t", str(path))
     assert (result.exit_code, result.stdout) == (1, "")
     assert "Did you mean 'day'" in result.stderr
-    assert "stay" not in result.stderr
+    assert "are kept" not in result.stderr
 
 
 @pytest.mark.parametrize(("error", "exit_code"), [(Aborted("shutting down"), 69), (NetworkError("r1 is gone"), 69)])
@@ -197,9 +197,7 @@ def test_an_error_of_the_server_in_the_middle(
     result = cluster.chsim("insert", "t", str(three_rows), "--block-rows", "2", "--null", "NA")
     assert result.exit_code == exit_code
     assert "Before that: 2 rows in 1 block" in result.stderr
-    assert (
-        "Whether block 1 was stored is not known. What is stored stays; to run the same insert again" in result.stderr
-    )
+    assert "Block 1 may or may not have been stored. Stored blocks are kept; it is safe to retry" in result.stderr
     assert str(error) in result.stderr
     last = json.loads(result.stdout.splitlines()[-1])
     assert (last["block"], last["rows"], last["status"]) == (1, 1, "unknown")
@@ -210,8 +208,8 @@ def test_a_block_that_the_server_refuses_is_not_unknown(cluster: Any, three_rows
     result = cluster.chsim("insert", "t", str(three_rows), "--block-rows", "2", "--null", "NA")
     assert result.exit_code == 1
     assert len(result.stdout.splitlines()) == 1
-    assert "Before that: 2 rows in 1 block (1 stored). What is stored stays" in result.stderr
-    assert "not known" not in result.stderr
+    assert "Before that: 2 rows in 1 block (1 stored). Stored blocks are kept" in result.stderr
+    assert "may or may not have been stored" not in result.stderr
 
 
 @pytest.mark.parametrize("command", ["insert", "sql"])
@@ -234,11 +232,11 @@ def test_ctrl_c_says_what_is_known_and_that_a_retry_is_safe(cluster: Any, three_
         output, told = process.communicate(timeout=30)
     assert process.returncode == 130
     assert json.loads(output.splitlines()[-1])["status"] == "unknown"
-    assert "again is safe" in told
-    assert "not known" in told
+    assert "safe to retry" in told
+    assert "may or may not have been stored" in told
     assert "Traceback" not in told
     if command == "insert":
-        assert "Before that: 2 rows in 1 block (1 stored). Whether block 1 was stored is not known." in told
+        assert "Before that: 2 rows in 1 block (1 stored). Block 1 may or may not have been stored." in told
 
 
 def test_columns_that_the_file_lacks_are_named(cluster: Any, tmp_path: Path) -> None:

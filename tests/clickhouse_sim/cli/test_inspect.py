@@ -89,7 +89,7 @@ def test_the_queue_of_a_dead_replica_is_read_from_znodes_and_says_so(cluster: An
     assert {(each["num_tries"], each["num_postponed"], each["postpone_reason"]) for each in entries} == {(None,) * 3}
     narration = cluster.chsim("queue").stderr
     assert "r2 is not running" in narration
-    assert "it has not copied yet: 1." in narration
+    assert "not yet copied: 1." in narration
     assert [each["replica"] for each in cluster.records("queue")] == ["r1", "r2", "r2"]
 
 
@@ -126,20 +126,23 @@ def test_an_insert_that_waits_for_its_quorum_is_told_with_who_lacks_the_part_and
 ) -> None:
     told = pending.chsim(command).stderr
     assert "/tables/t: an insert has waited for its quorum since 20" in told
-    assert "UTC: part all_0_0_0 must be on 2 of 3 replicas. Has it: r3. Lacks it: r1, which has not copied " in told
-    assert "log-0000000000 from the log yet. Lacks it: r2, which is not active. Until it has its quorum" in told
+    assert (
+        "UTC: part all_0_0_0 must be on 2 of 3 replicas. Present on: r3. Missing on: r1, which has not copied "
+        in told
+    )
+    assert "log-0000000000 from the log yet. Missing on: r2, which is not active. Other inserts with" in told
 
 
 def test_an_active_replica_lacks_the_part_of_a_quorum_because_of_an_entry_in_its_queue(pending: Any) -> None:
     _write(pending, {"/tables/t/replicas/r2/is_active": ""})
     told = pending.chsim("status").stderr
-    assert "Lacks it: r2, whose queue has not carried out queue-0000000000 yet." in told
+    assert "Missing on: r2, whose queue has not executed queue-0000000000 yet." in told
 
 
 def test_an_active_replica_that_nothing_will_bring_the_part_of_a_quorum_is_told(pending: Any) -> None:
     _write(pending, {"/tables/t/replicas/r4": "", "/tables/t/replicas/r4/is_active": ""})
     _write(pending, {"/tables/t/replicas/r4/log_pointer": "9"})
-    assert "Lacks it: r4, and no entry of its queue will bring it." in pending.chsim("status").stderr
+    assert "Missing on: r4, which has no queue entry for it." in pending.chsim("status").stderr
 
 
 def test_the_queue_of_one_replica_tells_of_quorums_that_wait_for_it(pending: Any) -> None:
@@ -154,8 +157,8 @@ def test_parallel_quorums_are_told_and_hinder_nobody(cluster: Any) -> None:
     assert "quorum" not in cluster.chsim("status").stderr
     _write(cluster, {"/tables/t/quorum/parallel/all_0_0_0": _STATUS})
     told = cluster.chsim("status").stderr
-    assert "part all_0_0_0 must be on 2 of 2 replicas. Has it: nobody." in told
-    assert "are refused" not in told
+    assert "part all_0_0_0 must be on 2 of 2 replicas. Present on: none." in told
+    assert "are rejected" not in told
 
 
 def test_the_log_is_decoded(cluster: Any) -> None:
@@ -207,7 +210,7 @@ def test_a_living_replica_that_lacks_a_table_is_told(cluster: Any) -> None:
 def test_a_path_that_does_not_start_with_a_slash_is_wrong_usage(cluster: Any, command: list[str]) -> None:
     result = cluster.chsim("znodes", *command, "nope")
     assert result.exit_code == 2
-    assert "it starts with a slash, as /nope does" in result.stderr
+    assert "it must start with a slash, as in /nope" in result.stderr
 
 
 def test_unknown_tables_are_told(cluster: Any) -> None:
@@ -280,7 +283,7 @@ def test_changes_of_a_znode_are_told_one_a_line(cluster: Any, toy_loop: Any) -> 
     with subprocess.Popen(command, cwd=root, env=environment, text=True, **pipes) as process:
         assert process.stderr is not None
         assert process.stdout is not None
-        assert "not there yet" in process.stderr.readline()
+        assert "does not exist yet" in process.stderr.readline()
 
         async def connect() -> Any:
             return await KazooCoordinator(Cluster(cluster.folder).coordinator_address()).connect()
@@ -327,10 +330,10 @@ def test_status_tells_who_lets_znodes_pile_up(cluster: Any) -> None:
     _write(cluster, {f"/tables/t/log/log-{number:010d}": _GET for number in range(3, 102)})
     _write(cluster, {f"/tables/t/replicas/r2/{name}": text for name, text in (at_the_root | entries).items()})
     told = cluster.chsim("status").stderr
-    assert "r2 is away, and the log of /tables/t keeps 100 entries for it: start it" in told
+    assert "r2 is offline, and the log of /tables/t retains 100 entries for it: start it" in told
     assert "r2 has 100 entries in its queue of /tables/t" in told
     _write(cluster, {"/tables/t/replicas/r2/is_active": "now it is there"})
-    assert "r2 is away" not in cluster.chsim("status").stderr
+    assert "r2 is offline" not in cluster.chsim("status").stderr
 
 
 def test_without_a_coordinator_it_is_unreachable(toy_cluster: Any) -> None:

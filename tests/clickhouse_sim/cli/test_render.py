@@ -172,7 +172,7 @@ def test_a_table_that_does_not_fit_goes_without_what_says_nothing_then_without_w
     lines, notes = pictured(listing, 40)
     assert "spare" not in lines[1]
     assert "w" * 20 in lines[3]
-    assert notes == ["Left out for the width: empty, spare; --format vertical shows all."]
+    assert notes == ["Columns omitted to fit the terminal: empty, spare; use --format vertical to see all."]
 
 
 def test_a_table_without_spare_columns_becomes_one_value_a_line() -> None:

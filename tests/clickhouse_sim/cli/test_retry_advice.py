@@ -27,10 +27,12 @@ OFF = ON.in_table(0, "non_replicated_deduplication_window")
 )
 def test_who_would_double_rows_is_warned(options: InsertOptions, outcome: BlockOutcome | None, because: str) -> None:
     advice = retry_advice(options, outcome)
-    assert "stores twice" in advice
+    assert "will duplicate stored rows" in advice
     assert because in advice
 
 
 def test_without_an_answer_nothing_is_promised_of_the_table() -> None:
-    assert retry_advice(InsertOptions(), BlockOutcome(0, 1, (), str(ON))).endswith("is safe")
-    assert retry_advice(InsertOptions(), None).endswith("is safe in tables with a deduplication window")
+    assert retry_advice(InsertOptions(), BlockOutcome(0, 1, (), str(ON))).endswith("is safe to retry the same insert")
+    assert retry_advice(InsertOptions(), None).endswith(
+        "is safe to retry the same insert in tables with a deduplication window"
+    )

@@ -99,7 +99,7 @@ def test_people_without_a_moving_terminal_get_the_whole_listing_when_it_changes(
 def test_what_cannot_be_reached_for_a_while_is_told_and_looked_for_again(capsys: pytest.CaptureFixture[str]) -> None:
     assert watched(listing(("a", 1)), ClusterUnreachable("it is not running"), listing(("b", 1))) == 130
     output = capsys.readouterr()
-    assert output.err.count("Cannot be seen now: it is not running") == 1
+    assert output.err.count("Cannot refresh: it is not running") == 1
     assert [json.loads(line)["change"] for line in output.out.splitlines()] == ["new", "gone", "new"]
 
 

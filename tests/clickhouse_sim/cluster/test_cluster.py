@@ -132,7 +132,7 @@ def test_a_recycled_pid_is_never_signalled(cluster: Cluster, tmp_path: Path) -> 
 
 def test_a_member_that_does_not_come_up_takes_the_others_down(cluster: Cluster, launcher: ToyLauncher) -> None:
     launcher.temper["r2"] = "broken"
-    with pytest.raises(ClusterError, match=r"r2 ended while it started(.|\n)*I cannot serve"):
+    with pytest.raises(ClusterError, match=r"r2 exited during startup(.|\n)*I cannot serve"):
         cluster.up(2)
     assert not cluster.folder.has_cluster()
     assert all(cluster.folder.process(member) is None for member in (COORDINATOR, "r1", "r2"))
@@ -157,7 +157,7 @@ def test_misuse(cluster: Cluster) -> None:
     cluster.up(1)
     with pytest.raises(UnknownMember, match="coordinator, r1"):
         cluster.kill("r9")
-    with pytest.raises(ClusterError, match="running already"):
+    with pytest.raises(ClusterError, match="already running"):
         cluster.start("r1")
     cluster.kill("r1")
     with pytest.raises(ClusterError, match="not running"):
@@ -215,7 +215,7 @@ def test_a_member_that_never_serves_is_given_up(
     cluster.kill("r1")
     launcher.temper["r1"] = "mute"
     monkeypatch.setattr(runtime, "READY_SECONDS", 0.3)
-    with pytest.raises(ClusterError, match="r1 does not serve after"):
+    with pytest.raises(ClusterError, match="r1 is not ready after"):
         cluster.start("r1")
     assert cluster.folder.process("r1") is None
     assert running(cluster) == ["coordinator"]
@@ -259,7 +259,7 @@ def test_a_network_that_ended_is_missed(cluster: Cluster) -> None:
     assert network.wait_gone(10)
     cluster.kill("r1")
     for act in (cluster.partition, cluster.start):
-        with pytest.raises(ClusterError, match="has ended: start them anew with chsim down; chsim up"):
+        with pytest.raises(ClusterError, match="has exited: restart the cluster with chsim down; chsim up"):
             act("r1")
     cluster.down()
     cluster.up()

@@ -101,7 +101,7 @@ def test_compose_gives_keepers_the_same_configuration() -> None:
 def test_what_does_not_go_together(tmp_path: Path) -> None:
     with pytest.raises(ClusterError, match="containers only: add --backend docker"):
         Cluster(ClusterFolder(tmp_path)).up(1, coordination=OwnKeeper(1))
-    with pytest.raises(ClusterError, match="leave --backend docker out"):
+    with pytest.raises(ClusterError, match="omit --backend docker"):
         in_containers(ExistingZooKeeper("127.0.0.1:2181"))
 
 
@@ -119,8 +119,8 @@ def test_without_an_engine_nothing_is_started(tmp_path: Path) -> None:
     result = CliRunner().invoke(main, ["up", "--backend", "docker", "--dir", str(folder)])
     assert result.exit_code == 69
     assert result.stderr == (
-        "Error: no Docker engine answers (No such file or directory): start one, or name it with DOCKER_HOST; without"
-        " one, chsim up runs processes\n"
+        "Error: cannot reach a Docker engine (No such file or directory): start one or set DOCKER_HOST; omit"
+        " --backend docker to run local processes\n"
     )
     assert not ClusterFolder(folder).has_cluster()
 
@@ -132,7 +132,7 @@ def test_who_may_not_use_the_engine_learns_how_to(tmp_path: Path, monkeypatch: p
     monkeypatch.setattr(docker, "from_env", denied)
     result = CliRunner().invoke(main, ["up", "--backend", "docker", "--dir", str(tmp_path)])
     assert result.exit_code == 69
-    assert result.stderr.startswith("Error: this user may not speak to the Docker engine: join the group")
+    assert result.stderr.startswith("Error: permission denied by the Docker engine: join the group")
     assert result.stderr.count("\n") == 1
 
 
@@ -140,7 +140,7 @@ def test_who_may_not_use_the_engine_learns_how_to(tmp_path: Path, monkeypatch: p
 def test_what_compose_runs_is_asked_of_the_engine() -> None:
     result = CliRunner().invoke(main, ["status", "--dir", str(_COMPOSE / "embedded")])
     assert (result.exit_code, result.stdout) == (69, "")
-    assert "no Docker engine answers" in result.stderr
+    assert "cannot reach a Docker engine" in result.stderr
 
 
 class EngineWithout(FakeEngine):
@@ -188,7 +188,7 @@ def test_what_compose_made_only_compose_removes() -> None:
     folder = ClusterFolder(_COMPOSE / "embedded")
     runtime = ContainerRuntime(folder, folder.settings(), EngineWithout(""))
     for act in (runtime.prepare, lambda: runtime.stop(["r1"]), lambda: runtime.clear(data=True)):
-        with pytest.raises(ClusterError, match="docker compose made this cluster"):
+        with pytest.raises(ClusterError, match="managed by Docker Compose"):
             act()
 
 

@@ -81,7 +81,7 @@ async def test_an_open_connection_starves_and_recovers(world: World) -> None:
     world.network.cut([("r1", "zk1")])
     writer.write(b"two")
     refused, _, _ = await world.ask(f"CONNECT {world.coordinator} HTTP/1.1")  # and that takes its while
-    assert refused.startswith(b"HTTP/1.1 503 r1 is cut off from zk1\r\n")
+    assert refused.startswith(b"HTTP/1.1 503 r1 is partitioned from zk1\r\n")
     await _idle()
     assert world.echo.heard == b"one"
     world.network.cut([("r1", "r2")])

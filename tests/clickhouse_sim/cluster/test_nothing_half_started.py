@@ -55,7 +55,10 @@ def test_a_replica_that_is_refused_takes_the_others_along(engine: FakeEngine, fo
     engine.containers.without_space = {f"{folder.project}-r2"}
     engine.containers.ending = {f"{folder.project}-r1"}
     result = up(folder)
-    assert (result.exit_code, result.stderr) == (1, "Error: the Docker engine refuses: no space left on device\n")
+    assert (result.exit_code, result.stderr) == (
+        1,
+        "Error: the Docker engine rejected the request: no space left on device\n",
+    )
     assert engine.names == OTHERS
     assert not folder.has_cluster()
 
@@ -89,8 +92,8 @@ def test_a_name_that_others_have_is_left_to_them(
     result = up(folder)
     assert result.exit_code == 69
     assert result.stderr == (
-        f"Error: the Docker engine has a {kind} {taken} that is not of this cluster, so nothing was started: name"
-        f" another folder with --dir, or remove it: {remedy} {taken}\n"
+        f"Error: the Docker engine has a {kind} {taken} that does not belong to this cluster, so nothing was"
+        f" started: choose another directory with --dir, or remove it: {remedy} {taken}\n"
     )
     assert engine.names == before
     assert sum(each.made for each in engine.kinds.values()) == len(before), "it was not begun with"
@@ -111,7 +114,7 @@ def test_a_volume_of_others_is_not_taken_by_start_either(engine: FakeEngine, fol
     before = engine.names
     result = chsim(folder, "start", "r1")
     assert result.exit_code == 69
-    assert "is not of this cluster" in result.stderr
+    assert "does not belong to this cluster" in result.stderr
     assert engine.names == before
 
 

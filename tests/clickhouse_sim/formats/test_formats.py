@@ -126,20 +126,24 @@ def test_bytes_that_are_no_text_are_a_fine_string(tmp_path: Path) -> None:
         ("a,s\n1,x\n,y\n", "CANNOT_PARSE_TEXT", "Row 2: '' in column 'a'"),
         ("a,z\n1,x\n", "NO_SUCH_COLUMN_IN_TABLE", "'z'"),
         ("a,a\n1,2\n", "CANNOT_PARSE_TEXT", "'a' twice"),
-        ("a;s\n1;x\n", "CANNOT_PARSE_TEXT", "the header has ';' between names"),
-        ("a\ts\n1\tx\n", "CANNOT_PARSE_TEXT", r"the header has '\t' between names"),
+        ("a;s\n1;x\n", "CANNOT_PARSE_TEXT", "the header is separated by ';'"),
+        ("a\ts\n1\tx\n", "CANNOT_PARSE_TEXT", r"the header is separated by '\t'"),
         (b"a,stra\xdfe\n1,x\n", "CANNOT_PARSE_TEXT", "the header is not UTF-8"),
         (gzip.compress(b"a,s\n1,x\n", mtime=0), "CANNOT_PARSE_TEXT", "is the file compressed"),
         ("a,s\n1,x\n".encode("utf-16"), "CANNOT_PARSE_TEXT", "the header is not UTF-8"),
-        ("a,s\n1,x\n2\n", "CANNOT_PARSE_TEXT", "Row 2 has 1 field where 2 were expected"),
-        ("a,s\n1,x,y\n", "CANNOT_PARSE_TEXT", "Row 1 has 3 fields where 2 were expected"),
+        ("a,s\n1,x\n2\n", "CANNOT_PARSE_TEXT", "Row 2 has 1 field, expected 2"),
+        ("a,s\n1,x,y\n", "CANNOT_PARSE_TEXT", "Row 1 has 3 fields, expected 2"),
         ('a,s\n1,"x\n2,y\n', "CANNOT_PARSE_TEXT", 'Row 1: a quote (") is opened and never closed'),
         ('a,s\n1,x\n"2,y\n3,z\n', "CANNOT_PARSE_TEXT", 'Row 2: a quote (") is opened and never closed'),
         ('a,"s\n1,x\n', "CANNOT_PARSE_TEXT", "The header: a quote"),
-        ('a,s\n1,"x"\n2,"end"x\n3,z\n', "CANNOT_PARSE_TEXT", "Row 2: after the closing quote of \"end\" comes 'x'"),
-        ('a,s\n1,"x"y', "CANNOT_PARSE_TEXT", "Row 1: after the closing quote"),
-        ('a,s\n"1" 2,x\n', "CANNOT_PARSE_TEXT", "Row 1: after the closing quote"),
-        ('a,s\n1,"a\nb"\n2,"c\nd"e\n', "CANNOT_PARSE_TEXT", "Row 2: after the closing quote"),
+        (
+            'a,s\n1,"x"\n2,"end"x\n3,z\n',
+            "CANNOT_PARSE_TEXT",
+            "Row 2: the closing quote of \"end\" is followed by 'x'",
+        ),
+        ('a,s\n1,"x"y', "CANNOT_PARSE_TEXT", "Row 1: the closing quote"),
+        ('a,s\n"1" 2,x\n', "CANNOT_PARSE_TEXT", "Row 1: the closing quote"),
+        ('a,s\n1,"a\nb"\n2,"c\nd"e\n', "CANNOT_PARSE_TEXT", "Row 2: the closing quote"),
         ("", "CANNOT_PARSE_TEXT", "empty"),
         (b"\x00\xff\x00", "CANNOT_PARSE_TEXT", ""),
     ],
@@ -164,7 +168,7 @@ def test_quotes_are_checked_however_the_file_is_chunked(
     assert source.problem == ""
     broken = csv_quotes.CheckedQuotes(io.BytesIO(content + b'\n5,"x"y\n6,z\n'), 100)
     assert b"".join(iter(lambda: broken.read(chunk_bytes), b"")) == content + b"\n"
-    assert "comes 'y'" in broken.problem
+    assert "is followed by 'y'" in broken.problem
     table = schema("a UInt8", "s String")
     texts = [row["s"] for row in rows(written(tmp_path, content), table)]
     assert texts == [b'x "y", \r\nz', b'5" disk', b"", b'a""b']
@@ -275,7 +279,7 @@ def test_parquet_with_an_unknown_column(tmp_path: Path) -> None:
 @pytest.mark.parametrize("content", [b"", b"PAR1 and nothing more"])
 def test_a_broken_parquet_file(tmp_path: Path, content: bytes) -> None:
     path = written(tmp_path, content, "rows.parquet")
-    with pytest.raises(ClickHouseError, match="not a Parquet file"):
+    with pytest.raises(ClickHouseError, match="invalid or corrupted Parquet file"):
         list(read_blocks(path, schema("a UInt8"), Reading(3)))
 
 
@@ -366,7 +370,7 @@ def test_the_order_of_keys_and_the_spelling_of_defaults_make_no_difference(tmp_p
         ('{"a": ""}\n', "CANNOT_PARSE_TEXT", "Row 1: '' in column 'a'"),
         ('{"n": ""}\n', "CANNOT_PARSE_TEXT", "Row 1: '' in column 'n'"),
         ('\n\n{"a": 1}\n{"z": 1}\n', "NO_SUCH_COLUMN_IN_TABLE", "Row 2: There is no column 'z'"),
-        ('{"a": 1, "a": 1}\n', "CANNOT_PARSE_TEXT", "Row 1 gives column 'a' twice"),
+        ('{"a": 1, "a": 1}\n', "CANNOT_PARSE_TEXT", "Row 1 has column 'a' twice"),
         ('{"a": [1]}\n', "CANNOT_PARSE_TEXT", "Row 1: an array in column 'a'"),
         ('{"s": {"x": 1}}\n', "CANNOT_PARSE_TEXT", "Row 1: an object in column 's'"),
         ('{"s": "\\ud800"}\n', "CANNOT_PARSE_TEXT", "Row 1: half of a surrogate pair in column 's'"),
@@ -444,7 +448,7 @@ def test_arrow_with_a_value_that_does_not_fit(tmp_path: Path, kind: str) -> None
 
 @pytest.mark.parametrize("content", [b"", b"ARROW1 and nothing more", b"\xff\xff\xff\xff\x10\x00\x00\x00"])
 def test_broken_arrow(tmp_path: Path, content: bytes) -> None:
-    with pytest.raises(ClickHouseError, match="not an Arrow file or stream"):
+    with pytest.raises(ClickHouseError, match="invalid or corrupted Arrow file or stream"):
         rows(written(tmp_path, content, "rows.arrow"), schema("a UInt8"))
 
 
@@ -491,7 +495,7 @@ def test_every_format_comes_from_stdin(tmp_path: Path, monkeypatch: pytest.Monke
 def test_other_kinds_of_files_and_options_are_refused(tmp_path: Path) -> None:
     with pytest.raises(ClickHouseError, match=r"must end in \.csv, \.parquet"):
         read_blocks(tmp_path / "rows.xlsx", schema("a UInt8"), Reading(1))
-    with pytest.raises(ClickHouseError, match="compressed files are not read: decompress"):
+    with pytest.raises(ClickHouseError, match="compressed files are not supported: decompress"):
         read_blocks(tmp_path / "rows.csv.gz", schema("a UInt8"), Reading(1))
     with pytest.raises(ClickHouseError, match="--no-header"):
         read_blocks(tmp_path / "rows.parquet", schema("a UInt8"), Reading(1, header=False))

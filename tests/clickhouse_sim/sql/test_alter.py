@@ -27,17 +27,25 @@ def test_statements(text: str, command: Command) -> None:
 @pytest.mark.parametrize(
     ("text", "error", "complaint"),
     [
-        ("ALTER DATABASE d MODIFY SETTING a = 1", NotImplementedInModel, "ALTER DATABASE: the model alters tables"),
-        ("ALTER TABLE t ON CLUSTER c MODIFY SETTING a = 1", NotImplementedInModel, "every living replica"),
+        (
+            "ALTER DATABASE d MODIFY SETTING a = 1",
+            NotImplementedInModel,
+            "ALTER DATABASE: only ALTER TABLE is supported",
+        ),
+        ("ALTER TABLE t ON CLUSTER c MODIFY SETTING a = 1", NotImplementedInModel, "every running replica"),
         ("ALTER TABLE", SqlSyntaxError, "the name of a table"),
         ("ALTER TABLE t", SqlSyntaxError, "one of MODIFY SETTING, RESET SETTING"),
-        ("ALTER TABLE t ADD COLUMN c Int8", NotImplementedInModel, "ALTER TABLE … ADD COLUMN: the model has MODIFY"),
+        (
+            "ALTER TABLE t ADD COLUMN c Int8",
+            NotImplementedInModel,
+            "ALTER TABLE … ADD COLUMN: supported actions are MODIFY",
+        ),
         ("ALTER TABLE t MODIFY SETTING", SqlSyntaxError, "the name of a setting"),
         ("ALTER TABLE t MODIFY SETTING a", SqlSyntaxError, "= after the setting a"),
         ("ALTER TABLE t MODIFY SETTING a = 1, a = 2", SqlSyntaxError, "setting a is given twice"),
         ("ALTER TABLE t MODIFY SETTING a = 1, RESET SETTING b", SqlSyntaxError, "="),
         ("ALTER TABLE t RESET SETTING a, a", BadArguments, "setting a is given twice"),
-        ("ALTER TABLE t RESET SETTING a = 1", SqlSyntaxError, "one action at a time"),
+        ("ALTER TABLE t RESET SETTING a = 1", SqlSyntaxError, "one action per ALTER"),
     ],
 )
 def test_what_cannot_be_read(text: str, error: type[ClickHouseError], complaint: str) -> None:
@@ -69,7 +77,7 @@ def test_who_is_away_keeps_the_old_settings(toy_cluster: Any) -> None:
     toy_cluster.records("sql", CREATE)
     toy_cluster.bury("r2")
     result = toy_cluster.chsim("sql", "ALTER TABLE t RESET SETTING old_parts_lifetime")
-    assert "still with the old settings: r2." in result.stderr
+    assert "was not altered on r2, which is not running." in result.stderr
 
 
 def test_what_nobody_can_do_is_told_once(toy_cluster: Any) -> None:

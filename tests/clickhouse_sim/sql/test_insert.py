@@ -84,7 +84,7 @@ def test_settings_become_options() -> None:
     ("text", "name", "part"),
     [
         ("INSERT INTO t (i8) VALUES (1), (128)", "VALUE_IS_OUT_OF_RANGE", "Row 2: '128' in column 'i8'"),
-        ("INSERT INTO t (i8) VALUES (1.5)", "CANNOT_PARSE_TEXT", "does not spell an Int8"),
+        ("INSERT INTO t (i8) VALUES (1.5)", "CANNOT_PARSE_TEXT", "cannot be parsed as an Int8"),
         ("INSERT INTO t (u64) VALUES (-1)", "VALUE_IS_OUT_OF_RANGE", "Row 1"),
         ("INSERT INTO t (u64) VALUES (18446744073709551616)", "VALUE_IS_OUT_OF_RANGE", "Row 1"),
         ("INSERT INTO t (i8) VALUES ('x')", "CANNOT_PARSE_TEXT", "Row 1: 'x' in column 'i8'"),
@@ -92,7 +92,7 @@ def test_settings_become_options() -> None:
         ("INSERT INTO t (d) VALUES ('2020-13-01')", "CANNOT_PARSE_TEXT", "column 'd'"),
         ("INSERT INTO t (utc) VALUES ('soon')", "CANNOT_PARSE_TEXT", "column 'utc'"),
         ("INSERT INTO t (b) VALUES ('maybe')", "CANNOT_PARSE_TEXT", "column 'b'"),
-        ("INSERT INTO t (i8, s) VALUES (1, 'a'), (2)", "SYNTAX_ERROR", "Row 2 has 1 values for 2 columns"),
+        ("INSERT INTO t (i8, s) VALUES (1, 'a'), (2)", "SYNTAX_ERROR", "Row 2 has 1 value for 2 columns"),
         ("INSERT INTO t (nope) VALUES (1)", "NO_SUCH_COLUMN_IN_TABLE", "nope"),
         ("INSERT INTO t (s, s) VALUES (1, 2)", "DUPLICATE_COLUMN", "s"),
         ("INSERT INTO t (s) VALUES (now())", "NOT_IMPLEMENTED", "now"),

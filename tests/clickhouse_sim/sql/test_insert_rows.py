@@ -98,7 +98,7 @@ def test_a_select_of_nothing_inserts_nothing(cluster: Any) -> None:
 def test_a_select_of_another_width_is_refused(cluster: Any) -> None:
     result = cluster.chsim("sql", "INSERT INTO t (id, name) SELECT 1")
     assert (result.exit_code, result.stdout) == (1, "")
-    assert "1 columns, and 2 are to be filled (id, name)" in result.stderr
+    assert "1 column, but the INSERT expects 2 (id, name)" in result.stderr
 
 
 def test_what_a_query_made_readable_is_stored_as_it_was() -> None:

@@ -116,7 +116,7 @@ def test_words_of_the_grammar_are_fine_names_of_columns() -> None:
         ("CREATE TABLE t (a Int8", "SYNTAX_ERROR", "ends"),
         ("CREATE TABLE t () ENGINE = MergeTree", "SYNTAX_ERROR", "column"),
         ("CREATE TABLE", "SYNTAX_ERROR", "table"),
-        ("SELECT 1", "BAD_ARGUMENTS", "0 CREATE TABLE"),
+        ("SELECT 1", "BAD_ARGUMENTS", "one CREATE TABLE statement, found 0"),
     ],
 )
 def test_what_is_wrong_is_named(text: str, name: str, part: str) -> None:

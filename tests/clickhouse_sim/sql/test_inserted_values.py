@@ -120,7 +120,7 @@ def test_so_does_a_view(case: Case) -> None:
 
 def test_a_computed_time_of_day_that_there_was_twice_is_refused() -> None:
     tables = Tables(Case(BERLIN, "", "", BERLIN, HALF_PAST_TWO_TWICE))
-    with pytest.raises(NotImplementedInModel, match="02:30:00 twice"):
+    with pytest.raises(NotImplementedInModel, match="02:30:00 is ambiguous"):
         tables.block("t SELECT max(a) FROM s")
 
 

@@ -184,7 +184,7 @@ def test_subqueries_common_tables_unions_and_limits() -> None:
         ("SELECT i FROM f LIMIT 1 BY i", "NOT_IMPLEMENTED", "LIMIT"),
         ("SELECT count() FROM f GROUP BY i WITH TOTALS", "NOT_IMPLEMENTED", "TOTALS"),
         ("SELECT i FROM f SETTINGS max_threads = 1", "NOT_IMPLEMENTED", "SETTINGS"),
-        ("SELECT i FROM f SETTINGS select_sequential_consistency = 2", "BAD_ARGUMENTS", "is 0 or 1"),
+        ("SELECT i FROM f SETTINGS select_sequential_consistency = 2", "BAD_ARGUMENTS", "must be 0 or 1"),
         ("SELECT i FROM f FORMAT JSON", "NOT_IMPLEMENTED", "--format"),
     ],
 )

@@ -40,11 +40,11 @@ def test_show_create_crosses_the_wire() -> None:
 @pytest.mark.parametrize(
     ("text", "error", "complaint"),
     [
-        ("SHOW DATABASES", NotImplementedInModel, "SHOW DATABASES: the model has SHOW TABLES and SHOW CREATE TABLE"),
-        ("SHOW CREATE DATABASE d", NotImplementedInModel, "SHOW CREATE DATABASE: the model has SHOW CREATE TABLE"),
+        ("SHOW DATABASES", NotImplementedInModel, "SHOW DATABASES: only SHOW TABLES and SHOW CREATE TABLE"),
+        ("SHOW CREATE DATABASE d", NotImplementedInModel, "SHOW CREATE DATABASE: only SHOW CREATE TABLE"),
         ("SHOW CREATE TABLE", SqlSyntaxError, "name of a table"),
         ("SHOW CREATE TABLE t u", SqlSyntaxError, "end of the statement"),
-        ("EXISTS DATABASE d", NotImplementedInModel, "EXISTS DATABASE: the model has EXISTS TABLE"),
+        ("EXISTS DATABASE d", NotImplementedInModel, "EXISTS DATABASE: only EXISTS TABLE"),
         ("EXISTS", SqlSyntaxError, "name of a table"),
     ],
 )

@@ -57,8 +57,8 @@ def test_several_in_one_text() -> None:
 @pytest.mark.parametrize(
     ("text", "error", "complaint"),
     [
-        ("DROP DATABASE d", NotImplementedInModel, "DROP DATABASE: the model drops tables and views only"),
-        ("DROP TABLE t ON CLUSTER c", NotImplementedInModel, "every living replica"),
+        ("DROP DATABASE d", NotImplementedInModel, "DROP DATABASE: only tables and views are supported"),
+        ("DROP TABLE t ON CLUSTER c", NotImplementedInModel, "every running replica"),
         ("DROP TABLE", SqlSyntaxError, "the name of a table"),
         ("DROP TABLE t, u", SqlSyntaxError, "expected SYNC"),
         ("SYSTEM", SqlSyntaxError, "STOP, START"),
@@ -100,7 +100,7 @@ def test_drop_on_one_replica_and_what_fails_or_is_away(toy_cluster: Any) -> None
     assert "t was not dropped on r2" in failed.stderr
     toy_cluster.records("sql", CREATE)
     toy_cluster.bury("r2")
-    assert "still with the table: r2" in toy_cluster.chsim("sql", "DROP TABLE t").stderr
+    assert "was not dropped on r2, which is not running" in toy_cluster.chsim("sql", "DROP TABLE t").stderr
 
 
 def test_system_is_for_the_one_server_that_is_asked(toy_cluster: Any) -> None:
@@ -117,4 +117,4 @@ def test_a_sync_that_takes_long_says_where_to_look(toy_cluster: Any, monkeypatch
     toy_cluster.servers["r1"].delay = 0.5
     result = toy_cluster.chsim("sql", "SYSTEM SYNC REPLICA t")
     assert result.exit_code == 0
-    assert "Still waiting for the queue of r1: chsim queue" in result.stderr
+    assert "Still waiting for the queue of r1: run chsim queue" in result.stderr

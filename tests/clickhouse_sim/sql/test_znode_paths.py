@@ -49,5 +49,5 @@ def test_paths(text: str, paths: tuple[str, ...]) -> None:
     ],
 )
 def test_without_paths_it_is_refused(where: str) -> None:
-    with pytest.raises(BadArguments, match="needs the paths to list"):
+    with pytest.raises(BadArguments, match="needs a path condition"):
         parse_select(f"SELECT name FROM system.zookeeper {where}")

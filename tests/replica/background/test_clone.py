@@ -283,7 +283,7 @@ async def test_an_entry_that_leaves_the_sources_queue_meanwhile_is_not_copied(cl
 async def test_a_clone_that_fails_half_way_leaves_the_replica_lost(cloning: Cloning) -> None:
     await cloning.other("r1", "0_0_0_0")
     cloning.r5.after("multi", cloning.r5.later_session)
-    with pytest.raises(Exception, match="later session"):
+    with pytest.raises(Exception, match="newer session"):
         await cloning.clone()
     assert await cloning.is_lost() == b"1"
 

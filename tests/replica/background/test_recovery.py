@@ -141,7 +141,7 @@ def test_when_all_replicas_are_lost_they_say_so_and_there_is_a_way_out() -> None
         for name in ("r1", "r2"):
             reason = (await world.row(name))["zookeeper_exception"]
             assert "All replicas" in reason
-            assert f"set its znode is_lost to 0, as {TABLE.replica(name).is_lost}" in reason
+            assert f"set its is_lost znode (such as {TABLE.replica(name).is_lost}) to 0" in reason
         await session.set(TABLE.replica("r1").is_lost, b"0")
         await world.insert("r2", 1)
         await world.settled("r1", "r2")
@@ -285,7 +285,7 @@ def test_a_replica_that_was_killed_and_starts_at_once_waits_and_says_how_long() 
         row = await world.row("r1")
         assert row["is_readonly"] == 1
         assert "appears to be already active" in row["zookeeper_exception"]
-        assert f"ends within {SESSION_SECONDS} s" in row["zookeeper_exception"]
+        assert f"expires within {SESSION_SECONDS} s" in row["zookeeper_exception"]
         assert await world.keys("r1") == keys_of(0), "it can be read meanwhile"
         await world.writable("r1", seconds=SESSION_SECONDS)
         assert (await world.row("r1"))["zookeeper_exception"] == ""
@@ -306,7 +306,7 @@ def test_a_second_server_under_a_living_name_is_refused_and_does_no_harm() -> No
                 images["r3"].write(path, images["r1"].read(path))
         await world.start("r3")
         await asyncio.sleep(5)
-        assert f"ends within {SESSION_SECONDS} s" in world.state("r3").readonly_reason
+        assert f"expires within {SESSION_SECONDS} s" in world.state("r3").readonly_reason
         await asyncio.sleep(4 * SESSION_SECONDS)
         reason = world.state("r3").readonly_reason
         assert "appears to be already active" in reason

@@ -146,7 +146,7 @@ def test_a_block_that_a_view_made_anew_keeps_its_ids_and_cannot_lose_rows() -> N
     info = info_of(2, 2, is_async=True)
     changed = info.reanchored(conformed(1))
     assert [ids(changed, offset) for offset in (0, 1)] == [ids(info, offset) for offset in (0, 1)]
-    with pytest.raises(NotImplementedInModel, match=r"1 of 2 .* 4 rows, and the block 1"):
+    with pytest.raises(NotImplementedInModel, match=r"1 of 2 .* rows from 4 to 1"):
         changed.without([0])
 
 

@@ -237,8 +237,8 @@ async def test_what_a_target_may_lack_is_not_tried_behind_it_and_a_retry_complet
     errors = {view.views: view.error for view in outcome.views}
     way = ("default.a", "default.b", "default.c")
     assert "requested quorum" in errors[way[:1]]
-    assert "not tried" in errors[way[:2]]
-    assert "not tried" in errors[way]
+    assert "skipped because" in errors[way[:2]]
+    assert "skipped because" in errors[way]
     assert errors[("default.d",)] == ""
     assert [await keys(r1, each) for each in ("source", "mid", "free")] == [[1], [], [2]]
 
@@ -256,7 +256,7 @@ async def test_what_the_table_itself_does_not_have_reaches_no_view(cluster: Clus
     outcome = await insert(r1, rows(1), "source")
 
     assert outcome.status is NOT_STORED
-    assert "not tried" in outcome.views[0].error
+    assert "skipped because" in outcome.views[0].error
     assert (await keys(r1, "source"), await keys(r1, "big")) == ([], [])
     assert (await insert(r1, rows(1), "source")).status is STORED
     assert (await keys(r1, "source"), await keys(r1, "big")) == ([1], [1])
@@ -461,7 +461,7 @@ async def test_behind_an_alias_and_a_view_that_changes_the_number_of_rows_only_a
     assert (await together(r1, 1)).status is DUPLICATE
     outcome = await together(r1, 1, 2)
 
-    assert "changes the number of rows" in outcome.views[0].parts[0].error
+    assert "changed the number of rows" in outcome.views[0].parts[0].error
     assert outcome.status is NOT_STORED
     assert await keys(r1, "sums") == [5]
 

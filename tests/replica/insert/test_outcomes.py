@@ -131,7 +131,7 @@ async def test_its_name_is_taken_on_the_disk(inserting: Inserting) -> None:
     await store.publish(await store.write_temporary("tmp_insert_", image), PartName.parse("0_0_0_0"), 0)
     outcome = await inserting.insert(2)
     assert outcome.status is InsertStatus.NOT_STORED
-    assert "exists already" in outcome.error
+    assert "already exists" in outcome.error
     assert inserting.on_disk() == ["0_0_0_0"]
     assert await inserting.locks() == []
 
@@ -233,7 +233,7 @@ async def test_after_a_part_that_failed_the_rest_of_the_block_is_not_tried(inser
     (inserting.folder / "1_0_0_0").mkdir(parents=True)
     block = await insert_block(inserting.replica.state, InsertOptions(), 0, rows(1, 2))
     assert [part.status for part in block.parts] == [InsertStatus.NOT_STORED, InsertStatus.NOT_STORED]
-    assert "not tried" in block.parts[1].error
+    assert "skipped because" in block.parts[1].error
     assert inserting.on_disk() == ["1_0_0_0"]
     assert await inserting.replica.session.children(f"{ROOT}/log") == []
 
@@ -248,7 +248,7 @@ async def test_after_a_part_of_unknown_fate_the_rest_of_the_block_is_not_tried(
     while_committing(inserting, cut_off)
     block = await insert_block(inserting.replica.state, InsertOptions(), 0, rows(1, 2))
     assert [part.status for part in block.parts] == [InsertStatus.UNKNOWN, InsertStatus.NOT_STORED]
-    assert "not tried" in block.parts[1].error
+    assert "skipped because" in block.parts[1].error
     assert inserting.on_disk() == ["1_0_0_0"]
 
 

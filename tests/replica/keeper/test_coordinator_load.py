@@ -287,7 +287,7 @@ def test_a_week_with_three_lost_sessions_a_day_has_few_messages_each() -> None:
         errors, exceptions = simulated(3, story)
     finally:
         logging.getLogger().removeHandler(causes)
-    assert set(causes.seen) <= {"replica.keeper.session: session %#x is lost"}, causes.seen
+    assert set(causes.seen) <= {"replica.keeper.session: session %#x lost"}, causes.seen
     assert causes.seen.total() <= losses
     assert errors[NoReplicaHasPart.code] == 0
     assert errors.total() <= losses, errors

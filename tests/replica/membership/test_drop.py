@@ -297,7 +297,7 @@ async def test_until_then_create_says_what_is_missing(cluster: Cluster, monkeypa
     monkeypatch.setattr(SessionKeeper, "live", live)
     monkeypatch.setattr("replica.service.drop_table.PATIENCE_SECONDS", 0.1)
     r1 = await cluster.start("r1")
-    with pytest.raises(TableIsDropped, match="not all of it is gone yet"):
+    with pytest.raises(TableIsDropped, match="its cleanup is incomplete"):
         await r1.server.execute(definition())
 
 
@@ -334,7 +334,7 @@ async def test_a_replica_that_lost_its_disk_is_made_anew_under_its_name(cluster:
 
 async def test_an_active_replica_stays(cluster: Cluster) -> None:
     await filled(cluster, "r1", "r2")
-    with pytest.raises(TableWasNotDropped, match="is active and stays"):
+    with pytest.raises(TableWasNotDropped, match="because it is active"):
         await cluster.replicas["r1"].server.execute(DropReplica("default", "t", "r2"))
     session = await cluster.session()
     assert await session.exists(f"{ROOT}/replicas/r2/host") is not None

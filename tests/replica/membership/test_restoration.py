@@ -59,7 +59,7 @@ async def test_an_empty_tree_is_told_from_a_lost_session(cluster: Cluster) -> No
     for replica in (r1, r2):
         reason = await told_gone(replica)
         assert reason == (
-            f"the znodes of the table are gone from {ROOT}: SYSTEM RESTORE REPLICA default.t makes them again"
+            f"the znodes of the table are gone from {ROOT}: run SYSTEM RESTORE REPLICA default.t to recreate them"
         )
     assert await r1.count() == 2  # what is here can still be read
     cluster.delivery.loses = lambda label: True

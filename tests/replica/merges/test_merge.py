@@ -315,7 +315,7 @@ async def test_a_merge_of_a_part_that_is_not_registered_is_not_assigned(cluster:
     session = await cluster.session()
     await session.delete(f"{ROOT}/replicas/r1/parts/all_1_1_0")
     (answer,) = await optimize(r1, final=True)
-    assert answer["reason"] == "a source part is not registered any more"
+    assert answer["reason"] == "a source part is no longer registered"
     assert not [entry for entry in await log_entries(cluster) if entry.type is EntryType.MERGE_PARTS]
 
 

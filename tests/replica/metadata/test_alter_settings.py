@@ -62,7 +62,7 @@ def test_the_definition_afterwards(
 @pytest.mark.parametrize(
     ("command", "error", "complaint"),
     [
-        (modify(old_part_lifetime="7"), UnknownSetting, "nearest that this model knows is old_parts_lifetime"),
+        (modify(old_part_lifetime="7"), UnknownSetting, "closest supported setting is old_parts_lifetime"),
         (reset("old_part_lifetime"), BadArguments, "Cannot reset .* old_parts_lifetime"),
         (modify(index_granularity="1"), ReadonlySetting, "index_granularity is readonly"),
         (reset("index_granularity"), ReadonlySetting, "index_granularity is readonly"),

@@ -152,7 +152,7 @@ def test_a_value_that_the_key_cannot_have_is_told_with_the_key(text: str) -> Non
     key = PartitionKey.compile("toYYYYMM(d)", schema_of(d="Date"))
     with pytest.raises(ClickHouseError) as caught:
         key.id_of(text)
-    assert caught.value.message == f"PARTITION {text} is no value of the key (toYYYYMM(d)), which is of UInt32."
+    assert caught.value.message == f"PARTITION {text} does not match the key (toYYYYMM(d)) of type UInt32."
 
 
 @pytest.mark.parametrize("text", ["", "a/b", "..", "a_b", "ä", "202401\n", "a b"])

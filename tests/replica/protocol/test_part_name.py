@@ -168,7 +168,7 @@ def test_the_result_of_a_merge() -> None:
     "sources", ["", "all_0_0_0 b_1_1_0", "all_1_1_0 all_0_0_0", "all_0_2_1 all_2_2_0", "all_0_0_0 all_0_0_0"]
 )
 def test_only_parts_of_one_partition_in_their_order_can_be_merged(sources: str) -> None:
-    with pytest.raises(LogicalError, match="no range to merge"):
+    with pytest.raises(LogicalError, match="not form a range to merge"):
         PartName.merged([name(source) for source in sources.split()])
 
 

@@ -156,7 +156,7 @@ async def test_a_plain_retry_of_a_pending_block_is_no_success_yet(cluster: Clust
     for replica in (r1, r2):
         (part,) = (await replica.insert(rows(1))).parts
         assert (part.status, part.part_name) == (InsertStatus.UNKNOWN, "all_0_0_0")
-        assert "part all_0_0_0, which still waits for its quorum: only r1 of 2 replicas have it" in part.error
+        assert "part all_0_0_0, which is still waiting for its quorum: only r1 of 2 replicas have it" in part.error
     await fetches(r2, stop=False)
     await cluster.settled()
     await eventually(lambda: len(r2.table().state.store.active_parts()) == 1)
@@ -190,7 +190,7 @@ async def test_two_sequential_ones_at_once(cluster: Cluster) -> None:
     outcomes = [await each for each in both]
     assert sorted(only(each)[0] for each in outcomes) == [InsertStatus.NOT_STORED, InsertStatus.UNKNOWN]
     (refused,) = [part for each in outcomes for part in each.parts if part.status is InsertStatus.NOT_STORED]
-    assert "still waits for it" in refused.error
+    assert "is still waiting" in refused.error
     assert await r1.count() == 1
 
 
@@ -301,7 +301,7 @@ async def test_drops(cluster: Cluster) -> None:
         await r1.server.execute(DropPart("default", "t", "all_0_0_0"))
     await fetches(r2, stop=True)
     await sequential(r1, 2, insert_quorum_timeout=300)
-    with pytest.raises(NotImplementedInModel, match="waits for its quorum"):
+    with pytest.raises(NotImplementedInModel, match="is waiting for its quorum"):
         await r1.server.execute(DropPart("default", "t", "all_1_1_0"))
     await r1.server.execute(DropPartition("default", "t", partition_id="all"))
     session = await cluster.session()
@@ -321,7 +321,7 @@ async def test_bad_values(cluster: Cluster) -> None:
 # --- what may have changed meanwhile -------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("what", ["given up", "not active all the time"])
+@pytest.mark.parametrize("what", ["given up", "became inactive during the wait"])
 async def test_the_end_of_the_wait_is_not_yet_success(cluster: Cluster, what: str) -> None:
     r1, r2 = await started(cluster)
     await fetches(r2, stop=True)
@@ -337,7 +337,7 @@ async def test_the_end_of_the_wait_is_not_yet_success(cluster: Cluster, what: st
     await session.multi(ended)
     (part,) = (await waiting).parts
     assert part.status is InsertStatus.UNKNOWN
-    assert ("has failed its quorum" if what == "given up" else "was not active all the time") in part.error
+    assert ("has failed its quorum" if what == "given up" else "became inactive during the wait") in part.error
 
 
 async def given_up_by(replica: Replica) -> bool:

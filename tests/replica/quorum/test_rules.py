@@ -91,7 +91,7 @@ async def test_another_part_that_waits_settles_nothing_and_is_confirmed_by_nobod
     r1, r2 = await pending(cluster, parallel=False)
     session, state = await cluster.session(), r1.table().state
     own = state.writable_session()
-    assert "still waits" in await unsettled(own, state.znodes.table, PART)
+    assert "is still waiting" in await unsettled(own, state.znodes.table, PART)
     value = status_of(OTHER, "r2")
     await session.set(STATUS, value)
     assert await unsettled(own, state.znodes.table, PART) == ""
@@ -162,7 +162,7 @@ async def test_a_drop_ends_the_quorums_in_its_range_and_leaves_the_others(cluste
     session = await cluster.session()
     other = PartName.parse("elsewhere_0_0_0")
     await session.create(f"{PARALLEL}/{other}", status_of(other, "r1"))
-    with pytest.raises(NotImplementedInModel, match="waits for its quorum"):
+    with pytest.raises(NotImplementedInModel, match="is waiting for its quorum"):
         await r1.server.execute(DropPart("default", "t", str(PART)))
     await r1.server.execute(DropPartition("default", "t", partition_id="all"))
     await eventually(lambda: not r1.table().state.queue.virtual_parts.containing(PART))

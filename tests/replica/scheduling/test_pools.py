@@ -73,7 +73,7 @@ def test_the_sizes_come_from_the_settings(settings: dict[str, str], slots: tuple
 
 
 def test_an_unknown_setting_is_refused_with_the_nearest() -> None:
-    with pytest.raises(UnknownSetting, match="nearest that this model knows is background_fetches_pool_size"):
+    with pytest.raises(UnknownSetting, match="closest supported setting is background_fetches_pool_size"):
         ServerSettings.from_text({"background_fetch_pool_size": "1"})
 
 
@@ -91,6 +91,6 @@ def test_a_ratio_is_a_number(value: str) -> None:
 
 def test_none_of_them_may_be_0_but_how_often_an_insert_is_tried_again() -> None:
     for name in ("background_fetches_pool_size", "background_common_pool_size", "receive_timeout"):
-        with pytest.raises(BadArguments, match=f"{name} must be above 0"):
+        with pytest.raises(BadArguments, match=f"{name} must be greater than 0"):
             ServerSettings.from_text({name: "0"})
     assert ServerSettings.from_text({"insert_keeper_max_retries": "0"}).insert_keeper_max_retries == 0

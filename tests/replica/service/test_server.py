@@ -279,7 +279,7 @@ def test_a_sorting_key_has_a_line_of_its_own_only_beside_another_primary_key() -
 @pytest.mark.parametrize(
     ("theirs", "part"),
     [
-        ([("k", "UInt64"), ("v", "String"), ("w", "UInt8")], "it has also `w` UInt8, which the statement lacks"),
+        ([("k", "UInt64"), ("v", "String"), ("w", "UInt8")], "it also has `w` UInt8, which the statement lacks"),
         ([("k", "UInt64")], "it has no `v` String, which the statement has"),
         ([("k", "Int8"), ("v", "String")], "it has `k` Int8, the statement `k` UInt64"),
         (
