@@ -1,6 +1,6 @@
-"""The second world: the same replica code on virtual time, with faults drawn from one seed.
+"""The deterministic simulator: the real replica code on virtual time, with faults chosen by one seed.
 
-A `history` follows its plan (`plans`): in a `world` of simulated ports, `workloads` go on among `faults`,
-`properties` must hold, and `reports` tell of it. `scenarios` are told instead of drawn; `ingest` holds what stands in
-front of a table.
+`runners` execute a plan in a `world` of simulated ports. `workloads` and `faults` drive the run, `properties` check
+invariants and `reports` record the result. `scenarios` are scripted runs. `ingest` simulates the identity gateway and
+the partition log.
 """

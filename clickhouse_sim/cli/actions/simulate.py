@@ -1,4 +1,4 @@
-"""What the commands of `simulate` do: play, record, and say how it ended."""
+"""Implements `chsim simulate`: runs simulations, records them and reports the results."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from clickhouse_sim.simulation.world.trace import first_difference
 
 
 def one_seed(seed: int, plan_name: str, runs: Path, renderer: Renderer) -> int:
-    """Play and record one history; the exit code."""
+    """Run and record one simulation. Return the exit code."""
     verdict, folder = _record(seed, plan_name, Tape(seed), runs)
     renderer.record(_values(seed, verdict, folder), _sentence(f"seed {seed}", verdict))
     _tell_more(verdict, folder)
@@ -43,7 +43,7 @@ def one_seed(seed: int, plan_name: str, runs: Path, renderer: Renderer) -> int:
 
 
 def many_seeds(seeds: range, plan_name: str, jobs: int, runs: Path, renderer: Renderer) -> int:
-    """Play many histories, record those that fail; the exit code is that of the worst."""
+    """Run many seeds and record the failures. Return the exit code of the worst result."""
     failures: list[Verdict] = []
     sometimes: Counter[str] = Counter()
     played, begun = 0, time.monotonic()
@@ -60,7 +60,7 @@ def many_seeds(seeds: range, plan_name: str, jobs: int, runs: Path, renderer: Re
                     sometimes.update(verdict.report.sometimes)
                 if played % 50 == 0:
                     rate = played / (time.monotonic() - begun)
-                    narrate(f"{played} of {len(seeds)} seeds, {len(failures)} failed, {rate:.1f} a second")
+                    narrate(f"{played} of {len(seeds)} seeds, {len(failures)} failed, {rate:.1f} per second")
     finally:
         narrate(f"{counted(played, 'seed')}, {len(failures)} failed")
         _tell_sometimes(sometimes)
@@ -68,7 +68,7 @@ def many_seeds(seeds: range, plan_name: str, jobs: int, runs: Path, renderer: Re
 
 
 def scenario(file: Path, accept: bool, runs: Path) -> int:
-    """Play a scripted story and print its transcript; the exit code. Raises ScenarioError, OSError."""
+    """Run a scenario and print its transcript. Return the exit code. Raises ScenarioError, OSError."""
     story = Scenario.parse(_text_of(file))
     silence()
     recording, tape = _recording(), Tape.replaying(())
@@ -82,13 +82,13 @@ def scenario(file: Path, accept: bool, runs: Path) -> int:
     golden = file.with_suffix(".golden")
     if accept and verdict.ending is Ending.HELD:
         golden.write_text("".join(f"{line}\n" for line in transcript), "utf-8")
-        narrate(f"Written: {golden}")
+        narrate(f"Wrote {golden}")
     elif verdict.ending is Ending.HELD and golden.exists():
         verdict = _compared(transcript, golden.read_text("utf-8").splitlines(), golden)
     folder = _new_folder(runs, file.stem)
     write_run(folder, story.title, None, tape, verdict, recording)
     narrate(_sentence(story.title, verdict))
-    narrate(f"Story: {folder / 'story.html'}   events: {folder / 'events.log'}")
+    narrate(f"Timeline: {folder / 'story.html'}   events: {folder / 'events.log'}")
     return verdict.ending.exit_code
 
 
@@ -96,7 +96,7 @@ def _text_of(file: Path) -> str:
     try:
         return file.read_text("utf-8")
     except UnicodeDecodeError as problem:
-        raise ScenarioError(f"{file} is no text: {problem}") from problem
+        raise ScenarioError(f"{file} is not UTF-8 text: {problem}") from problem
 
 
 def _compared(transcript: list[str], golden: list[str], file: Path) -> Verdict:
@@ -109,7 +109,7 @@ def _compared(transcript: list[str], golden: list[str], file: Path) -> Verdict:
 
 
 def replay(folder: Path, renderer: Renderer) -> int:
-    """Play a run from its tape: its own exit code where everything happens as it did, else that of undecided."""
+    """Replay a run. Return its recorded exit code if the replay is identical, otherwise 2."""
     run = read_run(folder)
     silence()
     again = replayed(run)
@@ -123,7 +123,7 @@ def shrink(folder: Path, histories: int, runs: Path, renderer: Renderer) -> int:
     """Shrink the tape of a run that failed, and record the simpler one."""
     run = read_run(folder)
     if run.verdict.ending is Ending.HELD:
-        narrate("Nothing is to shrink: all properties held in this run.")
+        narrate("Nothing to shrink: all invariants held in this run.")
         return Ending.HELD.exit_code
     silence()
     if _failing(run, run.draws) is None:
@@ -139,11 +139,11 @@ def shrink(folder: Path, histories: int, runs: Path, renderer: Renderer) -> int:
 
 
 def _does_not_fail(run: RecordedRun, folder: Path, renderer: Renderer) -> int:
-    """The tape itself must fail as it did, or a simpler one would be simpler than nothing."""
+    """Report that the recorded failure cannot be reproduced."""
     verdict = Verdict(
         Ending.UNDECIDED,
-        message="nothing is to shrink: the run does not fail any more as it was recorded. What is other now is told "
-        f"by: {replay_command(folder)}",
+        message="nothing to shrink: the recorded failure no longer reproduces. To see what changed, "
+        f"run: {replay_command(folder)}",
     )
     renderer.record(_values(run.seed, verdict, folder), _sentence(f"seed {run.seed}", verdict))
     return verdict.ending.exit_code
@@ -173,7 +173,7 @@ def _new_folder(runs: Path, what: int | str) -> Path:
     try:
         runs.mkdir(parents=True, exist_ok=True)
     except OSError as problem:
-        raise click.UsageError(f"{runs}: {problem.strerror}; name another folder with --runs.") from None
+        raise click.UsageError(f"{runs}: {problem.strerror}; choose another directory with --runs.") from None
     name = f"{time.strftime('%Y%m%d-%H%M%S')}-{what}"
     taken = 1
     while (folder := runs / (name if taken == 1 else f"{name}-{taken}")).exists():
@@ -217,5 +217,5 @@ def _tell_more(verdict: Verdict, folder: Path) -> None:
         for sentence in sentences(report):
             narrate(sentence)
         _tell_sometimes(Counter(report.sometimes))
-    narrate(f"Story: {folder / 'story.html'}   events: {folder / 'events.log'}")
+    narrate(f"Timeline: {folder / 'story.html'}   events: {folder / 'events.log'}")
     narrate(f"Replay: {replay_command(folder)}")

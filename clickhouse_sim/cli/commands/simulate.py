@@ -1,4 +1,4 @@
-"""`simulate`: histories of the replica code on a virtual clock, under faults that a seed draws."""
+"""`simulate`: deterministic simulation of the replica code with injected faults."""
 
 from __future__ import annotations
 
@@ -32,14 +32,12 @@ PLAN_NAMES = (
     "dedupe",
     "partition-log",
 )
-_ENDINGS = "Exit codes: 0 all properties held, 1 a property broken, 2 undecided, 3 did not converge after healing."
+_ENDINGS = "Exit codes: 0 all invariants held, 1 invariant violated, 2 undecided, 3 no convergence after healing."
 _ENDINGS_OF_REPLAY = (
-    "Exit codes: those of the recorded run (0, 1, 2, 3: see chsim simulate --help) where the replay was identical; 2 "
-    "where it was not."
+    "Exit codes: that of the recorded run (see chsim simulate --help) if the replay is identical, otherwise 2."
 )
 _ENDINGS_OF_SHRINK = (
-    "Exit codes: 1 and 3 as of the recorded run, 0 if that held and nothing is to shrink, 2 if it does not fail any "
-    "more as it did."
+    "Exit codes: 1 or 3 like the recorded run, 0 if that run did not fail, 2 if the failure no longer reproduces."
 )
 
 
@@ -51,7 +49,7 @@ class _Seeds(click.ParamType[range]):
             return value
         first, dots, last = value.partition("..")
         if not (dots and first.isdecimal() and last.isdecimal()) or int(first) > int(last):
-            self.fail(f"{value!r} are no seeds; write 1..2000.", param, context)
+            self.fail(f"{value!r} is not a seed range. Use FIRST..LAST, for example 1..2000.", param, context)
         return range(int(first), int(last) + 1)
 
 
@@ -61,22 +59,24 @@ _runs_option = click.option(
     type=click.Path(file_okay=False, path_type=Path),
     default=Path("runs"),
     show_default=True,
-    help="Where the folders of runs are written.",
+    help="Directory for recorded runs.",
 )
 
 
 @click.group(invoke_without_command=True, epilog=_ENDINGS)
-@click.option("--seed", type=click.IntRange(0), help="Play one history.")
-@click.option("--seeds", type=_Seeds(), help="Play many; the folders of those that fail are written.")
+@click.option("--seed", type=click.IntRange(0), help="Run and record one simulation.")
+@click.option("--seeds", type=_Seeds(), help="Run a range of seeds and record those that fail.")
 @click.option(
     "--scenario",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Play a scripted story; where a .golden file stands beside it, the transcript must be that.",
+    help="Run a scenario file and compare its transcript with the .golden file of the same name, if any.",
 )
-@click.option("--accept", is_flag=True, help="Write the transcript of the scenario beside it as its .golden file.")
-@click.option("--jobs", type=click.IntRange(1, 256), default=1, show_default=True, help="Processes for --seeds.")
+@click.option("--accept", is_flag=True, help="Save the scenario's transcript as its .golden file.")
 @click.option(
-    "--plan", type=click.Choice(PLAN_NAMES), default="standard", show_default=True, help="How much happens."
+    "--jobs", type=click.IntRange(1, 256), default=1, show_default=True, help="Number of processes for --seeds."
+)
+@click.option(
+    "--plan", type=click.Choice(PLAN_NAMES), default="standard", show_default=True, help="Workload and fault profile."
 )
 @_runs_option
 @output_format
@@ -92,7 +92,7 @@ def simulate(
     runs: Path,
     renderer: Renderer,
 ) -> None:
-    """Play histories of the real replica code under drawn faults, and check what must hold.
+    """Run the replica code under random faults and check invariants.
 
     \b
     chsim simulate --seed 42
@@ -104,14 +104,14 @@ def simulate(
     given = [name for name in context.params if context.get_parameter_source(name) is ParameterSource.COMMANDLINE]
     if context.invoked_subcommand is not None:
         if given:
-            raise click.UsageError(f"The options of {context.invoked_subcommand} come after it.")
+            raise click.UsageError(f"Put the options after the subcommand {context.invoked_subcommand}.")
         return
     if [seed, seeds, scenario].count(None) != 2:
-        raise click.UsageError("One of --seed, --seeds and --scenario, or one of the commands replay and shrink.")
+        raise click.UsageError("Specify exactly one of --seed, --seeds and --scenario, or use replay or shrink.")
     if "plan" in given and scenario is not None:
-        raise click.UsageError("A scenario says itself what happens: --plan goes with --seed and --seeds.")
+        raise click.UsageError("--plan cannot be used with --scenario. Use it with --seed or --seeds.")
     if accept and scenario is None:
-        raise click.UsageError("--accept goes with --scenario.")
+        raise click.UsageError("--accept requires --scenario.")
     from clickhouse_sim.cli.actions import simulate as run_simulation
 
     if seed is not None:
@@ -127,9 +127,9 @@ def simulate(
 @output_format
 @click.pass_context
 def replay(context: click.Context, run: Path, renderer: Renderer) -> None:
-    """Play a recorded run again, from its tape, and say whether everything happened as it did.
+    """Replay a recorded run and check that the result is identical.
 
-    If not, the first event that is another one is told: the program has changed since.
+    If the code has changed and the runs diverge, the first differing event is shown.
 
     \b
     chsim simulate replay runs/latest
@@ -141,12 +141,14 @@ def replay(context: click.Context, run: Path, renderer: Renderer) -> None:
 
 @simulate.command(epilog=_ENDINGS_OF_SHRINK)
 @_run_argument
-@click.option("--histories", type=click.IntRange(1), default=400, show_default=True, help="Play at most so many.")
+@click.option(
+    "--histories", type=click.IntRange(1), default=400, show_default=True, help="Maximum number of simulations."
+)
 @_runs_option
 @output_format
 @click.pass_context
 def shrink(context: click.Context, run: Path, histories: int, runs: Path, renderer: Renderer) -> None:
-    """Find a simpler tape with the same failure, record it, and say how much simpler it is.
+    """Reduce a failed run to a simpler one with the same failure, and record it.
 
     \b
     chsim simulate shrink runs/latest

@@ -1,4 +1,4 @@
-"""What is told of a history that was played, beyond how it ended."""
+"""Formats the statistics of a simulation, a replay and a shrunk run."""
 
 from __future__ import annotations
 
@@ -18,24 +18,24 @@ from clickhouse_sim.simulation.runners.registry import AnyReport
 
 
 def sentences(report: AnyReport | Course) -> list[str]:
-    """What was drawn, how long it took, what came of it."""
+    """Describe a run's configuration, duration and result."""
     faults = ", ".join(f"{count} × {kind}" for kind, count in report.faults.items()) or "none"
     elapsed = f"{report.simulated_seconds:,.0f} simulated seconds; faults: {faults}"
     match report:
         case DedupeReport():
             drawn = counted(report.gateways, "gateway")
-            remembers = "in memory" if report.capacity is None else f"on a ledger for {report.capacity:,}"
-            return [f"Drawn: {drawn}, {remembers}", elapsed, f"{counted(report.ordered, 'event')} ordered"]
+            remembers = "in memory" if report.capacity is None else f"with ledger capacity {report.capacity:,}"
+            return [f"Configuration: {drawn}, {remembers}", elapsed, f"{counted(report.ordered, 'event')} ordered"]
         case PartitionLogReport():
             cache = "without a cache" if not report.cache_bytes else f"with caches of {report.cache_bytes:,} bytes"
             drawn = counted(report.brokers, "broker")
-            return [f"Drawn: {drawn}, {cache}", elapsed, f"{counted(report.stored, 'message')} stored"]
+            return [f"Configuration: {drawn}, {cache}", elapsed, f"{counted(report.stored, 'message')} stored"]
     drawn = ", ".join(f"{kind} (weight {rate})" for kind, rate in report.rates.items()) or "no faults"
     if isinstance(report, Course):
-        return [f"Drawn: {drawn}", elapsed]
+        return [f"Configuration: {drawn}", elapsed]
     if isinstance(report, PlainReport):
         drawn = f"a window of {report.window}, {drawn}"
-    return [f"Drawn: {drawn}", elapsed, f"{counted(len(report.acknowledged), 'block')} acknowledged"]
+    return [f"Configuration: {drawn}", elapsed, f"{counted(len(report.acknowledged), 'block')} acknowledged"]
 
 
 # --- a replay beside its recording -------------------------------------------------------------------------------
@@ -44,8 +44,8 @@ def sentences(report: AnyReport | Course) -> list[str]:
 def other_way(again: Replay) -> str:
     """What it means that a replay is not the recording."""
     return (
-        "the replay is not the recording. One tape gives one history in one program: the program, or a library that "
-        f"it uses, has changed since (recorded by {again.run.version}, this is {clickhouse_sim.__version__})"
+        "the replay differs from the recording, so the code or one of its libraries "
+        f"has changed since (recorded by {again.run.version}, this is {clickhouse_sim.__version__})"
     )
 
 
@@ -55,10 +55,10 @@ def compared_lines(again: Replay) -> list[str]:
     if again.is_identical:
         choices = counted(again.choices, "choice")
         same = f"identical to the recording: trace hash {again.trace_hash}, verdict, {choices}"
-        return [same, *(["only what is told of it has changed:", *events] if events else [])]
-    lines = events or ["no event is another one; a choice, a message or a disk operation between them is"]
+        return [same, *(["only the wording of events has changed:", *events] if events else [])]
+    lines = events or ["all events match; a choice, message or disk operation between them differs"]
     if again.misfit is not None:
-        lines.append(f"from choice {again.misfit + 1:,} on the tape does not fit: something else is chosen there now")
+        lines.append(f"the tape no longer matches the code from choice {again.misfit + 1:,} on")
     compared = {
         "verdict": (_briefly(run.verdict), _briefly(again.verdict)),
         "choices": (f"{len(run.draws):,}", f"{again.choices:,}"),
@@ -73,8 +73,8 @@ def _event_lines(again: Replay) -> list[str]:
         return []
     number, was, now = again.difference.position + 1, again.difference.one, again.difference.other
     return [
-        f"event {number:,} was {(was or 'none: the history had ended').strip()}",
-        f"event {number:,} is  {(now or 'none: the history has ended').strip()}",
+        f"event {number:,} was {(was or 'none: the run had ended').strip()}",
+        f"event {number:,} is  {(now or 'none: the run has ended').strip()}",
     ]
 
 
@@ -103,13 +103,13 @@ def _briefly(verdict: Verdict) -> str:
 def shrunk_lines(before: Cost, shrinker: Shrinker) -> list[str]:
     """For people: how much simpler the tape is, and what it still chooses."""
     after = shrinker.cost
-    end = "the most that were allowed" if shrinker.is_used_up else "and nothing makes it simpler any more"
+    end = "the limit set by --histories" if shrinker.is_used_up else "no further reduction found"
     left = ", ".join(f"{count:,} × {label}" for label, count in _left(shrinker).items()) or "nothing"
     return [
-        f"choices that are not the plainest: {before.chosen:,}, now {after.chosen:,}",
-        f"choices up to the last of these: {before.length:,}, now {after.length:,}",
-        f"{shrinker.played:,} histories were played, {end}",
-        f"still chosen: {left}",
+        f"non-default choices: {before.chosen:,}, now {after.chosen:,}",
+        f"tape length: {before.length:,}, now {after.length:,}",
+        f"{counted(shrinker.played, 'simulation')}, {end}",
+        f"remaining choices: {left}",
     ]
 
 

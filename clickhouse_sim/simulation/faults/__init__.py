@@ -1,1 +1,1 @@
-"""What goes wrong: the kinds of faults, the swarm that a history draws of them, and when they happen."""
+"""Fault injection: the kinds of faults, their selection for a run and their timing."""

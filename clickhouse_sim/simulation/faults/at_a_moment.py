@@ -1,4 +1,4 @@
-"""Faults shortly after something that matters: an observer names the moment, chance says whether it is the one."""
+"""Faults that are injected, with some probability, shortly after an observed event."""
 
 from __future__ import annotations
 

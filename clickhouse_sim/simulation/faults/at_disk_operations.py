@@ -1,4 +1,4 @@
-"""Faults in the moments that matter most to a table that is not replicated: between two operations of its disk."""
+"""Faults between two disk operations of a non-replicated table."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Crashes in the moment that matters most to views: the block is in its table, and not yet behind the views."""
+"""Crashes after a block is stored in its table and before it reaches the views' targets."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""Data that is destroyed behind everybody's back: files rot, disks are lost, replicas leave with their parts.
+"""Destroys data (corrupted files, lost disks, removed replicas) and tracks which rows lost their last copy.
 
-Rows are gone when the last of their copies is destroyed: no other replica, lost ones aside, has a part with them
-registered, whole on its disk and not replaced by another at that moment. Only those may be missing in the end, and
-the table must say that it has lost parts. What is on its way, or put away in `detached/`, or replaced by a covering
-part and not deleted yet, is no copy: ClickHouse puts it away together with the covering part when that breaks.
+A copy is a part that is registered and intact on a replica that is not marked lost, and that no other registered part
+covers there. Only rows without a copy may be missing at the end, and the table must report their loss. Parts in
+transfer or in `detached/` are not copies. Neither are covered parts: like ClickHouse, a replica moves them to
+`detached/` when the covering part is broken or missing.
 """
 
 from __future__ import annotations

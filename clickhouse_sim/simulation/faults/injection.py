@@ -1,4 +1,4 @@
-"""What goes wrong in a history, drawn one after the other from a swarm of kinds, and how it all is healed."""
+"""Injects a random sequence of the enabled faults, then heals them."""
 
 from __future__ import annotations
 

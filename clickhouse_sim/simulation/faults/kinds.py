@@ -1,7 +1,8 @@
-"""The kinds of things that go wrong, each with a begin, an end and a name.
+"""The kinds of faults.
 
-To begin a fault at a replica returns how it ends, or None where it cannot be at this moment. An end may come at any
-time, after other faults have begun and ended at the same replica, and does no harm where there is nothing to end.
+Starting a fault on a replica returns a function that ends it, or None if the fault is not applicable now. That
+function may be called at any time, even after other faults on the same replica, and does nothing if the fault has
+already ended.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Blocks that come in late, at the moment that matters most: while a replica looks for what it may merge.
+"""Delays a commit until another replica is selecting a merge.
 
-A replica stands still with a block number that it has taken, and later blocks overtake it. When another one, looking
-for a merge, has just read the log, that one stands still and the first goes on: the block is in the log now, behind
-what was read, and its number is free before it is looked for.
+A replica is paused while it holds a block number, and later blocks overtake it. When another replica has just read
+the log to select a merge, that one is paused and the first resumes. The late block is then logged after the read, and
+its lock is released before the locks are listed.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Which kinds of faults a history has, and how often each: drawn for every history anew.
+"""Chooses which kinds of faults a run has, and their weights.
 
-A history in which everything may go wrong at once hardly ever gets far in one direction: replicas that crash all the
-time never fall behind, sessions that expire all the time never have a lost reply. So each history leaves about half
-of the kinds out and has others more often (swarm testing: Groce and others, ISSTA 2012; TigerBeetle's VOPR).
+Faults mask each other: replicas that crash constantly never fall behind, and sessions that expire constantly never
+lose a reply. Each run therefore disables about half of the kinds and makes others more frequent (swarm testing: Groce
+and others, ISSTA 2012; TigerBeetle's VOPR).
 """
 
 from __future__ import annotations

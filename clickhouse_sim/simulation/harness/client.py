@@ -1,4 +1,4 @@
-"""A client of simulated servers, and the door that answers it: what they say crosses the network as bytes."""
+"""The simulated client and server endpoint. Requests and responses cross the network as bytes."""
 
 from __future__ import annotations
 
@@ -194,7 +194,7 @@ class SimulatedClient:
             said[:] = "fail", f"{problem.message} ({problem.name})"
             raise
         except asyncio.CancelledError:
-            said[:] = "unknown", "nobody waits for the answer any longer"
+            said[:] = "unknown", "the client stopped waiting"
             raise
         finally:
             self._recording.end(operation, *said)

@@ -1,4 +1,4 @@
-"""A cluster in the simulated world: real servers behind the doors of simulated machines."""
+"""A cluster of real servers on simulated machines."""
 
 from __future__ import annotations
 
@@ -166,7 +166,7 @@ class SimulatedCluster:
                 return reason
         for table_name, past_log in logs.items():
             if past(await session.children(self._tables[table_name].log)) != past_log:
-                return f"the log of {table_name} grows"
+                return f"the log of {table_name} is still growing"
         return None
 
     async def _why_table_not_quiet(self, session: Session, table_name: str, past_log: int) -> str | None:

@@ -1,4 +1,4 @@
-"""What the replicas of a history may differ in: the sizes of their pools, their release, what they write of ids."""
+"""Replica settings that vary between runs: pool sizes, release and deduplication id version."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""What the messages between replicas and the coordination service mean for the table: log entries, queues, parts.
+"""Decodes coordinator messages into events about log entries, queues and parts.
 
-Derived from requests and their replies alone, so that it is told as it happened and not as a replica believes.
+Only requests and replies are used, so the events do not depend on a replica's internal state.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""What is kept of a history that is to be looked at: events, messages, client operations, and the life of entries.
+"""Records a run's events, messages, client operations and queue entry lifetimes.
 
-A recording only listens: a history with one and the same history without one are equal in every draw.
+Recording is passive: it does not change any random choice.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a history was."""
+"""Statistics of a simulation run."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Which blocks a view must have seen, and which it can have seen, told by its operator and by clients alone.
+"""Derives from client and operator results which blocks a view must have and may have processed.
 
-A view takes what is inserted on its own replica while it is there. What was not answered may have happened at any
-moment since, or never.
+A view processes inserts on its own replica while it exists. A request without a response may have taken effect at any
+later time, or never.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Materialized views on the table of a history, and what they must make of its blocks.
+"""Materialized views on the simulated table, and their expected output.
 
-Every replica begins with the same views, in one drawn shape: one view, a chain, two side by side, or a chain through
+All replicas start with the same randomly chosen topology: one view, a chain, two parallel views, or a chain through
 an Alias.
 """
 

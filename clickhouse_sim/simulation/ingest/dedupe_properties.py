@@ -1,4 +1,4 @@
-"""What must hold of identity gateways, judged by what came out of them and not by what they remember."""
+"""Invariants of identity gateways, checked against their output rather than their internal state."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class DedupeRecord:
     def decided(self, life: str, number: int, reading: float, route: MonitorRoute, routed: Routed) -> None:
         """Note a decision, if the gateway was asked for one. Raises PropertyBroken."""
         if routed not in _contract(route, routed.result):
-            raise PropertyBroken(ROUTED, f"{life}: {number} along {route} became {routed}")
+            raise PropertyBroken(ROUTED, f"{life}: event {number} on route {route} had the result {routed}")
         if routed.result is not None:
             self.decisions.append(Decision(life, number, reading, routed.result.accepted))
 
@@ -119,7 +119,7 @@ def check_nothing_is_lost_but_by_a_crash(record: DedupeRecord) -> None:
     died_with = {each.number for each in record.decisions if each.accepted and each.life in record.crashed}
     if lost := [each for each in record.lost() if each not in died_with | record.failed_claims]:
         raise PropertyBroken(
-            NOT_LOST, f"acknowledged and never ordered, though nothing crashed in between: {lost[:5]}"
+            NOT_LOST, f"events were acknowledged but never ordered, and no gateway crashed: {lost[:5]}"
         )
 
 
@@ -170,18 +170,20 @@ def check_every_drop_is_known_to_the_ledger(record: DedupeRecord) -> None:
         if each.accepted:
             accepted.add(each.number)
         elif each.number not in accepted | record.failed_claims:
-            raise PropertyBroken(DROP_CLAIMED, f"{each.life}: {each.number} dropped, though nobody ever claimed it")
+            raise PropertyBroken(DROP_CLAIMED, f"{each.life}: {each.number} dropped, though it was never claimed")
 
 
 def check_the_ledger_keeps_to_its_capacity(record: DedupeRecord, capacity: int) -> None:
     """No more identities are accepted than there is room for, and none refused while there is some or once known."""
     accepted = record.accepted() - record.without_identity
     if len(accepted) > capacity:
-        raise PropertyBroken(CAPACITY, f"{len(accepted)} identities accepted on a ledger for {capacity}")
+        raise PropertyBroken(CAPACITY, f"{len(accepted)} identities accepted on a ledger with capacity {capacity}")
     if early := {number: full for number, full in record.refusals.items() if full != (capacity, capacity)}:
-        raise PropertyBroken(CAPACITY, f"refused while there was room, or by a ledger that forgot: {early}")
+        raise PropertyBroken(CAPACITY, f"refused while there was room, or after the ledger lost an identity: {early}")
     if forgotten := sorted(accepted & set(record.refusals)):
-        raise PropertyBroken(CAPACITY, f"accepted and refused, so it was forgotten in between: {forgotten[:5]}")
+        raise PropertyBroken(
+            CAPACITY, f"accepted and refused later, so the ledger lost these identities: {forgotten[:5]}"
+        )
 
 
 def check_nothing_without_identity_is_dropped(record: DedupeRecord) -> None:

@@ -1,9 +1,9 @@
-"""The identity gateway in the second world: retries, lost replies, and gateways that die between claim and effect.
+"""Simulates the identity gateway with retries, lost replies and crashes between claim and effect.
 
-Producers hand their events to a monitor, now and then one of the last ones once more. The monitor sends each along
-its present route to some gateway, over a network that loses questions and answers, until it is delivered; what is
-buffered it replays. A gateway decides, hands what it accepts to ordering a moment later (the effect), and answers a
-moment after that. Meanwhile gateways are killed, clocks are set, claims end in errors, routes change. Then all heals.
+Producers send events, some repeatedly, to a monitor. The monitor retries each event on its current route over a lossy
+network and replays buffered events. A gateway decides, passes an accepted event to ordering after a delay (the
+effect), and responds after another delay. Until healing, gateways are killed, clocks jump, claims fail and routes
+change.
 """
 
 from __future__ import annotations
@@ -393,7 +393,7 @@ class _Scenario:
             with suppress(DedupeIdentityLedgerCapacityError):
                 gateway.filter({"id": f"the last one of {name}"})
             if (size := gateway.get_stats().current_cache_size) > 1:
-                raise PropertyBroken(EMPTIES, f"{name} still remembers {size} identities past their window")
+                raise PropertyBroken(EMPTIES, f"{name} still holds {size} identities after their window expired")
 
     def _report(self) -> DedupeReport:
         record = self._record

@@ -1,4 +1,4 @@
-"""Questions to the processes that stand in front of a table in the second world: gateways and brokers."""
+"""Sends requests to simulated gateways and brokers."""
 
 from __future__ import annotations
 

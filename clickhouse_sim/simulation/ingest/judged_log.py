@@ -1,4 +1,4 @@
-"""A partition log that is held to the books with everything it does."""
+"""A partition log that checks every operation against the reference model."""
 
 from __future__ import annotations
 
@@ -44,7 +44,9 @@ class JudgedLog(PartitionLog):
             if isinstance(refusal, DuplicateInTransaction) and all(
                 status is PushStatus.QUEUED for status, _ in expected
             ):
-                raise PropertyBroken(EXACT, f"refused, though nothing of it was stored: {refusal}") from None
+                raise PropertyBroken(
+                    EXACT, f"transaction refused as a duplicate, but none of its messages is stored: {refusal}"
+                ) from None
             raise
         self.books.judge(items, expected, receipts)
         return receipts

@@ -1,7 +1,7 @@
-"""What must hold of partition logs on one database, judged by what was committed and by what was answered.
+"""Invariants of partition logs that share a database, checked against commits and responses.
 
-The judge keeps books of its own: of committed transactions, by transaction id and not by hash, with nothing deleted;
-and of what retention had the right to purge.
+The reference model tracks every committed transaction by id rather than by hash, and which data retention was allowed
+to purge. It never deletes anything.
 """
 
 from __future__ import annotations
@@ -97,12 +97,12 @@ class Books:
         """Compare a flush with what it must have come to. Raises PropertyBroken."""
         for item, verdict, receipt in zip(items, expected, receipts, strict=True):
             if verdict != (receipt.status, receipt.offset):
-                raise PropertyBroken(EXACT, f"{item} must be {verdict}, and was answered with {receipt}")
+                raise PropertyBroken(EXACT, f"{item}: expected {verdict}, got {receipt}")
             gone = receipt.offset < self.deleted.get(item.partition, 0)
             held = None if gone else self._at(item.partition, receipt.offset)
             right = ZERO_UUID if gone else held and held.message_id
             if receipt.message_id != right:
-                raise PropertyBroken(ORIGINAL, f"{item} is {right}, and was answered with {receipt}")
+                raise PropertyBroken(ORIGINAL, f"{item}: expected {right}, got {receipt}")
 
     def _at(self, partition: str, offset: int) -> Stored | None:
         log = self.stored.get(partition, [])
@@ -112,7 +112,9 @@ class Books:
         """Note a segment. Raises PropertyBroken."""
         log = self.stored.setdefault(partition, [])
         if base_offset != len(log):
-            raise PropertyBroken(DENSE, f"{partition} ends at {len(log) - 1}, and {base_offset} was written")
+            raise PropertyBroken(
+                DENSE, f"{partition} ends at offset {len(log) - 1}, but the next write was at {base_offset}"
+            )
         log += [Stored(each.transaction_id, each.message_id, created_at) for each in decoded(body)]
 
     def trimmed(self, partition: str, log_start: int, txns_start: int, now: int) -> None:
@@ -122,7 +124,7 @@ class Books:
         kept, window = self.options.retention_seconds, self.options.dedup_window_seconds
         for offset in range(self.deleted.get(partition, 0), log_start):
             if not kept or log[offset].created_at >= at - kept * 1_000_000:
-                raise PropertyBroken(RETAINED, f"{partition}/{offset} was deleted, and is to be kept for {kept} s")
+                raise PropertyBroken(RETAINED, f"{partition}/{offset} was deleted within its retention of {kept} s")
         for offset in range(self.purged.get(partition, 0), txns_start):
             if offset >= log_start or log[offset].created_at >= at - window * 1_000_000:
                 raise PropertyBroken(RETAINED, f"the hash of {partition}/{offset} was purged within {window} s")
@@ -135,7 +137,7 @@ class Books:
             if place in self.acked:
                 raise PropertyBroken(ACKED, f"{place} was delivered after it was acknowledged")
             if now < self.delivered.get(place, 0):
-                raise PropertyBroken(LEASED, f"{place} was delivered while another one had leased it")
+                raise PropertyBroken(LEASED, f"{place} was delivered while leased to another consumer")
             self.delivered[place] = now + lease_seconds * 1_000_000
 
     def check(self) -> None:
@@ -148,13 +150,13 @@ class Books:
         for item, receipt in self.told:
             held = self._at(item.partition, receipt.offset)
             if held is None or held.transaction_id != item.transaction_id:
-                raise PropertyBroken(KEPT, f"{item} was answered with {receipt}, where {held} stands")
+                raise PropertyBroken(KEPT, f"{item} got the receipt {receipt}, but the log holds {held}")
             if receipt.message_id not in (held.message_id, ZERO_UUID):
-                raise PropertyBroken(KEPT, f"{item} was answered with {receipt}, where {held} stands")
+                raise PropertyBroken(KEPT, f"{item} got the receipt {receipt}, but the log holds {held}")
         for name, log in self.stored.items():
             for offset in range(self.deleted.get(name, 0), len(log)):
                 if (name, offset) not in self.delivered:
-                    raise PropertyBroken(DELIVERED, f"{name}/{offset} never was, and is not deleted")
+                    raise PropertyBroken(DELIVERED, f"{name}/{offset} was neither delivered nor deleted")
         self._check_acks()
 
     def _check_acks(self) -> None:
@@ -163,7 +165,9 @@ class Books:
             left = Counter(each.transaction_id for each in log[self.deleted.get(name, 0) :])
             for id, count in left.items():
                 if self.acks_asked[name, id] < count:
-                    raise PropertyBroken(AGAIN, f"{name} holds {id!r} {count} times, acknowledged less often")
+                    raise PropertyBroken(
+                        AGAIN, f"{name} holds {id!r} {count} times, more often than it was acknowledged"
+                    )
 
 
 class WatchedTransaction(SqliteTransaction):

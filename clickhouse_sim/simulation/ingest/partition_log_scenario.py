@@ -1,10 +1,9 @@
-"""The partition log in the second world: retries, lost replies, brokers that die around their commits, clocks set.
+"""Simulates the partition log with retries, lost replies, broker crashes and clock jumps.
 
-Producers push events through drawn brokers until they are answered, and old ones once more; some come as
-transactions, some of which must be refused. A consumer pops, and acknowledges a moment later, at times in one
-transaction with a message that comes of it. All brokers are on one
-database, which neither dies nor forgets, but may not say whether it has committed. Meanwhile brokers are killed,
-clocks are set, windows are configured anew and old messages are deleted. Then all heals.
+Producers push new and repeated events through random brokers until they get a response. Some use transactions, some
+of which must be refused. A consumer pops messages and acknowledges them later, sometimes in one transaction with a
+derived message. The shared database never loses data but may fail to report a commit. Until healing, brokers are
+killed, clocks jump, windows change and retention runs.
 """
 
 from __future__ import annotations
@@ -222,7 +221,9 @@ class _Scenario:
         except BaseExceptionGroup as problems:
             raise first_of(problems) from None
         except TimeoutError:
-            raise DidNotConverge(f"not all is stored and read after {LONGEST_CONVERGENCE_SECONDS} s") from None
+            raise DidNotConverge(
+                f"not all messages are stored and consumed after {LONGEST_CONVERGENCE_SECONDS} s"
+            ) from None
         consuming.cancel()
         self.books.check()
         return self._report()

@@ -1,4 +1,4 @@
-"""How a simulation can end besides a broken property, and what is wrong with files that it is told to read."""
+"""Simulation errors other than invariant violations."""
 
 
 class NotARun(Exception):

@@ -1,4 +1,4 @@
-"""Where in a table's znodes a path lies."""
+"""Classifies paths within a table's znodes."""
 
 from __future__ import annotations
 

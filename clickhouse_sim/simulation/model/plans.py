@@ -1,4 +1,4 @@
-"""How much of everything a history has, by the name of its plan."""
+"""Plans: named workload sizes, fault settings and table settings."""
 
 from __future__ import annotations
 

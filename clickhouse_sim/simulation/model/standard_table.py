@@ -1,4 +1,4 @@
-"""The table of simulated histories: every block has rows for both of its partitions."""
+"""The table used by simulations. Every block has rows in both of its partitions."""
 
 from __future__ import annotations
 

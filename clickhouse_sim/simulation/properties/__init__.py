@@ -1,5 +1,5 @@
-"""What must hold, one promise a file, re-derived from znodes and parts and not from a replica's own opinion.
+"""Invariants, one per module, derived from znodes and parts.
 
-Some are followed through every transaction of the coordination service (`followed`), some looked at while faults
-happen, the others once all faults have healed.
+Some are checked at every coordinator transaction (`followed`), some periodically during faults, and the rest after
+quiescence (`at_rest`).
 """

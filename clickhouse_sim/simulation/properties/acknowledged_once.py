@@ -1,6 +1,6 @@
-"""Every acknowledged block is on every replica exactly once, whatever was lost, retried or merged on the way.
+"""Every acknowledged block is on every replica exactly once, despite faults, retries and merges.
 
-It is what a client is promised; all other properties are reasons why it holds.
+This is the guarantee to clients; the other invariants support it.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ async def check_every_acknowledged_block_once(
         missing += len(absent) if is_due else 0
         if max(found) > times or (is_due and not gone >= absent):
             raise PropertyBroken(
-                NAME, f"{name}: the rows {keys} of block {number} are there {found} times, not 1 to {times}"
+                NAME, f"{name}: rows {keys} of block {number} occur {found} times, expected 1 to {times}"
             )
     if copies:
-        raise PropertyBroken(NAME, f"{name}: rows that nobody inserted: {sorted(copies)[:5]}")
+        raise PropertyBroken(NAME, f"{name} has rows that no client inserted: {sorted(copies)[:5]}")
     return missing

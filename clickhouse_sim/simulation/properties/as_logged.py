@@ -1,4 +1,4 @@
-"""Where partitions are dropped: in the end there is what the log says, no more and no less."""
+"""With partition commands, the final rows are exactly those that the replication log implies."""
 
 from __future__ import annotations
 
@@ -45,13 +45,11 @@ def _check_ids(ledger: DeduplicationLedger, replay: Replay, unfinished: Set[str]
         if replay.holds(part) and part.partition_id not in unfinished:
             raise PropertyBroken(
                 AS_LOGGED,
-                f"forgotten inside of the window: {ledger.kind}/{name}, and the rows of {part} are still there",
+                f"{ledger.kind}/{name} was evicted inside its window while the rows of {part} exist",
             )
     for name, text in ledger.parts().items():
         if not replay.holds(PartName.parse(text)):
-            raise PropertyBroken(
-                AS_LOGGED, f"{ledger.kind}/{name} would refuse rows that are not there: {text} was dropped"
-            )
+            raise PropertyBroken(AS_LOGGED, f"{ledger.kind}/{name} still exists although its part {text} was dropped")
 
 
 async def _check_rows(name: str, server: Server, replay: Replay) -> None:
@@ -60,7 +58,7 @@ async def _check_rows(name: str, server: Server, replay: Replay) -> None:
     if shown != replay.rows():
         less, more = sorted((replay.rows() - shown).items()), sorted((shown - replay.rows()).items())
         raise PropertyBroken(
-            AS_LOGGED, f"{name} lacks the rows {less[:5]} of the log, and has {more[:5]} that it does not have"
+            AS_LOGGED, f"{name} differs from the replication log: missing rows {less[:5]}, extra rows {more[:5]}"
         )
 
 
@@ -74,8 +72,8 @@ def _check_acknowledged(history: InsertHistory, replay: Replay, most: Mapping[tu
         number = keys[0] // ROWS_PER_BLOCK
         if max(came_in) > times or (number in history.acknowledged and min(came_in) < 1):
             raise PropertyBroken(
-                AS_LOGGED, f"the rows {keys} of block {number} came in {came_in} times, not 1 to {times}"
+                AS_LOGGED, f"rows {keys} of block {number} were stored {came_in} times, expected 1 to {times}"
             )
     known = {key for keys in most for key in keys}
     if strangers := sorted(set(replay.inserted) - known):
-        raise PropertyBroken(AS_LOGGED, f"rows that nobody inserted: {strangers[:5]}")
+        raise PropertyBroken(AS_LOGGED, f"rows that no client inserted: {strangers[:5]}")

@@ -1,4 +1,4 @@
-"""What must hold when all is healed and quiet, on every replica: the counterpart of `followed.py`."""
+"""Checks the invariants that apply after quiescence. `followed.py` checks those that apply at every step."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The ids by which the blocks of a history can be known, computed anew from their rows and tokens."""
+"""Recomputes the deduplication ids of a run's blocks from their rows and tokens."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""A block number is taken once in the life of its partition, and later numbers are greater.
+"""Block numbers strictly increase during the lifetime of a partition.
 
-A number that came again would give two blocks one part name: the second would be refused as a copy of the first, or
-take its place.
+A reused number would give two blocks the same part name, so one would be rejected or overwritten.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ class BlockNumbersAreNew:
                 case ["block_numbers", partition, lock], NodeCreated():
                     last = self._last.get(partition, "")
                     if lock <= last:
-                        raise PropertyBroken(NAME, f"{lock} of partition {partition} was taken after {last}")
+                        raise PropertyBroken(NAME, f"{lock} of partition {partition} was allocated after {last}")
                     self._last[partition] = lock
                 case ["block_numbers", partition], NodeDeleted():
                     self._last.pop(partition, None)

@@ -1,4 +1,4 @@
-"""How a property says that it does not hold."""
+"""The exception for a violated invariant."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A replica that was lost has nothing left of its old queue once it has cloned another one.
+"""A lost replica has none of its old queue entries after cloning.
 
-What its old entries say may have been done, merged and dropped since; carried out now, they would be done twice.
+Their parts may have been fetched, merged or dropped since, so executing them would repeat work.
 """
 
 from __future__ import annotations
@@ -31,4 +31,4 @@ class ClonesBeginAnew:
                     self._old.setdefault(replica, set(self._queued.get(replica, ())))
                 case ["replicas", replica, "is_lost"], DataSet(data=b"0"):
                     if old := sorted(self._old.pop(replica, ())):
-                        raise PropertyBroken(NAME, f"{replica} has cloned another one and still has {old[:5]}")
+                        raise PropertyBroken(NAME, f"{replica} still has old queue entries after cloning: {old[:5]}")

@@ -1,6 +1,6 @@
-"""What comes in becomes visible in one transaction: log entry, freed block numbers, ids, the parts' znodes.
+"""One transaction creates an insert's log entry, ids and part znodes and releases its block numbers.
 
-A crash between two of them would leave a part that nobody fetches, or an id that refuses rows that are nowhere.
+A crash between separate requests would leave a part that is never fetched, or an id without rows.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class CommitIsOne:
         names = {str(part).encode() for _, part in brought}
         for path, value in ids.items():
             if value not in names:
-                raise PropertyBroken(NAME, f"{path} was made without the log entry of its part")
+                raise PropertyBroken(NAME, f"{path} was created without the log entry of its part")
 
     def _check(
         self, entry: LogEntry, part: PartName, created: set[str], deleted: set[str], ids: Mapping[str, bytes]

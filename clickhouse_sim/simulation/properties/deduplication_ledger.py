@@ -1,7 +1,6 @@
-"""Follows the deduplication ids of one generation: which are forgotten, and whether they may be.
+"""Tracks evictions of one generation of deduplication ids.
 
-An id that is forgotten lets its block in once more. So a block may be there as many times more as its id was
-forgotten, and no id may be forgotten inside of the window.
+Each eviction allows the block to be stored once more. No id may be evicted inside its window.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""What views make of a block is in each target exactly once for every time that they took the block.
+"""A view's output for a block is in its target exactly once for each time the view accepted the block.
 
-A client is told that a block is there only when it is behind all views of that replica too. So a retry that its own
-table refuses as a duplicate must still complete what a failure between table and view has left out, and double
-nothing. What is inserted where a view is not there yet, or not any more, does not come to its target.
+An insert is acknowledged only after it has passed through all views of that replica. A retry that the source table
+deduplicates must therefore complete any missing view output without duplicating it. Blocks inserted while a view does
+not exist do not reach its target.
 """
 
 from __future__ import annotations
@@ -28,6 +28,6 @@ async def check_derived_once(name: str, server: Server, shape: ViewShape, seen: 
         found = Counter((row["k"], row["v"].decode(), row["n"]) for row in rows)
         way = shape.way_to(target)
         if missing := shape.rows(target, seen.at_least(f"{DEFAULT_DATABASE}.{target}", way)) - found:
-            raise PropertyBroken(NAME, f"{name}: {target} lacks rows that came through views: {sorted(missing)[:5]}")
+            raise PropertyBroken(NAME, f"{name}: view target {target} is missing rows: {sorted(missing)[:5]}")
         if surplus := found - shape.rows(target, seen.at_most(way)):
-            raise PropertyBroken(NAME, f"{name}: {target} has rows that it should not: {sorted(surplus)[:5]}")
+            raise PropertyBroken(NAME, f"{name}: view target {target} has extra rows: {sorted(surplus)[:5]}")

@@ -1,8 +1,8 @@
-"""An entry leaves a replica's queue only when its part, or one that contains it, is registered there.
+"""A queue entry is removed only after its part, or a covering part, is registered on the replica.
 
-Unless the part is dropped: then nobody needs it any more. Or a part that contains it is broken, and the queue has an
-entry that fetches that one again. The same holds of every part that a REPLACE_RANGE brings. And an entry that drops
-something leaves only when nothing of it is registered there, unless a wider one that still waits is to drop it.
+The exceptions are a dropped part, and a broken covering part that is queued to be fetched again. The rule applies to
+each part of a REPLACE_RANGE. A drop entry is removed only when no part in its range is registered, unless a wider
+drop is still queued.
 """
 
 from __future__ import annotations
@@ -58,13 +58,17 @@ class DoneBeforeGone:
         fetched_again = [other.new_part for other in waiting if other.new_part and not other.source_replica]
         for part in _made(entry):
             if not any(other.contains(part) for other in [*registered, *self._dropped, *fetched_again]):
-                raise PropertyBroken(NAME, f"{replica} threw {entry.type} {part} away without having the part")
+                raise PropertyBroken(
+                    NAME, f"{replica} removed {entry.type} {part} from its queue without having the part"
+                )
         dropped = entry.drop_range
         wider = [other.drop_range for other in waiting if other.drop_range is not None]
         if dropped is None or any(other.contains(dropped) for other in wider):
             return
         if left := sorted(part for part in registered if dropped.contains(part)):
-            raise PropertyBroken(NAME, f"{replica} threw {entry.type} {dropped} away and has {left[0]} still")
+            raise PropertyBroken(
+                NAME, f"{replica} removed {entry.type} {dropped} from its queue but still has {left[0]}"
+            )
 
 
 def _made(entry: LogEntry) -> list[PartName]:

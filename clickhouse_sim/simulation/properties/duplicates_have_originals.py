@@ -1,6 +1,6 @@
-"""Who is told that a block is a duplicate is told of the part with its rows, and that part was committed.
+"""A duplicate response names the committed part that holds the rows.
 
-A duplicate that names nothing, or what was never committed, sends its client away without the rows being anywhere.
+Otherwise the client would stop retrying although its rows are not stored.
 """
 
 from __future__ import annotations
@@ -34,8 +34,10 @@ class DuplicatesHaveOriginals:
     def _check(self, part: PartOutcome) -> None:
         originals = [name for name in part.duplicate_of.split(", ") if name]
         if unknown := [name for name in originals if name not in self._committed]:
-            raise PropertyBroken(NAME, f"part {unknown[0]}, of which a block is a duplicate, was never committed")
+            raise PropertyBroken(
+                NAME, f"a block was reported as a duplicate of {unknown[0]}, which was never committed"
+            )
         if part.status is InsertStatus.DUPLICATE and not originals:
             raise PropertyBroken(
-                NAME, f"a block in partition {part.partition_id} is a duplicate of a part that nobody names"
+                NAME, f"a duplicate in partition {part.partition_id} was reported without its original part"
             )

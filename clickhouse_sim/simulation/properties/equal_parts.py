@@ -1,4 +1,4 @@
-"""Replicas that have carried out the same log have the same parts, and what one calls by a name all do."""
+"""Replicas that executed the same log have the same parts with the same content."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ async def check_equal_parts(session: Session, table: TableZnodes) -> None:
         found = await session.get_many([table.replica(replica).part(name) for name in names])
         for name, answer in zip(names, found, strict=True):
             if answer is not None and contents.setdefault(name, answer[0]) != answer[0]:
-                raise PropertyBroken(NAME, f"part {name} of {replica} has other content than elsewhere")
+                raise PropertyBroken(NAME, f"part {name} on {replica} differs from the copy on another replica")
     (first, parts), *others = maximal.items()
     for replica, other_parts in others:
         if other_parts != parts:
             differing = sorted(set(parts) ^ set(other_parts))
             raise PropertyBroken(
-                NAME, f"{first} and {replica} have other parts: {', '.join(map(str, differing[:5]))}"
+                NAME, f"{first} and {replica} have different parts: {', '.join(map(str, differing[:5]))}"
             )

@@ -1,4 +1,4 @@
-"""A part that failed its quorum counts on no replica that is active: its block may have come in anew."""
+"""A part that failed its quorum is not active on any active replica, because its block may be inserted again."""
 
 from __future__ import annotations
 
@@ -50,4 +50,4 @@ class FailedIsNotShown:
         if self._active.get(name) != session.session_id:
             return
         if shown := [part.name for part in state.store.active_parts() if part.name in self._failed]:
-            raise PropertyBroken(NAME, f"{name} shows part {shown[0]}, which failed its quorum")
+            raise PropertyBroken(NAME, f"part {shown[0]} is active on {name} although it failed its quorum")

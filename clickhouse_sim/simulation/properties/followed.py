@@ -1,6 +1,6 @@
-"""Follows every transaction, message and answer, with all properties that can be told from them.
+"""Checks invariants at every transaction, message and response.
 
-The first violation is kept, not raised: it happens in the middle of the service's work, which goes on.
+The first violation is stored instead of raised, so that it does not interrupt the coordinator mid-request.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""No deduplication id is there without its rows: it would refuse them for ever."""
+"""Every deduplication id has its rows; otherwise it would reject them permanently."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ async def check_ids_have_their_rows(
             if "_restored_" in block_id:
                 continue
             if (kind, block_id) not in keys:
-                raise PropertyBroken(NAME, f"{kind}/{block_id} is the id of no block")
+                raise PropertyBroken(NAME, f"{kind}/{block_id} does not belong to any inserted block")
             if not stored.issuperset(keys[kind, block_id]):
-                missing = f"{name}: {kind}/{block_id} is there, and its rows {keys[kind, block_id]} are not"
+                missing = f"{name}: {kind}/{block_id} exists, but its rows {keys[kind, block_id]} are missing"
                 raise PropertyBroken(NAME, missing)

@@ -1,4 +1,4 @@
-"""An id is forgotten when the window holds it no more, and not before: a retry would store its block again."""
+"""An id is evicted once it is outside the window, and not before: a retry would store its block again."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def check_forgotten(ledger: DeduplicationLedger, blocks: Sequence[BlockIds], gon
     """Every deduplication id stayed as long as the window held it, but those of blocks that are gone."""
     excused = {known for each in blocks if gone >= set(each.keys) for known in each.ids}
     if too_early := [name for name, _ in ledger.too_early if (ledger.kind, name) not in excused]:
-        raise PropertyBroken(NAME, f"forgotten inside of the window of {ledger.kind}: {too_early[:5]}")
+        raise PropertyBroken(NAME, f"ids in {ledger.kind} were evicted inside their window: {too_early[:5]}")
 
 
 def outside_of_windows(ledgers: Iterable[DeduplicationLedger]) -> list[str]:

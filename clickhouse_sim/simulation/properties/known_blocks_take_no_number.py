@@ -1,7 +1,7 @@
-"""An insert whose id is known already is told so in its first round trip, and takes no block number.
+"""An insert with a known id is deduplicated in its first round trip and allocates no block number.
 
-Every number that is given back is a gap that merges have to ask about, and a retry that finds out in the second round
-trip costs twice as much. Only an id that came between the number and the commit may be met there.
+A released number leaves a gap that merges must check, and a second round trip doubles the cost of a retry. A commit
+may conflict only with an id that was created after the block number.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class KnownBlocksTakeNoNumber:
 
     def _check(self, lock: str, met: str) -> None:
         if self._is_id(met) and self._made.get(met, 0) < self._made.get(lock, 0):
-            raise PropertyBroken(NAME, f"{lock} was taken although {met} was there")
+            raise PropertyBroken(NAME, f"{lock} was allocated although {met} already existed")
 
     def _lock(self, multi: ask.Multi) -> str:
         """The lock that the commit of an insert frees, "" for another multi."""

@@ -1,8 +1,8 @@
-"""The log is a history that can be carried out in its order: new parts are new, merges take whole neighbours.
+"""The log can be executed in order: new parts do not exist yet, and merges cover adjacent parts completely.
 
-Two leaders that choose at once, or a merge over a block number that is still being inserted, would break it: rows
-would be in two parts, or a part would be covered by one that does not have its rows. So would a part that comes after
-the range that drops it: replicas would differ in whether they have it. One part is dropped only while it is there.
+Concurrent leaders or a merge across an uncommitted block number could put rows in two parts, or cover a part without
+its rows. A part logged after the range that drops it would make replicas diverge. A single part can be dropped only
+while it exists.
 """
 
 from __future__ import annotations
@@ -60,15 +60,15 @@ class LegalLog:
         """A part that fails its quorum will never be there: nothing may have been made of it."""
         containing = self._parts.containing(part)
         if containing not in (None, part):
-            raise PropertyBroken(NAME, f"part {part} is given up, but its rows are in {containing}")
+            raise PropertyBroken(NAME, f"part {part} is marked as failed, but its rows are in {containing}")
         self._parts.remove(part)
 
     def _add_part(self, znode: str, entry: LogEntry, part: PartName) -> None:
         containing = self._parts.containing(part)
         if containing is not None:
-            raise PropertyBroken(NAME, f"{znode} makes part {part}, but {containing} covers it already")
+            raise PropertyBroken(NAME, f"{znode} creates part {part}, but {containing} already covers it")
         if any(each.contains(part) for each in self._ranges):
-            raise PropertyBroken(NAME, f"{znode} makes part {part}, but what it is in was dropped before")
+            raise PropertyBroken(NAME, f"{znode} creates part {part} in a range that was dropped before")
         self._parts.add(part)
 
     def _check_sources(self, znode: str, entry: LogEntry) -> None:
@@ -81,4 +81,4 @@ class LegalLog:
                 )
         covered = [part for part in self._parts.covered_by(entry.new_part) if part not in entry.source_parts]
         if covered:
-            raise PropertyBroken(NAME, f"{znode} makes {entry.new_part} without the rows of {covered[0]}")
+            raise PropertyBroken(NAME, f"{znode} creates {entry.new_part} without the rows of {covered[0]}")

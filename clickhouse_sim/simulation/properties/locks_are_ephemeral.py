@@ -1,6 +1,6 @@
-"""A lock of a block number, and a replica's sign of life, go with the session that made them.
+"""Block number locks and `is_active` are ephemeral.
 
-Otherwise a server that dies in the middle of an insert holds merges back for ever.
+Otherwise a server that crashes during an insert would block merges permanently.
 """
 
 from __future__ import annotations
@@ -17,4 +17,4 @@ class LocksAreEphemeral:
         for change in transaction.changes:
             match change:
                 case ["block_numbers", _, _] | ["replicas", _, "is_active"], NodeCreated(path, owner=0):
-                    raise PropertyBroken(NAME, f"{path} would outlive the session that made it")
+                    raise PropertyBroken(NAME, f"{path} is not ephemeral and would outlive its session")

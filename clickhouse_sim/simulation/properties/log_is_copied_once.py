@@ -1,6 +1,6 @@
-"""A replica copies every entry of the log once, in order, in the transaction that moves its pointer.
+"""A replica copies each log entry once, in order, in the transaction that advances its log pointer.
 
-An entry that is copied twice would be carried out twice; one that the pointer passes is never done here.
+An entry copied twice would be executed twice, and a skipped entry never.
 """
 
 from __future__ import annotations
@@ -81,7 +81,9 @@ class LogIsCopiedOnce:
         for data in entries:
             entry = entry_of(data)
             if entry is None or entry.type is not EntryType.GET_PART or entry.source_replica:
-                raise PropertyBroken(NAME, f"{name} got an entry that the log does not give it: {data.decode()!r}")
+                raise PropertyBroken(
+                    NAME, f"{name} queued an entry that does not come from the log: {data.decode()!r}"
+                )
 
     def _replica(self, name: str) -> _Replica:
         return self._replicas.setdefault(name, _Replica())

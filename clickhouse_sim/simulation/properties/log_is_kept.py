@@ -1,7 +1,7 @@
-"""The log is kept for every replica that is not lost: nothing goes that it has not copied.
+"""Log trimming keeps every entry that a replica has yet to copy, unless the replica is marked lost.
 
-A replica whose pointer stands in front of a gap would never learn of what was in it, and not know that either. Who is
-left behind must be marked lost first, and who has cloned another one must stand where that one stood.
+A replica would silently miss the trimmed entries. After cloning, a replica must continue from its source's log
+pointer.
 """
 
 from __future__ import annotations
@@ -36,5 +36,6 @@ class LogIsKept:
         for replica, pointer in sorted(self._pointers.items()):
             if pointer < self._first and not self._lost.get(replica):
                 raise PropertyBroken(
-                    NAME, f"{replica} is not lost and goes on at {pointer}, but the log begins with {self._first}"
+                    NAME,
+                    f"{replica} is not marked lost and points to {pointer}, but the log starts at {self._first}",
                 )

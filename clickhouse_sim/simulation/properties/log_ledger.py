@@ -1,9 +1,7 @@
-"""What the replication log says that must be there in the end: every entry, in its order, replayed over known rows.
+"""A reference model that replays the replication log over the known rows.
 
-The log is the one order in which inserts, merges, drops, attaches and replacements happen. So when everybody has done
-everything, each replica must show exactly the rows that the log leaves: neither a row that was dropped, nor one less.
-
-Which inserts a block was put together from is told by the deduplication ids that are made in its commit.
+The log orders all inserts, merges, drops, attaches and replacements, so after quiescence each replica must have
+exactly the resulting rows. The deduplication ids in a commit identify the inserts that its part contains.
 """
 
 from __future__ import annotations
@@ -132,7 +130,7 @@ class LogLedger:
                 replay.add(part, self._keys_of_content[entry.part_checksum])
             case EntryType.MERGE_PARTS if part is not None:
                 if missing := [str(source) for source in entry.source_parts if source not in replay.alive]:
-                    raise LogContradiction(f"{part} is to be made of {missing}, which are not there any more")
+                    raise LogContradiction(f"source parts of {part} no longer exist: {missing}")
                 merged = sorted(key for source in entry.source_parts for key in replay.alive.pop(source))
                 keys = tuple(sorted(set(merged)) if entry.deduplicate else merged)
                 self._remember(keys)
@@ -142,7 +140,7 @@ class LogLedger:
                 replay.ranges.append(part)
             case EntryType.DROP_PART if part is not None:
                 if part not in replay.alive:
-                    raise LogContradiction(f"{part} is to be dropped and is not there")
+                    raise LogContradiction(f"the log drops {part}, which does not exist")
                 del replay.alive[part]
                 replay.dropped.append(part)
             case EntryType.REPLACE_RANGE if replace is not None:
@@ -152,7 +150,7 @@ class LogLedger:
                 for each in replace.parts:
                     replay.add(each.new, self._keys_of_content[each.checksum])
             case _:
-                raise LogContradiction(f"nobody writes {entry}")
+                raise LogContradiction(f"unexpected log entry: {entry}")
 
     def _inserted(self, part: PartName) -> Keys:
         """The rows that the ids of a part stand for; it must hold these and no others."""
@@ -166,7 +164,7 @@ class LogLedger:
             blocks = ids_of_blocks(self.structure, self._history)
             self._keys_of_ids = {each_id: each.keys for each in blocks for each_id in each.ids}
         if known not in self._keys_of_ids:
-            raise LogContradiction(f"{'/'.join(known)} is the id of no block")
+            raise LogContradiction(f"{'/'.join(known)} does not belong to any inserted block")
         return self._keys_of_ids[known]
 
     def _remember(self, keys: Keys) -> str:

@@ -1,4 +1,4 @@
-"""Rows that are lost for ever are counted, and none are given up while somebody has them."""
+"""Permanent data loss is counted, and no part is declared lost while all rows have a copy."""
 
 from __future__ import annotations
 
@@ -18,4 +18,4 @@ async def check_loss_is_told(session: Session, table: TableZnodes, missing: int,
     if missing and not lost:
         raise PropertyBroken(NAME, f"{missing} acknowledged rows are missing, but lost_part_count is 0")
     if lost and not gone:
-        raise PropertyBroken(NAME, f"{lost} parts were given up as lost, but no row was destroyed everywhere")
+        raise PropertyBroken(NAME, f"{lost} parts were declared lost, but every row still had a copy")

@@ -1,6 +1,6 @@
-"""A merge is written to the log only when no block between its parts is being inserted.
+"""A merge is logged only if no block in its range is being inserted.
 
-The block would get a number inside of a part that does not have its rows.
+Otherwise the merged part would cover that block's number without containing its rows.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class MergesPassNoLock:
         assert merged is not None
         locks = self._locks.get(merged.partition_id, set())
         if passed := sorted(number for number in locks if merged.min_block <= number <= merged.max_block):
-            raise PropertyBroken(NAME, f"{znode} makes {merged}, and block {passed[0]} is being inserted")
+            raise PropertyBroken(NAME, f"{znode} merges into {merged} while block {passed[0]} is being inserted")
 
 
 def _number(lock: str) -> int:

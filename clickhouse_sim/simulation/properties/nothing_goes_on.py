@@ -1,6 +1,6 @@
-"""A server that stops in good order leaves no task behind, and no exception is lost on the way.
+"""A graceful shutdown leaves no task running.
 
-What a stopped server still did would happen beside its next life.
+A leftover task would run concurrently with the restarted server.
 """
 
 from __future__ import annotations
@@ -18,4 +18,6 @@ async def check_stops(world: World[Server]) -> None:
     """Stop every server that runs."""
     for name in world.running:
         if left := await world.stop(name):
-            raise PropertyBroken(NAME, f"{name} has stopped, and these tasks of it go on: {', '.join(left[:5])}")
+            raise PropertyBroken(
+                NAME, f"{name} has stopped, but these tasks are still running: {', '.join(left[:5])}"
+            )

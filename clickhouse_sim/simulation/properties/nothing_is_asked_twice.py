@@ -1,8 +1,7 @@
-"""What a session knows it does not ask for again, and a block number costs it three requests at most.
+"""A session sends no redundant requests, because request throughput is the coordinator's first limit.
 
-Requests are what the coordination service runs out of first. So a log entry that is copied is not read once more, an
-entry of the queue is removed once, and for one block number there is the request that takes it, a commit, and, when
-that is refused, one that gives it back.
+A copied log entry is not read again, and a queue entry is removed once. A block number costs at most three requests:
+allocation, commit, and release if the commit is refused.
 """
 
 from __future__ import annotations
@@ -49,11 +48,11 @@ class NothingIsAskedTwice:
     def _check_read(self, session: int, path: str) -> None:
         match place(self._table, path):
             case ["log", name] if sequence_number(name) < self._copied_up_to.get(session, 0):
-                raise PropertyBroken(NAME, f"session {session} reads {path}, which it has copied")
+                raise PropertyBroken(NAME, f"session {session} reads {path} again after copying it")
 
     def _check_delete(self, session: int, path: str) -> None:
         if (session, path) in self._removed:
-            raise PropertyBroken(NAME, f"session {session} removes {path}, which it has removed")
+            raise PropertyBroken(NAME, f"session {session} removes {path} a second time")
         if self._is_lock(path):
             self._about_locks[session, path] += 1
             if self._about_locks[session, path] > _REQUESTS_AFTER_THE_FIRST:

@@ -1,4 +1,4 @@
-"""A queue entry that stays is work that is never done, a lock that stays holds merges back for ever."""
+"""After quiescence, all queues are empty and no block number lock remains to block merges."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who has which part, told by the znodes of the parts themselves; who found it destroyed, and what was dropped."""
+"""Tracks from part znodes which replicas hold each part, which found it destroyed, and which parts were dropped."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a replica thinks that it will have is what it has and what its queue makes; decisions rest on it."""
+"""A replica's virtual parts equal its current parts plus the results of its queue."""
 
 from __future__ import annotations
 

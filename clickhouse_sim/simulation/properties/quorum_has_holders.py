@@ -1,6 +1,6 @@
-"""A wait for a quorum ends when so many replicas have the part, or with the part given up: then nobody active has it.
+"""A quorum completes only if enough replicas have the part, and fails only if no active replica has it.
 
-What the status says of holders is not believed: who has the part is told by the znodes of the parts themselves.
+Holders are derived from the part znodes, not from the quorum's status znode.
 """
 
 from __future__ import annotations
@@ -50,10 +50,12 @@ class QuorumHasHolders:
             return
         having = list(self._holders.of(part))
         if failed and (alive := [name for name in having if name in self._holders.active]):
-            raise PropertyBroken(NAME, f"the quorum of part {part} was given up, and {', '.join(alive)} had it")
+            raise PropertyBroken(
+                NAME, f"the quorum of part {part} was marked as failed although {', '.join(alive)} had the part"
+            )
         if not failed and len(having) < status.required:
             raise PropertyBroken(
-                NAME, f"the quorum of part {part} is {status.required} replicas, and {having} had it at its end"
+                NAME, f"the quorum of part {part} requires {status.required} replicas but completed with {having}"
             )
 
     def _check_not_back(self, transaction: TableTransaction) -> None:

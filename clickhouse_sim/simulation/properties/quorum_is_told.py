@@ -1,8 +1,7 @@
-"""Who asked for a quorum of N and is told that the block is there is told so while N replicas have its parts.
+"""An insert with a quorum of N is acknowledged only while N replicas have its parts.
 
-Told earlier, a client forgets a block that one crash may take away, and with it the reason to ask for a quorum. The
-count is made anew at the moment of the answer: which znodes of parts are there, and whether their files lie on the
-disks. Neither the status of a quorum is asked, nor the replica that answers.
+After an earlier acknowledgement, a single crash could lose the block. Holders are counted at the time of the response
+from part znodes and files on disk, independently of the quorum status and the responding replica.
 """
 
 from __future__ import annotations
@@ -65,15 +64,15 @@ class QuorumIsTold:
         names = f"{told.part_name}, {told.duplicate_of}".split(", ")
         for part in dict.fromkeys(filter(None, map(PartName.try_parse, names))):
             if part in self._waiting.values():
-                raise PropertyBroken(NAME, f"{told.status} was told of part {part}, which waits for its quorum")
+                raise PropertyBroken(NAME, f"part {part} was reported as {told.status} while its quorum is pending")
             if part in self._failed:
-                raise PropertyBroken(NAME, f"{told.status} was told of part {part}, which has failed its quorum")
+                raise PropertyBroken(NAME, f"part {part} was reported as {told.status} after its quorum failed")
             having = {name for name, held in self._holders.of(part).items() if self._has_files(name, held)}
             if self._disks_are_lost:
                 having.update(self._holders.who_lost(part))
             if len(having) < required and not self._holders.is_dropped(part):
                 raise PropertyBroken(
                     NAME,
-                    f"{told.status} was told of part {part} under a quorum of {required}, and only "
-                    f"{', '.join(sorted(having)) or 'nobody'} had it then",
+                    f"part {part} was reported as {told.status} with a quorum of {required}, but was held by "
+                    f"{', '.join(sorted(having)) or 'no replica'}",
                 )

@@ -1,7 +1,7 @@
-"""A replica registers only what is in its part of the log: an own insert, or what its queue makes or drops again.
+"""A replica registers only its own inserts and parts that its queue produces or drops.
 
-What it chooses to merge and what it drops follow from its queue. A part that comes before its entry, though another
-replica has it already, is none that the queue knows of.
+Merge selection and drops rely on the queue, so a part must not arrive before its log entry is copied, even if another
+replica already has it.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class RegisteredIsExpected:
                     self._parts.get(replica, set()).discard(part)
         for replica, part in new:
             if part not in brought and not self._is_expected(replica, part):
-                raise PropertyBroken(NAME, f"{replica} has registered {part}, of which its queue knows nothing")
+                raise PropertyBroken(NAME, f"{replica} registered {part}, which no entry in its queue produces")
             self._parts.setdefault(replica, set()).add(part)
 
     def _is_expected(self, replica: str, part: PartName) -> bool:

@@ -1,7 +1,7 @@
-"""A part that is registered has its files, whole and safe from a loss of power; they go after its znode, not before.
+"""A registered part has intact, durable files, which are deleted only after its znode.
 
-Others fetch what is registered, and the deduplication ids refuse its rows: with the files gone, these may be nowhere.
-A broken part, and one that failed its quorum, lose their name first; they are kept in `detached/`.
+Other replicas fetch registered parts, and the deduplication ids reject their rows. Broken parts and parts that failed
+their quorum are exceptions: they move to `detached/` first.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class RegisteredKeepsItsFiles:
             if not self._is_safe(replica, f"{self._folder}/{name}"):
                 raise PropertyBroken(
                     NAME,
-                    f"{replica} has registered {name}, and its files are not whole or not safe from a loss of power",
+                    f"{replica} registered {name}, but its files are corrupted or not durable",
                 )
 
     def moved(self, replica: str, source: str, target: str) -> None:
@@ -52,4 +52,4 @@ class RegisteredKeepsItsFiles:
         if folder != self._folder or PartName.try_parse(name) is None or name not in self._parts.get(replica, ()):
             return
         if not target.startswith(f"{self._folder}/{DETACHED}/"):
-            raise PropertyBroken(NAME, f"{replica} takes the files of {name} away, and has it registered still")
+            raise PropertyBroken(NAME, f"{replica} removed the files of {name} while the part is registered")

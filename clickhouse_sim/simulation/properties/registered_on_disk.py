@@ -1,4 +1,4 @@
-"""Others fetch what a replica has registered, and readers see what is active: so one goes with the other."""
+"""Registered parts, which replicas fetch, are on disk; active parts, which clients read, are registered."""
 
 from __future__ import annotations
 
@@ -17,4 +17,4 @@ async def check_parts_on_disk(session: Session, name: str, server: Server, table
     if missing := sorted(set(registered) - {row["name"] for row in on_disk}):
         raise PropertyBroken(NAME, f"{name} has registered parts that it does not have: {missing[:5]}")
     if unregistered := sorted({row["name"] for row in on_disk if row["active"]} - set(registered)):
-        raise PropertyBroken(NAME, f"{name} shows parts that it has not registered: {unregistered[:5]}")
+        raise PropertyBroken(NAME, f"{name} has active parts that are not registered: {unregistered[:5]}")

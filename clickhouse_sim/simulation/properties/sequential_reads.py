@@ -1,7 +1,7 @@
-"""A read with `select_sequential_consistency` has all that sequential quorums acknowledged, and nothing that waits.
+"""A sequential read includes all blocks acknowledged by sequential quorums, and no part with a pending quorum.
 
-It is why one pays for such quorums: whichever replica answers, nobody misses an own write, or acts on rows that go
-again when their quorum fails.
+With `select_sequential_consistency`, a client on any replica must see its own writes and no rows that a failed quorum
+could remove.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ def check_sequential_read(
     """Of an answer that has just come; `due` are the blocks that were acknowledged before it was asked for."""
     for number in due:
         if missing := [key for key in keys_of(number) if key not in keys]:
-            raise PropertyBroken(NAME, f"{replica} was read without the rows {missing} of block {number}")
+            raise PropertyBroken(NAME, f"a sequential read on {replica} missed rows {missing} of block {number}")
     status = world.service.processor.tree.nodes().get(TABLE.quorum_status)
     if status is None:
         return
@@ -32,4 +32,4 @@ def check_sequential_read(
     for key in keys_in(world.images[replica], part):
         is_nowhere_else = len(history.tried[key // ROWS_PER_BLOCK]) == 1
         if key in keys and is_nowhere_else:
-            raise PropertyBroken(NAME, f"{replica} was read with part {part}, which waits for its quorum")
+            raise PropertyBroken(NAME, f"a sequential read on {replica} included {part}, whose quorum is pending")

@@ -1,4 +1,4 @@
-"""An alteration that was taken back leaves nothing, whatever crashed between the two."""
+"""Modifying and then resetting a setting restores the original settings, despite crashes in between."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A part that counts on a replica that takes inserts is registered there, at every moment.
+"""Every active part of a writable replica is registered at all times.
 
-A part that counts before its commit is shown to readers and may be gone again a moment later.
+A part activated before its commit could be read and then disappear.
 """
 
 from __future__ import annotations
@@ -27,4 +27,4 @@ def check_shown(name: str, server: Server, table: TableZnodes, nodes: Mapping[st
     registered = table.replica(name).parts
     for part in state.store.active_parts():
         if f"{registered}/{part.name}" not in nodes:
-            raise PropertyBroken(NAME, f"{name} shows part {part.name}, which it has not registered")
+            raise PropertyBroken(NAME, f"part {part.name} is active on {name} but not registered")

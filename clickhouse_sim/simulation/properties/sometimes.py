@@ -1,8 +1,7 @@
-"""States that some history must reach, or the histories prove little: how often this one was in each.
+"""Coverage counters: states that some simulation must reach (Antithesis calls them sometimes assertions).
 
-The counterpart of what must always hold: a batch in which no commit was ever uncertain has not tested what happens
-then. (The word is Antithesis': sometimes assertions.) Told from messages, answers, transactions and faults as they
-happen, and from the part logs in the end, never from the code that is tested.
+A batch in which no commit was uncertain has not tested that case. The counts come from messages, responses,
+transactions, faults and the final part logs, not from instrumenting the code under test.
 """
 
 from __future__ import annotations

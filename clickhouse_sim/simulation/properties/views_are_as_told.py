@@ -1,4 +1,4 @@
-"""A replica has the views that were created there and not dropped since, whatever has happened to it meanwhile."""
+"""A replica has exactly the views that were created on it and not dropped since."""
 
 from __future__ import annotations
 
@@ -16,4 +16,4 @@ async def check_views(name: str, server: Server, shape: ViewShape, seen: SeenByV
     listed = {row["name"] for row in await server.execute(ListTables()) if row["engine"] == "MaterializedView"}
     told = {shape.view(view).table for view in range(len(shape.views)) if seen.is_there(name, view)}
     if listed != told:
-        raise PropertyBroken(NAME, f"{name} has {sorted(listed)}, and should have {sorted(told)}")
+        raise PropertyBroken(NAME, f"{name} has the views {sorted(listed)}, expected {sorted(told)}")

@@ -1,1 +1,1 @@
-"""What a run leaves behind: verdicts, tapes, recordings and the story; batches of runs, and shorter tapes."""
+"""Verdicts, run folders, timelines, batches, replay and shrinking."""

@@ -1,4 +1,4 @@
-"""Many seeds on several processes, and what came of them."""
+"""Runs many seeds, optionally in several processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A recorded run once more from its tape, and whether everything happened as it did."""
+"""Replays a recorded run from its tape and compares the results."""
 
 from __future__ import annotations
 

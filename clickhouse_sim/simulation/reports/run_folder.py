@@ -1,7 +1,7 @@
-"""The folder of one run: all that is needed to read, judge and replay it.
+"""Writes and reads the folder of a recorded run.
 
-`tape.jsonl` every draw, `events.log` one line an event, `history.jsonl` what clients asked and were answered,
-`coordinator.jsonl` every message of the coordination service, `verdict.json`, and `story.html`.
+It contains `tape.jsonl` (random choices), `events.log`, `history.jsonl` (client operations), `coordinator.jsonl`
+(coordinator messages), `verdict.json` and `story.html` (the timeline).
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ def read_run(folder: Path) -> RecordedRun:
     try:
         record = json.loads((folder / VERDICT).read_text("utf-8"))
         if record["seed"] is None:
-            raise NotARun(f"{folder} is of a scenario: play it again with --scenario")
+            raise NotARun(f"{folder} records a scenario; run it again with --scenario")
         lines = (folder / TAPE).read_text("utf-8").splitlines()
         draws = [Draw(**json.loads(line)) for line in lines]
         verdict = Verdict(Ending(record["ending"]), str(record["property"]), str(record["message"]))
@@ -114,9 +114,9 @@ def read_run(folder: Path) -> RecordedRun:
     except (KeyError, TypeError, ValueError) as problem:
         raise NotARun(f"{folder} holds a run that cannot be read: {problem}") from problem
     if run.plan_name not in ALL_PLANS:
-        raise NotARun(f"{folder} was played by a plan that is not known here: {run.plan_name}")
+        raise NotARun(f"{folder} was recorded with an unknown plan: {run.plan_name}")
     if any(not 0 <= draw.taken < draw.options for draw in draws):
-        raise NotARun(f"{folder}: a draw of its tape lies outside its options")
+        raise NotARun(f"{folder}: tape.jsonl contains a choice that is out of range")
     return run
 
 

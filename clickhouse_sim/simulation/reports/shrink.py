@@ -1,9 +1,8 @@
-"""A simpler tape with the same failure: as few draws as possible that are not the plainest option, which is option 0.
+"""Shrinks a failing tape to as few non-default choices as possible. The default is option 0.
 
-A tape that has ended gives option 0 for ever, so what stands after the last other draw need not be kept. Edits go
-from coarse to fine: all draws of one label become plain, then the tape's end, then pieces of it, halves first; pieces
-are also cut out. Every edit that keeps the failure is kept. (Delta debugging, on choices rather than on values, as
-Hypothesis shrinks.)
+An exhausted tape returns option 0, so trailing defaults are dropped. Edits go from coarse to fine: reset all choices
+of one label, then the end of the tape, then reset or delete ever smaller ranges. An edit is kept if the run still
+fails in the same way. This is delta debugging on choices, as in Hypothesis.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""How a history ended, and the exit code that says so."""
+"""Classifies the result of a run and maps it to an exit code."""
 
 from __future__ import annotations
 

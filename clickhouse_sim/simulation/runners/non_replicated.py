@@ -1,11 +1,12 @@
-"""One history of a table that is not replicated: one server, clients, statements, faults; then all heals.
+"""Runs one simulation of a non-replicated table on a single server.
 
-Nobody has another copy, so everything must be told from the server's own disk and from what it answers.
+There is no second copy, so invariants are checked against the server's disk and its responses.
 """
 
 from __future__ import annotations
 
 import asyncio
+import json
 from dataclasses import dataclass
 
 from clickhouse_sim.simulation.faults.at_disk_operations import AtDiskOperations
@@ -34,7 +35,7 @@ from clickhouse_sim.simulation.workloads.plain_table import WINDOW, change_parti
 from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Tape
-from replica.api.commands import BlockOutcome, CreateTable, InsertOptions, from_json
+from replica.api.commands import BlockOutcome, InsertOptions
 from replica.api.errors import ClickHouseError
 from replica.engines.merge_tree import PlainTable
 from replica.metadata.table_structure import TableStructure
@@ -183,9 +184,9 @@ class _PlainHistory:
             except ClickHouseError:
                 pass  # it is being loaded
         image = self._world.images[SERVER]
-        definition = from_json(image.read(_DEFINITION_FILE)) if image.exists(_DEFINITION_FILE) else self._definition
-        assert isinstance(definition, CreateTable)
-        return int(definition.settings[WINDOW])
+        if not image.exists(_DEFINITION_FILE):
+            return self._window
+        return int(json.loads(image.read(_DEFINITION_FILE))["settings"][WINDOW])
 
     def _table(self) -> PlainTable:
         table = self._cluster.server(SERVER).table(DEFAULT_DATABASE, "t")
@@ -212,7 +213,7 @@ class _PlainHistory:
                 async with asyncio.timeout(_LONGEST_WORK_SECONDS):
                     await asyncio.wait(working)
             except TimeoutError:
-                raise DidNotConverge(f"{_LONGEST_WORK_SECONDS} s after healing clients still wait") from None
+                raise DidNotConverge(f"clients are still waiting {_LONGEST_WORK_SECONDS} s after healing") from None
             watching.cancel()
 
     def _client(self, name: str) -> SimulatedClient:
@@ -290,7 +291,9 @@ class _PlainHistory:
             await asyncio.sleep(1)
             if not (left := left_over(image, FOLDER, book)):
                 return
-        raise PropertyBroken(NOTHING_LEFT, f"left after {LONGEST_CONVERGENCE_SECONDS} s: {left[:5]}")
+        raise PropertyBroken(
+            NOTHING_LEFT, f"files were not cleaned up within {LONGEST_CONVERGENCE_SECONDS} s: {left[:5]}"
+        )
 
     async def _check(self) -> None:
         state = self._table().state

@@ -1,4 +1,4 @@
-"""Every plan that `chsim simulate` knows by name, and how a history of each is played."""
+"""Maps the plan names of `chsim simulate` to their runners."""
 
 from __future__ import annotations
 

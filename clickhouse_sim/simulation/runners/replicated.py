@@ -1,6 +1,7 @@
-"""One history: three replicas, clients, faults; then everything heals, must converge, and is checked.
+"""Runs one simulation of a replicated table with three replicas.
 
-Two phases, after TigerBeetle's VOPR: in the first only safety counts, in the second also that it ends.
+As in TigerBeetle's VOPR, there are two phases. Safety is checked while faults are injected; after healing, the
+cluster must also converge.
 """
 
 from __future__ import annotations
@@ -190,7 +191,7 @@ class _History:
                         self._late_block.end()
             except TimeoutError:
                 left = await self._cluster.why_not_quiet(await self._cluster.observer())
-                raise DidNotConverge(f"{bound} s after healing clients still wait: {left}") from None
+                raise DidNotConverge(f"clients are still waiting {bound} s after healing: {left}") from None
             helping.cancel()
 
     async def _help_to_start(self) -> None:
@@ -299,7 +300,7 @@ class _History:
             if not outside:
                 return
             await asyncio.sleep(1)
-        raise PropertyBroken(WINDOW, f"not forgotten after a cleanup period: {outside[:5]}")
+        raise PropertyBroken(WINDOW, f"ids outside the window remain after a cleanup period: {outside[:5]}")
 
     async def _let_start_by_force(self, session: Session) -> None:
         tables = {DEFINITION.table: TABLE, **self._targets}

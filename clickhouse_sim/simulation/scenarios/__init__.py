@@ -1,1 +1,1 @@
-"""Stories in plain text, played in the world without anything drawn."""
+"""Scripted simulations in plain text, without random choices."""

@@ -1,4 +1,4 @@
-"""Plays a scenario in the simulated world, in asyncio's own order of events, and tells it line by line."""
+"""Runs a scenario in asyncio's default callback order and prints its transcript."""
 
 from __future__ import annotations
 
@@ -171,7 +171,7 @@ class _Play:
         try:
             return await self._begun.pop(step.values["who"])
         except KeyError:
-            raise ScenarioError(f"line {step.line}: {step.values['who']} has begun nothing") from None
+            raise ScenarioError(f"line {step.line}: {step.values['who']} has no pending request") from None
 
     async def _ask(self, step: Step) -> str:
         try:
@@ -243,7 +243,7 @@ def _mistakes_in(where: str) -> Iterator[None]:
     try:
         yield
     except (ClickHouseError, SimulationError) as problem:
-        raise ScenarioError(f"{where} cannot be played: {problem}") from problem
+        raise ScenarioError(f"{where} cannot be executed: {problem}") from problem
 
 
 def _commands(step: Step) -> list[Command]:
@@ -253,7 +253,9 @@ def _commands(step: Step) -> list[Command]:
         for statement in parse_statements(step.values["sql"]):
             command = statement.command if isinstance(statement, Optimization) else statement
             if not isinstance(command, Command):
-                raise ScenarioError(f"line {step.line}: a scenario asks with commands; rows are inserted as blocks")
+                raise ScenarioError(
+                    f"line {step.line}: 'asks' does not support SELECT or INSERT; use an 'inserts block' step"
+                )
             commands.append(command)
     except ClickHouseError as problem:
         raise ScenarioError(f"line {step.line}: {problem.message}") from problem
@@ -266,11 +268,11 @@ def _definition(scenario: Scenario) -> CreateTable:
     try:
         (statement,) = parse_statements(scenario.create_table)
     except (ClickHouseError, ValueError) as problem:
-        raise ScenarioError(f"the CREATE TABLE of the scenario cannot be read: {problem}") from problem
+        raise ScenarioError(f"cannot parse the scenario's CREATE TABLE: {problem}") from problem
     assert isinstance(statement, CreateTable)
     if (statement.table, statement.zookeeper_path) != ("t", DEFINITION.zookeeper_path):
-        raise ScenarioError(f"the table of a scenario is called t and lies at {DEFINITION.zookeeper_path}")
+        raise ScenarioError(f"the scenario's table must be named t and use the path {DEFINITION.zookeeper_path}")
     if not {each.name for each in DEFINITION.columns} <= {each.name for each in statement.columns}:
         needed = ", ".join(f"{each.name} {each.type}" for each in DEFINITION.columns)
-        raise ScenarioError(f"the table of a scenario has the columns that blocks bring: {needed}")
+        raise ScenarioError(f"the scenario's table must have these columns: {needed}")
     return statement

@@ -1,7 +1,7 @@
-"""A scripted story as text: who does what, one step a line, and what is expected of it.
+"""Parses scenarios: one step or expectation per line.
 
-The first line is the title. `#` begins a comment. A step that a client takes may end with `-> OUTCOME`. The words of
-each step stand in `GRAMMAR`.
+The first line is the title, and `#` starts a comment. A client step may end with `-> OUTCOME`. `GRAMMAR` defines the
+steps.
 """
 
 from __future__ import annotations
@@ -87,11 +87,11 @@ class Scenario:
             else:
                 steps.append(_step(number, line))
         if not title:
-            raise ScenarioError("the scenario is empty: its first line is its title")
+            raise ScenarioError("the scenario is empty; its first line must be a title")
         named = [step for step in steps if step.kind == "replicas"]
         created = [step for step in steps if step.kind == "table"]
         for again in (named[1:] or created[1:])[:1]:
-            raise ScenarioError(f"line {again.line}: {again.kind} may stand once: {again.text!r}")
+            raise ScenarioError(f"line {again.line}: {again.kind} may appear only once: {again.text!r}")
         replicas = tuple(named[0].values["names"].split()) if named else ("r1", "r2", "r3")
         story = tuple(step for step in steps if step.kind not in ("replicas", "table"))
         _check_names(story, replicas)
@@ -108,15 +108,15 @@ def _lines(text: str) -> Iterator[tuple[int, str]]:
 def _step(number: int, line: str) -> Step:
     sentence, arrow, expected = line.partition(" -> ")
     if arrow and expected not in OUTCOMES:
-        raise ScenarioError(f"line {number}: {expected!r} is no outcome; there are {', '.join(OUTCOMES)}")
+        raise ScenarioError(f"line {number}: {expected!r} is not a valid outcome; use one of {', '.join(OUTCOMES)}")
     for kind, pattern in GRAMMAR.items():
         match = re.fullmatch(pattern, sentence)
         if match is not None:
             if arrow and kind not in _ASKED:
-                raise ScenarioError(f"line {number}: only what a client asks has an outcome: {line!r}")
+                raise ScenarioError(f"line {number}: only a client request can have an outcome: {line!r}")
             values = {name: value for name, value in match.groupdict().items() if value is not None}
             return Step(number, line, kind, values, expected)
-    raise ScenarioError(f"line {number}: {line!r} is no step that is known; docs/simulation.md lists them")
+    raise ScenarioError(f"line {number}: {line!r} is not a valid step; see docs/scenarios.md")
 
 
 def _check_names(steps: tuple[Step, ...], replicas: tuple[str, ...]) -> None:
@@ -126,4 +126,4 @@ def _check_names(steps: tuple[Step, ...], replicas: tuple[str, ...]) -> None:
             names += [step.values.get("who"), step.values.get("other")]
         for name in filter(None, names):
             if name not in (*replicas, "coordinator"):
-                raise ScenarioError(f"line {step.line}: there is no replica {name}; there are {', '.join(replicas)}")
+                raise ScenarioError(f"line {step.line}: there is no replica {name}; use one of {', '.join(replicas)}")

@@ -1,1 +1,1 @@
-"""What clients and operators do meanwhile, one workload a module."""
+"""Client and operator workloads, one per module."""

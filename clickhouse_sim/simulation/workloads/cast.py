@@ -1,4 +1,4 @@
-"""Who acts in one history of replicas: the clients and operators that its plan asks for, and what they were told."""
+"""Starts the clients and operators that a plan requires and keeps their results."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""Clients that insert blocks and try again, on any replica, until they are told that the block is there.
+"""Clients that insert blocks and retry on any replica until they are acknowledged.
 
-A block is always tried in one way: alone, as one of an INSERT of several blocks, under a token, together with
-another block, as asynchronous inserts are, or in an asynchronous insert beside another one. A token may change once:
-the same rows are then new.
+Each block always uses the same method: alone, in a multi-block INSERT, with a token, batched with another block, or
+as one of two concurrent asynchronous inserts. A token may change once, which makes the same rows a new block.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""An operator who takes a replica out of the table while everything else goes on, and lets one of its name join.
+"""An operator that removes a replica under load and adds a new one with the same name.
 
-It leaves by its own DROP TABLE, or its machine is lost and another replica drops it. Nobody waits until its parts are
-elsewhere: what it alone has is gone with it.
+The replica runs DROP TABLE, or its machine is lost and another replica drops it. The operator does not wait for
+replication, so parts that only this replica has are lost.
 """
 
 from __future__ import annotations

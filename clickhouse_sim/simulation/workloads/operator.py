@@ -1,5 +1,4 @@
-"""An operator who now and again asks a replica for merges, holds, waits for, or restarts what runs on it, and alters
-its settings."""
+"""An operator that runs OPTIMIZE, stops, syncs and restarts replicas, and alters settings."""
 
 from __future__ import annotations
 

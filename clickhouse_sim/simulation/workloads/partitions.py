@@ -1,4 +1,4 @@
-"""An operator who now and again drops, detaches, attaches and replaces partitions and parts."""
+"""An operator that drops, detaches, attaches and replaces partitions and parts."""
 
 from __future__ import annotations
 

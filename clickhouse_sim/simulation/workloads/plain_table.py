@@ -1,4 +1,4 @@
-"""What is asked of a table that is not replicated, besides inserts: statements about partitions, other windows."""
+"""Partition commands and deduplication window changes for a non-replicated table."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An operator who drops views and creates them again while blocks come in, on all replicas or on one only."""
+"""An operator that drops and recreates views during inserts, on one replica or on all."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""The world that a history happens in: virtual time, and the ports of a replica, simulated.
+"""Virtual time and simulated implementations of a replica's ports.
 
-From the inside out: `tape` (every random decision), `loop` (virtual time and drawn interleavings), `trace` (what
-happened, as a hash), `disk`, `network`, `transfer`, `workers` and `clock` behind one `gate` a replica life, and
-`world`, which builds replicas out of them, crashes them and starts them again.
+`tape` supplies random choices, `loop` schedules callbacks and `trace` hashes events. `disk`, `network`, `transfer`,
+`workers` and `clock` are the ports, which a `gate` disables at a crash. `world` starts, crashes and restarts
+replicas.
 """

@@ -1,4 +1,4 @@
-"""What ails one machine for a while, in all lives of the replica on it."""
+"""Injected faults of a machine that persist across restarts of its replica."""
 
 from __future__ import annotations
 

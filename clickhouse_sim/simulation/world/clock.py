@@ -1,4 +1,4 @@
-"""The simulated wall clock: virtual time since the first of January 2026, as far off as the machine's clock is."""
+"""The simulated wall clock: virtual time since 1 January 2026, plus the machine's clock skew."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The simulated disk: the `Disk` port of one life of a replica, over an image that outlives it."""
+"""The simulated `Disk` port of one replica process, backed by an image that survives restarts."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""What a disk holds, in two layers: what programs see, and what a loss of power would leave.
+"""Disk contents in two layers: visible to programs, and durable across a power loss.
 
-Synchronous and pure; the chance that a loss of power needs comes in. The rules are those of a journalling file
-system: changes of names take effect in order; `fsync` makes a file's content durable and `fsync_folder` the changes
-of names in a folder, with the earlier ones that they build on; a rename is durable on both sides or on neither.
-A loss of power keeps what is durable, and of the rest some first changes of names and some contents, whole or torn.
+The model is pure and follows a journalling file system. Directory changes take effect in order. `fsync` makes a
+file's content durable, and `fsync_folder` a folder's changes together with the earlier changes they depend on. A
+rename is durable on both sides or on neither. A power loss keeps durable state, a random prefix of the other
+directory changes, and some unsynced content, intact or torn.
 """
 
 from __future__ import annotations

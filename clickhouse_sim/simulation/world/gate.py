@@ -1,8 +1,8 @@
-"""The gate: what stands between one life of a replica and the world.
+"""Disables all ports of a replica process when it crashes.
 
-A crash is not a cancellation: a `finally` block of a killed process does not run. So the gate closes first, and from
-that instant no effect passes: an operation under way never completes, one that is begun is cancelled where it
-stands. Only then are the tasks of that life dropped; whatever they do while they unwind meets a closed gate.
+A killed process runs no `finally` blocks, but a cancelled task does. The gate therefore closes first: pending
+operations never complete and new ones are cancelled. The process's tasks are cancelled afterwards, so their cleanup
+has no effect.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""The simulated network: how long each message travels, whether it arrives, and who answers at which address.
+"""The simulated network: delays, message loss and addressing.
 
-Messages are bytes. Nothing here promises that two messages between the same machines arrive in the order in which
-they were sent; who needs that builds it on top, as the coordination service's client does.
+Messages are bytes and may be reordered. The coordinator client adds its own ordering.
 """
 
 from __future__ import annotations
@@ -201,7 +200,7 @@ class Network:
         def arrive() -> None:
             door = self._door(address)
             if door is None:
-                fail("nobody listens there")
+                fail("connection refused")
             else:
                 self._answer(door, question, succeed, fail)
 
@@ -221,7 +220,7 @@ class Network:
     ) -> None:
         def done(task: asyncio.Task[bytes]) -> None:
             if task.cancelled():
-                fail("it died before it had answered")
+                fail("the server died before responding")
             else:
                 succeed(task.result())
 

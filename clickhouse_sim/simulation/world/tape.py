@@ -1,11 +1,10 @@
-"""The tape: every random decision of a run, one labelled draw after the other.
+"""The tape: the sequence of labelled random choices that determines a run.
 
-A run is a function of its tape. A seed gives an endless tape; a recorded tape gives its draws back and is blank
-after its last one. By convention option 0 is the calm one (the oldest callback, the shortest delay, no fault), so
-that a blank tape is the plainest run there is, and a shorter tape or smaller numbers mean a simpler story.
+A seed gives an endless tape. A recorded tape returns its choices and then option 0, which by convention is the
+default (oldest callback, shortest delay, no fault). A shorter tape or smaller numbers thus mean a simpler run.
 
-The numbers are the words of BLAKE2b over seed and counter rather than `random.Random`, whose documentation promises
-only the floats to stay the same from one version of Python to the next; they also cost less.
+Numbers come from BLAKE2b over the seed and a counter. That is cheaper than `random.Random`, which also guarantees
+only its floats to be stable across Python versions.
 """
 
 from __future__ import annotations

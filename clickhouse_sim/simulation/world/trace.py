@@ -1,7 +1,6 @@
-"""The trace: what happened in a run, as text lines and as one hash over them.
+"""The trace: a run's events as text lines and as one hash.
 
-Two runs of one tape must have equal hashes, in any process. Where they differ, `first_difference` shows the first
-line that does.
+Two runs of the same tape must have equal hashes in any process. `first_difference` finds where they diverge.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Parts between replicas of one simulated run: the `PartTransfer` port. Everything crosses as bytes."""
+"""The simulated `PartTransfer` port. Parts cross the network as bytes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Simulated workers: a job takes a drawn time and then runs, all at once, on the loop."""
+"""Simulated workers: a job runs atomically on the event loop after a random delay."""
 
 from __future__ import annotations
 

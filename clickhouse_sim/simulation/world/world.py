@@ -1,7 +1,7 @@
-"""The simulated world: one coordination service, one network, and replicas that live, crash and live again.
+"""The simulated world: a coordinator, a network, and replicas that start, crash and restart.
 
-A replica is its name and its disk; a life of it is a gate, the ports behind the gate, and a server. The world knows
-what a server is made from and that it runs, nothing else.
+A replica has a name and a disk. A `Life` is one process of that replica: a gate, its ports and a server. The world
+only constructs and runs servers and does not depend on their implementation.
 """
 
 from __future__ import annotations

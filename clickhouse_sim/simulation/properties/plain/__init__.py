@@ -1,1 +1,1 @@
-"""What must hold of a table that is not replicated, told from its disk and its answers; one promise a file."""
+"""Invariants of a non-replicated table, one per module, derived from its disk and responses."""

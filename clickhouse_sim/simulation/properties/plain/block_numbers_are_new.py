@@ -1,6 +1,6 @@
-"""A block number is greater than all that the parts on the disk and in the log had when a life began, or got in it.
+"""A new block number exceeds all numbers found on disk or in the log at startup, and all allocated since.
 
-A part of an older name could cover rows that it does not have, and an id of the log would stand for other rows.
+With a reused name, a part could cover rows that it does not contain, and a logged id would refer to the wrong rows.
 """
 
 from __future__ import annotations
@@ -25,5 +25,5 @@ class BlockNumbersAreNew:
 
     def came(self, name: PartName) -> None:
         if name.min_block <= self._highest:
-            raise PropertyBroken(NAME, f"{name} came after block number {self._highest}")
+            raise PropertyBroken(NAME, f"{name} was created after block number {self._highest} was used")
         self._highest = name.max_block

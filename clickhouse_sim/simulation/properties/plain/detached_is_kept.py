@@ -1,4 +1,4 @@
-"""What is detached lies in `detached/`, whole, until it is attached or somebody drops it from there.
+"""A detached part stays intact in `detached/` until it is attached or dropped.
 
 It is the only copy of its rows.
 """
@@ -30,7 +30,7 @@ class DetachedIsKept:
             case [folder, name] if folder == DETACHED and name in self._kept:
                 keys = self._kept.pop(name)
                 if not target and not (self._statements.may_drop_detached() or name.startswith(DELETING_PREFIX)):
-                    raise PropertyBroken(NAME, f"detached/{name} with the keys {keys} is removed, and nobody asked")
+                    raise PropertyBroken(NAME, f"detached/{name} with keys {keys} was removed without DROP DETACHED")
         match self._book.place(target):
             case [folder, name] if folder == DETACHED:
                 self._kept[name] = self._book.keys_at(f"{DETACHED}/{name}")
@@ -54,7 +54,7 @@ class DetachedIsKept:
         for name, keys in self._kept.items():
             missing = set(keys) - there
             if missing and not (name.startswith(DELETING_PREFIX) or self._statements.may_drop_detached()):
-                raise PropertyBroken(NAME, f"a crash has taken detached/{name} with the keys {sorted(missing)}")
+                raise PropertyBroken(NAME, f"detached/{name} with keys {sorted(missing)} was lost in a crash")
         self._kept = now
 
     def _keys_of_whole(self, name: str) -> Keys:

@@ -1,6 +1,6 @@
-"""Who is told that a block is a duplicate is told of the part that came with its id, and the window held that id.
+"""A duplicate response names the part that was logged with the id, and the id was inside the window.
 
-A duplicate without an original sends its client away while the rows are nowhere.
+Otherwise the client would stop retrying although its rows are not stored.
 """
 
 from __future__ import annotations
@@ -26,7 +26,11 @@ def check_originals(book: LogBook, part: PartOutcome, now: float) -> None:
     """A client is told what became of a part of its block."""
     for block_id, original in originals(part).items():
         if (block_id, original) not in book.came:
-            raise PropertyBroken(NAME, f"{block_id} is a duplicate of {original!r}, with which it never came")
+            raise PropertyBroken(
+                NAME, f"{block_id} was reported as a duplicate of {original!r}, but the log has no such record"
+            )
         left = book.left.get((block_id, original))
         if left is not None and left < now - _LONGEST_ANSWER_SECONDS:
-            raise PropertyBroken(NAME, f"{block_id} is a duplicate, and left the window {now - left:.0f} s ago")
+            raise PropertyBroken(
+                NAME, f"{block_id} was reported as a duplicate {now - left:.0f} s after its eviction"
+            )

@@ -1,4 +1,4 @@
-"""The properties of a plain table that are followed through every name, line and answer."""
+"""Checks the invariants of a non-replicated table at every rename, log record and response."""
 
 from __future__ import annotations
 

@@ -1,7 +1,4 @@
-"""What a plain table has acknowledged is there exactly once, unless a statement has taken it away; that stays away.
-
-It is what a client is promised, and an operator.
-"""
+"""Acknowledged rows exist exactly once unless a statement dropped them, and dropped rows do not return."""
 
 from __future__ import annotations
 
@@ -28,16 +25,16 @@ class KeptUnlessDropped:
         """A client is told that these rows are in a part of this name."""
         copies = [copy for copy in self._book.named(part) if set(keys) <= set(copy.keys) and not copy.is_attached]
         if not copies:
-            raise PropertyBroken(NAME, f"{part} with the keys {keys} is acknowledged and never came")
+            raise PropertyBroken(NAME, f"{part} with keys {keys} was acknowledged but never stored")
         copies[-1].is_acknowledged = True
         if copies[-1].lost:
-            raise PropertyBroken(NAME, f"{part} is acknowledged, and a crash has taken it")
+            raise PropertyBroken(NAME, f"{part} was acknowledged after it was lost in a crash")
 
     def went(self, name: PartName, copies: Iterable[Copy]) -> None:
         """A part has lost its name, and nothing else has these rows."""
         gone = list(copies)
         if gone and not self._statements.taking_away(name):
-            raise PropertyBroken(NAME, f"{name} has gone, and nobody has dropped it")
+            raise PropertyBroken(NAME, f"{name} was removed although no statement dropped it")
         for copy in gone:
             copy.dropped = True
 
@@ -46,7 +43,7 @@ class KeptUnlessDropped:
         for copy in missing:
             copy.lost = not copy.dropped
             if copy.lost and copy.is_acknowledged:
-                raise PropertyBroken(NAME, f"a crash has taken {copy.part}, which was acknowledged")
+                raise PropertyBroken(NAME, f"acknowledged part {copy.part} was lost in a crash")
         self._check_dropped()
         for copy in self._book.copies:
             if copy.dropped and self._book.is_there(copy):
@@ -64,15 +61,17 @@ class KeptUnlessDropped:
     def _check_dropped(self) -> None:
         for copy in self._book.copies:
             if copy.for_good and self._book.is_there(copy):
-                raise PropertyBroken(NAME, f"{copy.part} was dropped, and is there")
+                raise PropertyBroken(NAME, f"{copy.part} was dropped but still exists")
 
     def check(self, acknowledged: Iterable[Keys], shown: Iterable[int]) -> None:
         """In the end: rows that were acknowledged are there unless they were dropped, and what came in is shown."""
         there = [copy for copy in self._book.copies if self._book.is_there(copy)]
         expected = Counter(key for copy in there for key in copy.keys)
         if (found := Counter(shown)) != expected:
-            raise PropertyBroken(NAME, f"shown are {found - expected} too many, and {expected - found} are missing")
+            raise PropertyBroken(
+                NAME, f"the table has extra rows {found - expected} and is missing {expected - found}"
+            )
         dropped = {key for copy in self._book.copies if copy.dropped for key in copy.keys}
         for keys in acknowledged:
             if missing := [key for key in keys if not expected[key] and key not in dropped]:
-                raise PropertyBroken(NAME, f"the keys {missing} were acknowledged, not dropped, and are not there")
+                raise PropertyBroken(NAME, f"keys {missing} were acknowledged and not dropped, but are missing")

@@ -1,6 +1,6 @@
-"""While the log of a plain table knows a block, the block does not come in again, acknowledged or not.
+"""A block is not stored again while its id is in the local log, whether or not it was acknowledged.
 
-Only a crash between a part and its line lets a retry in once more.
+Only a crash between storing a part and logging its id lets a retry store it again.
 """
 
 from __future__ import annotations
@@ -15,5 +15,5 @@ def check_not_known(book: LogBook, line: Line) -> None:
     """A line is about to be taken."""
     if line.adds and line.block_id in book.known:
         raise PropertyBroken(
-            NAME, f"{line.block_id} came with {book.known[line.block_id]}, and again with {line.part}"
+            NAME, f"{line.block_id} was stored in {book.known[line.block_id]} and again in {line.part}"
         )

@@ -1,7 +1,7 @@
-"""What the files of a local deduplication log say, followed line by line, through every crash.
+"""A reference model of the local deduplication log, updated at every record and crash.
 
-It reads the files by its own few rules: a line is `1` or `2`, a part and an id, with tabs between; all files in order
-of their numbers give the ids that are known, the last `window` of them.
+It has its own parser: a record is `1` or `2`, a part name and an id, separated by tabs. Replaying the files in
+numeric order gives the known ids, of which the last `window` are kept.
 """
 
 from __future__ import annotations

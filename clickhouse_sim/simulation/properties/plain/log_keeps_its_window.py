@@ -1,6 +1,6 @@
-"""A local log forgets nothing of its window: lines stay until later ones outnumber it, and survive crashes.
+"""Local log records survive crashes and are kept until newer records fill the window.
 
-Lines of which nobody was told may be lost in a crash, and a line that is torn counts as never written.
+A crash may lose unacknowledged records. A torn record counts as never written.
 """
 
 from __future__ import annotations
@@ -29,11 +29,13 @@ class LogKeepsItsWindow:
         self._book.files = after
         for number in before:
             if number not in after and self._book.lines_after(number) < self._book.window:
-                raise PropertyBroken(NAME, f"file {number} has gone before {self._book.window} lines came after it")
+                raise PropertyBroken(
+                    NAME, f"log file {number} was deleted before {self._book.window} newer records existed"
+                )
         for number, lines in sorted(after.items()):
             new = grown(before.get(number, []), lines)
             if new is None:
-                raise PropertyBroken(NAME, f"the lines of file {number} are other ones now")
+                raise PropertyBroken(NAME, f"existing records of log file {number} changed")
             yield from self._written(new)
 
     def crashed(self) -> Iterator[Line]:
@@ -69,14 +71,14 @@ class LogKeepsItsWindow:
         """A client is told that this id came with this part."""
         self._told.add((block_id, part))
         if (block_id, part) not in self._book.came:
-            raise PropertyBroken(NAME, f"a client is told of {block_id} with {part}, and no line says so")
+            raise PropertyBroken(NAME, f"id {block_id} of {part} was acknowledged without a log record")
         self._check_told({(block_id, part)} & self._lost)
 
     def _check_told(self, lost: set[_Entry]) -> None:
         if told := sorted(lost & self._told):
-            raise PropertyBroken(NAME, f"a crash has taken {told[0][0]} of {told[0][1]}, of which a client was told")
+            raise PropertyBroken(NAME, f"acknowledged id {told[0][0]} of {told[0][1]} was lost in a crash")
 
     def check_memory(self, known: dict[str, str]) -> None:
         """What a server knows while nothing happens is what its files say."""
         if known != self._book.known:
-            raise PropertyBroken(NAME, f"the server knows {known}, its files {self._book.known}")
+            raise PropertyBroken(NAME, f"the server has {known} in memory, but its log files hold {self._book.known}")

@@ -1,6 +1,6 @@
-"""An id comes into the local log with a part that is there and has its rows, and goes when its part has gone.
+"""An id is logged after its part is stored, and removed after its part is dropped.
 
-An id of rows that are nowhere refuses a block that nobody has; one that goes too early lets its block in twice.
+An id without rows would reject a block that is not stored. An id removed early would admit a duplicate.
 """
 
 from __future__ import annotations
@@ -20,6 +20,6 @@ def check_line(parts: PartsBook, line: Line, keys_of_id: Callable[[str], Keys]) 
     if line.adds:
         keys = set(keys_of_id(line.block_id))
         if not any(keys <= set(copy.keys) for copy in copies):
-            raise PropertyBroken(NAME, f"{line.block_id} came with {line.part}, which does not have its rows")
+            raise PropertyBroken(NAME, f"{line.block_id} was logged for {line.part}, which does not have its rows")
     elif any(parts.is_there(copy) for copy in copies):
-        raise PropertyBroken(NAME, f"{line.block_id} went, and {line.part} is there")
+        raise PropertyBroken(NAME, f"{line.block_id} was removed from the log while {line.part} still exists")

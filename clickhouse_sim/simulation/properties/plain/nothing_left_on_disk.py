@@ -1,7 +1,4 @@
-"""When all is done and cleaned up, nothing temporary and nothing outdated is left in a table's folder.
-
-What a crash has interrupted must not lie there for ever.
-"""
+"""After cleanup, the table's folder has no temporary or outdated files, including those left by a crash."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Of two parts on the disk one covers the other, or they share no block number; a merge has the rows of its sources.
+"""Parts on disk are nested or disjoint, and a merged part has the rows of its sources.
 
-Rows would be shown twice, or not at all.
+Otherwise reads would duplicate or miss rows.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ NAME = "a plain table's parts are disjoint"
 def check_new_part(book: PartsBook, name: PartName) -> None:
     """A part is about to come."""
     if overlapping := [each for each in book.on_disk if each.intersects(name) or each == name]:
-        raise PropertyBroken(NAME, f"{name} comes beside {overlapping[0]}")
+        raise PropertyBroken(NAME, f"new part {name} overlaps {overlapping[0]}")
 
 
 def check_rows(book: PartsBook) -> None:
@@ -23,10 +23,10 @@ def check_rows(book: PartsBook) -> None:
     for name, keys in book.on_disk.items():
         expected = keys_of(book.copies_in(name))
         if keys != expected:
-            raise PropertyBroken(NAME, f"{name} has the keys {keys}, and was made from {expected}")
+            raise PropertyBroken(NAME, f"{name} has keys {keys}, but its source parts have {expected}")
 
 
 def check_shown(shown: list[PartName]) -> None:
     """What counts in a server's memory, at any moment."""
     if any(not one.is_disjoint(other) for one in shown for other in shown if one is not other):
-        raise PropertyBroken(NAME, f"active are {', '.join(map(str, shown))}")
+        raise PropertyBroken(NAME, f"active parts overlap: {', '.join(map(str, shown))}")

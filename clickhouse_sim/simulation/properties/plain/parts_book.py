@@ -1,7 +1,7 @@
-"""Which rows a table's disk has, and how they came there: followed name by name, through every crash.
+"""A reference model of the rows on a table's disk, updated at every rename and crash.
 
-A *copy* is rows that came in once, by an insert or from `detached/`, under the name of a part. It is there as long as
-some part on the disk is that part or covers it.
+A *copy* is a set of rows added by one insert or attach, under a part name. It exists as long as that part or a
+covering part is on disk.
 """
 
 from __future__ import annotations

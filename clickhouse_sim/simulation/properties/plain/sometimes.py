@@ -1,4 +1,4 @@
-"""States that some history of a plain table must reach, or the histories prove little: how often each was reached."""
+"""Coverage counters: states that some simulation of a non-replicated table must reach."""
 
 from __future__ import annotations
 

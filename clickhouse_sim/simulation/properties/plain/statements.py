@@ -1,4 +1,4 @@
-"""What an operator has asked about whole partitions and parts, and which of it may still be on its way."""
+"""Tracks partition commands and which of them may still be running."""
 
 from __future__ import annotations
 

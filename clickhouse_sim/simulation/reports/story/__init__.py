@@ -1,4 +1,4 @@
-"""A history as one page: lanes, bars and marks over virtual time, and the way to what went wrong."""
+"""The HTML timeline of a run."""
 
 from clickhouse_sim.simulation.reports.story.page import story_page
 

@@ -1,4 +1,4 @@
-"""Puts a recording into the page. What is drawn stands in `story.js`; the page needs nothing from anywhere else."""
+"""Renders a recording as a self-contained HTML page. `story.js` draws the timeline."""
 
 from __future__ import annotations
 
@@ -124,7 +124,7 @@ def _entry(life: EntryLife) -> dict[str, Any]:
         "from": life.pulled,
         "to": life.removed,
         "kind": "entry",
-        "says": f"{life.znode} = {life.text}\n{len(life.attempts)} attempts\n{reasons}".rstrip(),
+        "says": f"{life.znode} = {life.text}\nattempts: {len(life.attempts)}\n{reasons}".rstrip(),
         "inner": life.attempts,
     }
 
@@ -136,7 +136,9 @@ def _lives(replica: str, recording: Recording) -> list[dict[str, Any]]:
         if event.who != replica:
             continue
         if event.mark is Mark.RESTART:
-            bars.append({"from": event.seconds, "to": None, "kind": "life", "says": f"{replica} lives", "inner": []})
+            bars.append(
+                {"from": event.seconds, "to": None, "kind": "life", "says": f"{replica} is running", "inner": []}
+            )
         elif event.mark in (Mark.CRASH, Mark.STOP) and bars:
             bars[-1]["to"] = event.seconds
     return bars

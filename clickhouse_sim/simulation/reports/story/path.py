@@ -1,7 +1,7 @@
-"""The way to a broken property: out of thousands of events those that name what the evidence names.
+"""Selects the events related to a violation, starting from the names in its message.
 
-Two steps of kinship are followed: what a client's operation or a log entry names together belongs together. So a
-block leads to the parts that its insert was answered with, and these to the merges that they went into.
+Names that occur in the same client operation or log entry are related, up to two steps away. A block thus leads to
+its parts, and those lead to their merges.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ function shape(kind, attributes, text) {
   return element;
 }
 
-// Pointing tells; a click holds what is told, so that it can be read in peace and copied.
+// Hovering shows the details; a click pins them so that they can be copied.
 function telling(element, text) {
   element.addEventListener("mouseenter", () => { if (!pinned) says.textContent = text; });
   element.addEventListener("click", event => {

@@ -210,7 +210,7 @@ class PrefersNodeAndSequence(DedupeGateway):
 
 BROKEN = [
     (IN_MEMORY, {"gateway": PrefersNodeAndSequence}, "never ordered|never accepted"),
-    (IN_MEMORY, {"deliver": filters_on_the_bypass}, "along dedupe_bypass_throttled became"),
+    (IN_MEMORY, {"deliver": filters_on_the_bypass}, "on route dedupe_bypass_throttled had"),
     (IN_MEMORY, {"deliver": tells_the_gateway_of_the_bypass}, "dropped|never ordered|but counts"),
     (IN_MEMORY, {"gateway": ForgetsTooEarly}, "within the window"),
     (IN_MEMORY, {"gateway": NeverCleansUp}, "dropped|still remembers"),
@@ -221,15 +221,15 @@ BROKEN = [
     (IN_MEMORY, {"gateway": DropsWithoutIdentity}, "dropped without an identity|never ordered"),
     (IN_MEMORY, {"gateway": CountsDuplicatesAsAccepted}, "but counts"),
     (IN_MEMORY, {"deliver": claims_what_is_buffered}, "ordered|dropped"),
-    (DURABLE, {"deliver": keeps_duplicates_pending}, "along .* became Routed"),
+    (DURABLE, {"deliver": keeps_duplicates_pending}, "on route .* had the result Routed"),
     (DURABLE, {"deliver": replays_around_the_gateway}, "more than once|but counts"),
     (DURABLE, {"ledger": LooksBeforeItClaims}, "more than once on one ledger"),
     (DURABLE, {"ledger": ForgetsNow}, "more than once on one ledger"),
     (FULL, {"ledger": EvictsTheOldest}, "more than once on one ledger|identities accepted"),
-    (FULL, {"ledger": OverfillsItself}, "identities accepted on a ledger for|while there was room"),
+    (FULL, {"ledger": OverfillsItself}, "identities accepted on a ledger with capacity|while there was room"),
     (FULL, {"ledger": RefusesWhatItKnows}, "accepted and refused"),
     (FULL, {"ledger": RefusesTooEarly}, "refused while there was room"),
-    (FULL, {"gateway": RemembersBeforeTheLedgerAgrees}, "nobody ever claimed it|never ordered"),
+    (FULL, {"gateway": RemembersBeforeTheLedgerAgrees}, "never claimed|never ordered"),
 ]
 
 

@@ -105,7 +105,7 @@ def test_what_is_broken_is_found_replayed_and_shrunk(
     assert parting["recorded"] != parting["replayed"]
     nothing = chsim("shrink", str(run), "--runs", str(tmp_path))
     assert nothing.exit_code == 2
-    assert "does not fail any more" in nothing.stdout
+    assert "no longer reproduces" in nothing.stdout
 
 
 @pytest.mark.parametrize("name", NAMES)

@@ -169,11 +169,11 @@ def test_a_quorum_is_told_when_its_part_does_not_wait(quorums: _Quorums) -> None
     status = f"{TABLE.quorum_parallel}/{PART}"
     quorums.follow([made(status, QuorumStatus(PART, 2, frozenset(["r1"])).to_text())])
     quorums.told.answered(InsertOptions(), TOLD)
-    assert "waits for its quorum" in quorums.broken_by(QUORUM)
+    assert "its quorum is pending" in quorums.broken_by(QUORUM)
     quorums.follow([NodeDeleted(status)])
     quorums.told.answered(QUORUM, TOLD)
     quorums.follow([made(f"{TABLE.quorum_failed_parts}/{PART}")])
-    assert "has failed its quorum" in quorums.broken_by(QUORUM)
+    assert "its quorum failed" in quorums.broken_by(QUORUM)
 
 
 @pytest.mark.parametrize("parallel", [False, True])
@@ -184,7 +184,7 @@ def test_a_success_has_as_many_holders_as_were_asked_for(
     enough = ["r1", "r2", "r3"][:number]
     options = InsertOptions(insert_quorum=asked, insert_quorum_parallel=parallel)
     quorums.give(str(PART), *enough[:-1])
-    assert f"under a quorum of {number}, and only {', '.join(enough[:-1])} had it" in quorums.broken_by(options)
+    assert f"with a quorum of {number}, but was held by {', '.join(enough[:-1])}" in quorums.broken_by(options)
     quorums.give("p_0_3_1", enough[-1])  # a bigger part has its rows
     quorums.told.answered(options, TOLD)
     quorums.without_files.add((enough[-1], "p_0_3_1"))
@@ -204,14 +204,14 @@ def test_auto_is_a_majority_of_the_registered(quorums: _Quorums) -> None:
     quorums.give(str(PART), "r1", "r2")
     quorums.told.answered(InsertOptions(insert_quorum="auto"), TOLD)
     quorums.register("r4")
-    assert "under a quorum of 3" in quorums.broken_by(InsertOptions(insert_quorum="auto"))
+    assert "with a quorum of 3" in quorums.broken_by(InsertOptions(insert_quorum="auto"))
 
 
 def test_the_parts_of_duplicates_have_holders_as_well(quorums: _Quorums) -> None:
     quorums.give(str(PART), "r1", "r2")
     part = replace(TOLD.parts[0], duplicate_of="p_4_4_0, p_5_5_0")
     quorums.give("p_4_4_0", "r1", "r2")
-    assert "part p_5_5_0 under a quorum of 2, and only nobody had it" in quorums.broken_by(
+    assert "part p_5_5_0 was reported as stored with a quorum of 2, but was held by no replica" in quorums.broken_by(
         QUORUM, replace(TOLD, parts=(part,))
     )
 

@@ -243,7 +243,7 @@ def test_an_insert_below_a_merge_that_was_not_to_be() -> None:
     merged = [made("/t/log/log-0000000002", merge("p_0_2_1", "p_0_0_0", "p_2_2_0"))]
     property, evidence = broken_by(commit(0, "p_0_0_0"), commit(1, "p_2_2_0"), merged, commit(3, "p_1_1_0"))
     assert property == legal_log.NAME
-    assert "p_0_2_1 covers it already" in evidence
+    assert "p_0_2_1 already covers it" in evidence
 
 
 @pytest.mark.parametrize(

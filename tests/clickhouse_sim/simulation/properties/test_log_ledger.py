@@ -107,7 +107,7 @@ def test_an_id_of_no_block_is_a_contradiction() -> None:
     log = Log()
     log.ids[7, HashKind.UNIFIED] = "0_1_2"
     log.commit([0, 2], 7)
-    with pytest.raises(LogContradiction, match="deduplication_hashes/0_1_2 is the id of no block"):
+    with pytest.raises(LogContradiction, match="deduplication_hashes/0_1_2 does not belong to any inserted block"):
         log.ledger.replay()
 
 

@@ -45,7 +45,7 @@ def test_a_log_entry_is_read_until_it_is_copied_and_then_no_more() -> None:
     sessions.ask(COPY)
     sessions.ask(read(3))
     sessions.ask(read(2), session=2)
-    with pytest.raises(PropertyBroken, match=r"reads .*log-0000000002, which it has copied"):
+    with pytest.raises(PropertyBroken, match=r"reads .*log-0000000002 again after copying it"):
         sessions.ask(read(2))
 
 
@@ -54,7 +54,7 @@ def test_an_entry_of_the_queue_is_removed_once() -> None:
     sessions.ask(ask.Multi((ask.Delete(ENTRY, -1),)), REFUSED)
     sessions.ask(ask.Delete(ENTRY, -1))
     sessions.ask(ask.Delete(ENTRY, -1), session=2)
-    with pytest.raises(PropertyBroken, match=r"removes .*, which it has removed"):
+    with pytest.raises(PropertyBroken, match=r"removes .* a second time"):
         sessions.ask(ask.Multi((ask.Delete(ENTRY, -1),)))
 
 

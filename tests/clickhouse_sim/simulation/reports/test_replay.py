@@ -16,7 +16,7 @@ from clickhouse_sim.simulation.world.trace import Difference
 BROKEN = Verdict(Ending.BROKEN, "a promise", "r1 did not keep it")
 RUN = RecordedRun(3, "standard", [Draw("a", 2, 1)] * 2, ["starts", "stops"], BROKEN, "abc", "0.1.0")
 SAME = Replay(RUN, BROKEN, "abc", 2, None, None)
-GONE = "event 2 is  none: the history has ended"
+GONE = "event 2 is  none: the run has ended"
 
 
 def test_trace_hash_verdict_and_choices_make_the_same_history() -> None:
@@ -47,11 +47,11 @@ def test_an_event_in_other_words_is_told_and_is_the_same_history() -> None:
         (replace(SAME, trace_hash="abd", difference=Difference(1, "stops", None)), GONE),
         (
             replace(SAME, trace_hash="abd", misfit=1),
-            "from choice 2 on the tape does not fit: something else is chosen there now",
+            "the tape no longer matches the code from choice 2 on",
         ),
         (
             replace(SAME, trace_hash="abd"),
-            "no event is another one; a choice, a message or a disk operation between them is",
+            "all events match; a choice, message or disk operation between them differs",
         ),
     ],
 )

@@ -71,12 +71,12 @@ def test_another_transcript_than_the_golden_one_fails_until_it_is_accepted(tmp_p
     ("text", "problem"),
     [
         ("", "empty"),
-        ("Title\nr1 explodes", "line 2: 'r1 explodes' is no step"),
+        ("Title\nr1 explodes", "line 2: 'r1 explodes' is not a valid step"),
         ("Title\nr9 is killed", "line 2: there is no replica r9"),
         ("Title\nalice inserts block 1 into r9", "line 2: there is no replica r9"),
-        ("Title\nr1 is killed -> done", "line 2: only what a client asks has an outcome"),
-        ("Title\nalice inserts block 1 into r1 -> gone", "line 2: 'gone' is no outcome"),
-        ("Title\nreplicas r1\nreplicas r2", "line 3: replicas may stand once"),
+        ("Title\nr1 is killed -> done", "line 2: only a client request can have an outcome"),
+        ("Title\nalice inserts block 1 into r1 -> gone", "line 2: 'gone' is not a valid outcome"),
+        ("Title\nreplicas r1\nreplicas r2", "line 3: replicas may appear only once"),
     ],
 )
 def test_what_cannot_be_read_is_refused_with_its_line(text: str, problem: str) -> None:

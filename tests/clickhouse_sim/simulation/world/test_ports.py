@@ -120,7 +120,7 @@ def test_nobody_listening_is_told_at_once() -> None:
     async def program() -> float:
         address = await stage.transfers["r1"].serve(Shelf())
         await stage.transfers["r1"].stop()
-        with pytest.raises(NetworkError, match="nobody listens"):
+        with pytest.raises(NetworkError, match="connection refused"):
             await stage.transfers["r2"].fetch(address, PART, 60)
         return asyncio.get_running_loop().time()
 
