@@ -88,6 +88,17 @@ class ReplicatedTable:
         """Run in the task group until `shut_down`, or until that is cancelled; `forced` as for `check_up_parts`."""
         self._life = tasks.create_task(self.run(host, identifier, forced=forced))
 
+    async def wait_started(self) -> None:
+        """Wait until the replica is active, its first attempt to become so has failed, or the session is lost.
+
+        ClickHouse: StorageReplicatedMergeTree.cpp, `startupImpl`.
+        """
+        attempted = self.state.activation_attempted
+        while not attempted.is_set() and self.state.server.sessions.current is not None:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_RETRY_SECONDS):
+                    await attempted.wait()
+
     async def shut_down(self, refusal: ClickHouseError) -> None:
         """End everything that runs and waits; whoever asks from now on gets the refusal.
 

@@ -111,7 +111,11 @@ class Server:
         """
         if isinstance(command, Definition | DropTable | AlterSettings | RestartReplica | RestoreReplica):
             await self.started.wait()
-            return await to_the_end(self._execute(command))
+            rows = await to_the_end(self._execute(command))
+            table = self._tables.get((command.database, command.table))
+            if isinstance(table, ReplicatedTable):
+                await table.wait_started()  # so that the next statement can use it
+            return rows
         return await self._execute(command)
 
     async def _execute(self, command: Command) -> list[dict[str, Any]]:

@@ -58,6 +58,7 @@ class TableState(StoredTable):
         self.recent_ids = RecentIds()
         self.queue_changed = asyncio.Event()
         self.queue_progress = asyncio.Condition()
+        self.activation_attempted = asyncio.Event()
         self.restored = asyncio.Event()
         self.uncertain_parts = UncertainParts()
         self.parts_to_check = PartsToCheck()
@@ -113,6 +114,7 @@ class TableState(StoredTable):
         self._puller = puller
         self._optimizer = optimizer
         self.readonly_since = None
+        self.activation_attempted.set()
 
     def become_readonly(self, reason: str) -> None:
         if self.readonly_since is None:
@@ -121,6 +123,7 @@ class TableState(StoredTable):
         self._optimizer = None
         self._puller = None
         self._readonly_reason = reason
+        self.activation_attempted.set()
 
     def writable_session(self) -> ServerSession:
         """The session under which this replica is active.

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import functools
+import inspect
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import replace
 from typing import Any, TypeVar
@@ -36,6 +38,17 @@ def play(story: Callable[[SmallWorld], Awaitable[T]], seed: int = 1) -> T:
         return await story(SmallWorld(tape))
 
     return run_checked(told(), tape)
+
+
+def simulated(test):
+    """Run an async test in virtual time. Its first parameter receives a `SmallWorld`."""
+
+    @functools.wraps(test)
+    def run_test(**parameters):
+        play(lambda small: test(small, **parameters))
+
+    run_test.__signature__ = inspect.Signature(list(inspect.signature(test).parameters.values())[1:])
+    return run_test
 
 
 class _Instant(Delivery):
