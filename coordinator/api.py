@@ -12,6 +12,7 @@ Promises that are easy to overlook:
   applied until the service has expired the session, or may never be.
 * A watch fires at most once, with `WatchOutcome.CHANGED` or, when its session died first, `LOST`.
 * No order is promised between a reply and a watch event.
+* Reads may be stale on an ensemble. They include everything ordered before the session's last write or `sync`.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from typing import NamedTuple, Protocol
 from coordinator.primitives.shielded import shielded
 
 ANY_VERSION = -1
+MAX_REQUEST_BYTES = 0xFFFFF  # the default of ZooKeeper's jute.maxbuffer
 
 
 class Stat(NamedTuple):
@@ -109,6 +111,10 @@ class CoordinatorUnreachable(CoordinationError):
 
 class SessionLost(CoordinationError):
     """The session died with this request pending or before it; whether a write was applied is unknown."""
+
+
+class RequestTooLarge(CoordinationError):
+    """The request was not sent, because the service would close the connection on receiving it."""
 
 
 class RequestRefused(CoordinationError):
@@ -201,6 +207,15 @@ class Session(Protocol):
         """How long the service keeps the session, and its ephemerals, when it hears nothing of the client."""
         ...
 
+    @property
+    def max_request_bytes(self) -> int:
+        """The size of the largest request that the service accepts. A larger one ends the session."""
+        ...
+
+    def encoded_size(self, operation: Operation) -> int:
+        """Return the number of bytes that the operation adds to a multi."""
+        ...
+
     async def wait_dead(self) -> None:
         """Return when the session is dead (closed, disconnected or expired)."""
         ...
@@ -235,6 +250,10 @@ class Session(Protocol):
 
     async def multi(self, operations: Sequence[Operation]) -> list[Result]:
         """All or nothing; one result per operation. Raises MultiFailed."""
+        ...
+
+    async def sync(self, path: str) -> None:
+        """Make later reads include every write that any client completed before this call."""
         ...
 
     async def close(self) -> None:

@@ -36,6 +36,7 @@ from coordinator.core.requests import client_error
 from coordinator.primitives.features import CHECK_NOT_EXISTS, FEATURE_FLAGS_PATH, announces
 from coordinator.primitives.paths import is_valid_new_path, is_valid_path
 from coordinator.primitives.shielded import shielded
+from coordinator.wire.sizes import operation_size
 
 _IMPATIENT_SECONDS = 1.0
 _SILENT = logging.Logger("coordinator.kazoo", logging.CRITICAL + 1)
@@ -55,6 +56,7 @@ class KazooCoordinator:
         session_timeout_seconds: float = 30.0,
         connect_timeout_seconds: float = 10.0,
         proxy: str = "",
+        max_request_bytes: int = api.MAX_REQUEST_BYTES,
     ) -> None:
         """`connect_timeout_seconds` bounds the try of one address. Where an HTTP `proxy` is named, as `host:port`, it
         is asked to connect (CONNECT), and resolves the names."""
@@ -63,6 +65,7 @@ class KazooCoordinator:
         self._session_timeout = session_timeout_seconds
         self._connect_timeout = connect_timeout_seconds
         self._proxy = proxy
+        self._max_request_bytes = max_request_bytes
         self._next_server = 0
 
     async def connect(self) -> KazooSession:
@@ -100,7 +103,7 @@ class KazooCoordinator:
         host, port = server
         refusal = api.CoordinatorUnreachable(f"{host}:{port}: the name does not resolve")
         for address in [_joined(host, port)] if self._proxy else await _resolved(host, port):
-            session = KazooSession(address, self._chroot, self._session_timeout, self._proxy)
+            session = KazooSession(address, self._chroot, self._session_timeout, self._proxy, self._max_request_bytes)
             try:
                 await session.open(patience)
             except api.CoordinatorUnreachable as error:
@@ -117,7 +120,15 @@ class _NoAnswerInTime(api.CoordinatorUnreachable):
 class KazooSession:
     """`coordinator.api.Session` over one KazooClient."""
 
-    def __init__(self, address: str, chroot: str, session_timeout_seconds: float, proxy: str = "") -> None:
+    def __init__(
+        self,
+        address: str,
+        chroot: str,
+        session_timeout_seconds: float,
+        proxy: str = "",
+        max_request_bytes: int = api.MAX_REQUEST_BYTES,
+    ) -> None:
+        self.max_request_bytes = max_request_bytes
         self._address = address
         self._chroot = chroot
         self._timeout_seconds = session_timeout_seconds
@@ -175,6 +186,10 @@ class KazooSession:
     def timeout_seconds(self) -> float:
         """What was asked for: kazoo does not tell what was granted."""
         return self._timeout_seconds
+
+    def encoded_size(self, operation: Operation) -> int:
+        sent, _ = as_sent([operation], self._knows_check_not_exists)
+        return sum(operation_size(each) + len(self._chroot.encode()) for each in sent)
 
     async def wait_dead(self) -> None:
         await shielded(self._dead)
@@ -239,6 +254,9 @@ class KazooSession:
             if not isinstance(operations[origin], api.CheckNotExists):
                 results[origin] = self._own(result) if isinstance(result, str) else result
         return results
+
+    async def sync(self, path: str) -> None:
+        await self._send(path, self._client.sync_async, self._checked(path))
 
     async def close(self) -> None:
         self._die()
@@ -390,6 +408,8 @@ class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
         self, readers: Sequence[Any], writers: Sequence[Any], _others: Sequence[Any], timeout: float | None = None
     ) -> tuple[list[Any], list[Any], list[Any]]:
         """As `select.select`, in one system call: kazoo's own makes and drops an epoll each time."""
+        if not hasattr(select, "poll"):  # some macOS builds of Python
+            return select.select(readers, writers, [], None if timeout is None else max(0.0, timeout))
         poll = select.poll()
         for each in readers:
             poll.register(each, select.POLLIN)

@@ -31,6 +31,7 @@ from coordinator.core.processor import Attached, Peer
 from coordinator.core.requests import CreateFlag, ErrorCode, Event, EventKind, Reply, client_error
 from coordinator.primitives.paths import is_valid_new_path, is_valid_path
 from coordinator.primitives.shielded import shielded
+from coordinator.wire.sizes import operation_size
 
 T = TypeVar("T")
 
@@ -52,7 +53,7 @@ class _Connection:
         self.session_id = 0
         self.timeout_seconds = 0.0
         self.dead: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._service = service
+        self.service = service
         self.client = client
         self._operation_timeout = operation_timeout
         self._delivery = delivery
@@ -73,7 +74,7 @@ class _Connection:
         welcome: asyncio.Future[Attached] = asyncio.get_running_loop().create_future()
 
         def arrive() -> None:
-            attached = self._service.accept(self, timeout_ms)
+            attached = self.service.accept(self, timeout_ms)
             self.session_id = attached.session.session_id
             self.timeout_seconds = attached.session.timeout_ms / 1000
             self._peer = attached.peer
@@ -108,7 +109,7 @@ class _Connection:
             self._wait_for_oldest()
         is_ping = isinstance(requests[0], ask.Ping)
         message = self._message("heartbeat") if is_ping else self._message("request", xid, requests[0])
-        self._to_service.send(message, lambda: self._service.receive(peer, xid, requests))
+        self._to_service.send(message, lambda: self.service.receive(peer, xid, requests))
         return answer
 
     def cut(self, requests: Sequence[ask.Request]) -> list[Sequence[ask.Request]]:
@@ -225,6 +226,13 @@ class LocalSession:
     def timeout_seconds(self) -> float:
         return self._connection.timeout_seconds
 
+    @property
+    def max_request_bytes(self) -> int:
+        return self._connection.service.max_request_bytes
+
+    def encoded_size(self, operation: Operation) -> int:
+        return operation_size(operation)
+
     async def wait_dead(self) -> None:
         await shielded(self._connection.dead)
 
@@ -280,6 +288,9 @@ class LocalSession:
             case ask.MultiResults(results):
                 return [_result(result) for result in results]
         raise AssertionError("a multi is answered with results or a refusal")
+
+    async def sync(self, path: str) -> None:
+        await self._ask(ask.Sync(path), path)
 
     async def close(self) -> None:
         if self.alive:

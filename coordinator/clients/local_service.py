@@ -11,10 +11,13 @@ from collections.abc import Callable, Sequence
 from contextvars import copy_context
 from typing import NamedTuple, Protocol
 
+from coordinator.api import MAX_REQUEST_BYTES
+from coordinator.clients.local_follower import Follower
 from coordinator.core import requests as ask
 from coordinator.core.processor import Attached, Ended, Peer, Processor, Transaction
 from coordinator.core.requests import Event, Reply
 from coordinator.core.watches import Notification
+from coordinator.wire.sizes import write_size
 
 WallClock = Callable[[], float]
 
@@ -42,8 +45,9 @@ class Connection(Protocol):
 class Exchange(NamedTuple):
     """One thing that passed between a client and the service, as the service saw it.
 
-    `what` is `opened`, `expired`, `request`, `reply` or `event`. Requests and replies have an `xid` and, as
-    `message`, the request or the reply; an event has its Event; `opened` has the session's timeout in milliseconds.
+    `what` is `opened`, `expired`, `request`, `reply`, `event`, or `oversized` for a request that ended its
+    connection. Requests and replies have an `xid` and, as `message`, the request or the reply; an event has its
+    Event; `opened` has the session's timeout in milliseconds.
     """
 
     client: str
@@ -96,6 +100,8 @@ class LocalService:
         """`observer` is told of every message that the service receives or sends, `on_transaction` of everything
         that changes the tree, as it happens; neither may raise."""
         self.processor = Processor(round(tick_seconds * 1000))
+        self.max_request_bytes = MAX_REQUEST_BYTES
+        self._followers: dict[str, Follower] = {}
         self._wall_clock = wall_clock
         self._observe = observer
         self._on_transaction = on_transaction
@@ -108,6 +114,13 @@ class LocalService:
         """End a session by force, as if its time were over. A session that is already over stays so."""
         if self.processor.sessions.get(session_id) is not None:
             self._announce(self.processor.end_session(session_id, self._time_ms()))
+
+    def set_follower_lag(self, client: str, seconds: float) -> None:
+        """Serve the client's reads from a follower that lags by `seconds`; 0 ends the lag."""
+        if client not in self._followers:
+            self._followers[client] = Follower(self.processor, self._send_events, self.context)
+        self._followers[client].catch_up()
+        self._followers[client].lag_seconds = seconds
 
     def restart(self) -> None:
         """As after a restart from its journal: every connection is gone, and every session goes on to its timeout."""
@@ -137,19 +150,39 @@ class LocalService:
         connection = self._connections.get(peer.number)
         if connection is None or self.processor.sessions.get(peer.session_id) is None:
             return
+        if write_size(requests[0]) > self.max_request_bytes:
+            self._observe(Exchange(connection.client, peer.session_id, "oversized", first_xid, requests[0]))
+            self._connections.pop(peer.number).send_goodbye()
+            return
         replies = [self._reply(connection, peer, xid, request) for xid, request in enumerate(requests, first_xid)]
         connection.send_replies(first_xid, replies)
 
     def _reply(self, connection: Connection, peer: Peer, xid: int, request: ask.Request) -> Reply:
         self._observe(Exchange(connection.client, peer.session_id, "request", xid, request))
-        step = self.processor.handle(peer, request, self._now_ms(), self._time_ms())
-        if step.transaction is not None:
-            self._on_transaction(step.transaction)
-        self._send_events(step.events)
+        follower = self._followers.get(connection.client)
+        if follower is not None and isinstance(request, ask.GetData | ask.GetChildren | ask.Exists | ask.Ping):
+            step = follower.processor.handle(peer, request, self._now_ms(), self._time_ms())
+        else:
+            step = self.processor.handle(peer, request, self._now_ms(), self._time_ms())
+            self._publish(step.transaction, step.events)
+            if follower is not None:
+                follower.catch_up()
         self._observe(Exchange(connection.client, peer.session_id, "reply", xid, step.reply))
         if step.ends_connection:
             del self._connections[peer.number]
         return step.reply
+
+    def _publish(self, transaction: Transaction | None, notifications: Sequence[Notification]) -> None:
+        if transaction is not None:
+            self._on_transaction(transaction)
+            for follower in self._followers.values():
+                follower.replicate(transaction)
+        for notification in notifications:
+            connection = self._connections.get(notification[0])
+            if connection is not None and connection.client in self._followers:
+                self._followers[connection.client].forward(notification)
+            else:
+                self._send_events([notification])
 
     def _send_events(self, notifications: Sequence[Notification]) -> None:
         for watcher, event in notifications:
@@ -159,11 +192,9 @@ class LocalService:
                 connection.send_event(event)
 
     def _announce(self, ended: Ended) -> None:
-        if ended.transaction is not None:
-            self._on_transaction(ended.transaction)
         connection = None if ended.peer is None else self._connections.pop(ended.peer.number, None)
         self._observe(Exchange("" if connection is None else connection.client, ended.session_id, "expired"))
-        self._send_events(ended.events)
+        self._publish(ended.transaction, ended.events)
         if connection is not None:
             connection.send_goodbye()
 

@@ -27,6 +27,8 @@ from coordinator.api import (
     Watch,
     WatchOutcome,
 )
+from coordinator.wire.sizes import EMPTY_MULTI_BYTES
+from tests.support.coordinators import World
 
 PATIENCE_SECONDS = 20
 
@@ -528,3 +530,20 @@ async def test_a_caller_may_give_up_waiting(session: Session) -> None:
         await asyncio.sleep(0)
         attempt.cancel()
     assert (await session.get("/a"))[0] == b""
+
+
+async def test_a_read_after_sync_sees_the_write_of_another_session(world: World, session: Session) -> None:
+    other = await world.connect()
+    await other.create("/synced")
+    await session.sync("/synced")
+    assert await session.exists("/synced") is not None
+    await other.close()
+
+
+async def test_the_request_size_limit_is_exact(session: Session) -> None:
+    operations = [CheckNotExists("/absent"), Set("/absent", b"")]
+    room = session.max_request_bytes - EMPTY_MULTI_BYTES - sum(map(session.encoded_size, operations))
+    with pytest.raises(MultiFailed):
+        await session.multi([operations[0], Set("/absent", bytes(room))])
+    with pytest.raises(SessionLost):
+        await session.multi([operations[0], Set("/absent", bytes(room + 1))])
