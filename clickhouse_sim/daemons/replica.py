@@ -114,7 +114,10 @@ class _KnownTransfer(FlightTransfer):
 def _environment(options: ReplicaOptions, workers: ThreadWorkers, transfer: FlightTransfer) -> Environment:
     return Environment(
         coordinator=KazooCoordinator(
-            options.zookeeper, session_timeout_seconds=options.session_timeout, proxy=options.proxy
+            options.zookeeper,
+            session_timeout_seconds=options.session_timeout,
+            proxy=options.proxy,
+            max_request_bytes=options.settings.keeper_max_request_size,
         ),
         disk=LocalDisk(options.folder / "data"),
         transfer=transfer,

@@ -74,7 +74,10 @@ class DeduplicationWindow:
     async def forget_outside(self) -> int:
         """Remove the ids that are outside of the window now; how many. Raises CoordinationError if it cannot look."""
         await self._look()
-        await self._ask_about([each.name for each in self._outside()])  # one may have gone, and come anew, meanwhile
+        if outside := self._outside():
+            # Read them again, up to date: an id may have been removed and created again.
+            await self._session.sync(self._directory)
+            await self._ask_about([each.name for each in outside])
         return sum(await asyncio.gather(*(self._forget(each) for each in self._outside())))
 
     def _outside(self) -> list[DeduplicationId]:

@@ -8,11 +8,12 @@ ReplicatedMergeTreeCleanupThread.cpp, `clearOldLogs`, `markLostReplicas`.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from coordinator.api import BadVersion, Check, Delete, MultiFailed, NoNode, Set
 from replica.api.errors import AllReplicasLost, ReplicaStatusChanged
+from replica.keeper.batches import delete_batches
 from replica.keeper.session import ServerSession
 from replica.metadata.settings import MergeTreeSettings
 from replica.protocol.znodes import TableZnodes
@@ -166,17 +167,12 @@ async def _mark_lost(session: ServerSession, table: TableZnodes, host_versions: 
 
 async def _remove(session: ServerSession, table: TableZnodes, victims: list[str], checks: list[Check]) -> int:
     removed = 0
-    for batch in _batches(victims):
+    for batch in delete_batches(session, map(table.log_entry, victims), checks, _VICTIMS_IN_MULTI):
         try:
-            await session.multi([*(Delete(table.log_entry(name)) for name in batch), *checks])
+            await session.multi([*map(Delete, batch), *checks])
         except MultiFailed as failure:
             if isinstance(failure.error, NoNode):
                 break  # another replica is removing them
             raise failure.error from failure
         removed += len(batch)
     return removed
-
-
-def _batches(victims: list[str]) -> Iterator[list[str]]:
-    for start in range(0, len(victims), _VICTIMS_IN_MULTI):
-        yield victims[start : start + _VICTIMS_IN_MULTI]

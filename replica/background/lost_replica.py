@@ -10,8 +10,9 @@ from dataclasses import dataclass
 
 from coordinator.api import BadVersion, Check, Create, Delete, MultiFailed, NoNode, Operation, Set
 from replica.api.errors import AllReplicasLost, ReplicaStatusChanged
+from replica.keeper.batches import batches
 from replica.keeper.entry_znode import read_entry
-from replica.keeper.session import MAX_MULTI_OPS, ServerSession
+from replica.keeper.session import ServerSession
 from replica.protocol.log_entry import PART_PRODUCING_TYPES, EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
@@ -166,9 +167,9 @@ async def _leave_unknown_parts(state: TableState, session: ServerSession, known:
 
 
 async def _in_batches(session: ServerSession, operations: Sequence[Operation]) -> None:
-    for start in range(0, len(operations), MAX_MULTI_OPS):
+    for batch in batches(session, operations, lambda operation: [operation]):
         try:
-            await session.multi_checked(operations[start : start + MAX_MULTI_OPS])
+            await session.multi_checked(batch)
         except MultiFailed as failure:
             raise failure.error from failure
 

@@ -125,6 +125,7 @@ async def _search(state: TableState, session: ServerSession, puller: Puller, nam
     ClickHouse hopes for a merge only when there are pieces at both ends of the part; here any piece is worth waiting
     for, since an empty part in its place would take its rows away.
     """
+    await session.sync(state.znodes.table.root)  # never declare a part lost on stale reads
     has_piece = False
     for replica, parts in await _parts_of_replicas(state, session):
         if any(each.contains(name) for each in parts):

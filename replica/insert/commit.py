@@ -11,7 +11,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from coordinator.api import CoordinationError, Create, Delete, MultiFailed, NodeExists, NoNode, Operation, SessionLost
+from coordinator.api import (
+    CoordinationError,
+    Create,
+    Delete,
+    MultiFailed,
+    NodeExists,
+    NoNode,
+    Operation,
+    RequestTooLarge,
+    SessionLost,
+)
 from replica.api.commands import InsertStatus, PartOutcome
 from replica.api.errors import (
     ClickHouseError,
@@ -70,6 +80,11 @@ class PartCommit(PieceCommit):
                 self.error_code = error_code(problem)
                 if not await self._retries.wait():
                     return await self._not_stored(str(problem))
+            except RequestTooLarge as problem:
+                self.error_code = error_code(problem)
+                return await self._not_stored(
+                    f"{problem}; lower async_insert_max_query_number to commit fewer ids at once"
+                )
             except (ClickHouseError, CoordinationError, OSError) as problem:
                 self.error_code = error_code(problem)
                 return await self._not_stored(str(problem))
@@ -98,6 +113,10 @@ class PartCommit(PieceCommit):
         except MultiFailed as failure:
             self._temporary = await state.store.withdraw(part, piece.image, self._folder_again)
             return await self._refused(session, taken, failure, len(quorum))
+        except RequestTooLarge:
+            self._temporary = await state.store.withdraw(part, piece.image, self._folder_again)
+            await taken.release()
+            raise
         except SessionLost:
             return await self._find_out(part, taken)
         return await self._stored(part, taken)
@@ -193,6 +212,8 @@ class PartCommit(PieceCommit):
         Only an asynchronous insert looks, as in ClickHouse: a block of it has many ids, and conflicts come singly.
         """
         if self.piece.is_async and self._state.recent_ids.known(self._paths(self.piece.hashes)):
+            # A lagging follower may still show the ids of dropped rows, and the block would pass for a duplicate.
+            await session.sync(self._state.znodes.table.root)
             return await self._look(session)
         return {}
 

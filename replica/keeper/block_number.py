@@ -27,7 +27,7 @@ from coordinator.api import (
 from coordinator.primitives.shielded import shielded
 from replica.api.errors import ClickHouseError, TableIsReadOnly, UnexpectedNodeInZooKeeper
 from replica.keeper.session import ServerSession
-from replica.protocol.znodes import ReplicaZnodes
+from replica.protocol.znodes import ReplicaZnodes, TableZnodes
 from replica.runtime.cancellation import to_the_end
 
 log = logging.getLogger(__name__)
@@ -171,6 +171,11 @@ class BlockNumbers:
             if failure.index == 0 and isinstance(failure.error, NoNode):
                 raise TableIsReadOnly(f"Replica {self._replica.name} was dropped: {self._replica.root}") from failure
             raise failure.error from failure
+
+
+def last_lock_path(table: TableZnodes, partition_id: str) -> str:
+    """Return the path of the partition's last possible lock, to size a request before its numbers are allocated."""
+    return f"{table.partition(partition_id)}/block-{LAST_BLOCK_NUMBER}"
 
 
 async def release_all(locks: Iterable[BlockNumberLock]) -> None:

@@ -5,7 +5,11 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `getClearBlocksInPartitionOps`.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
+from coordinator.api import BadVersion, Delete, MultiFailed, NoNode, Operation, Set
 from replica.dedup.hashes import HashKind
+from replica.keeper.batches import delete_batches
 from replica.keeper.session import ServerSession
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import TableZnodes
@@ -25,6 +29,30 @@ async def ids_inside(
             if answer is not None and _points_inside(answer[0], blocks, or_of_no_part):
                 found.append(path)
     return found
+
+
+async def remove_ids_inside(
+    session: ServerSession, table: TableZnodes, blocks: PartName, guards: Sequence[Operation] = ()
+) -> None:
+    """Remove any number of ids that point into the range, in batches that each start with `guards`.
+
+    Several replicas may do this at once, and a client may insert a block again as soon as its id is gone. Each batch
+    therefore increments the version of the id directory, so that a replica with an outdated listing cannot remove the
+    new id. Raises MultiFailed if a guard fails, and CoordinationError.
+    """
+    directory = table.deduplication_directory(HashKind.UNIFIED)
+    while True:
+        _, stat = await session.get(directory)
+        paths = await ids_inside(session, table, blocks)
+        try:
+            for version, batch in enumerate(
+                delete_batches(session, paths, [*guards, Set(directory, b"")]), stat.version
+            ):
+                await session.multi_checked([*guards, Set(directory, b"", version), *map(Delete, batch)])
+            return
+        except MultiFailed as failure:
+            if failure.index < len(guards) or not isinstance(failure.error, BadVersion | NoNode):
+                raise
 
 
 def _points_inside(value: bytes, blocks: PartName, or_of_no_part: bool) -> bool:

@@ -25,6 +25,7 @@ from coordinator.api import (
     NodeExists,
     NoNode,
     Operation,
+    RequestTooLarge,
     Result,
     Session,
     SessionLost,
@@ -32,7 +33,8 @@ from coordinator.api import (
     Stat,
     Watch,
 )
-from replica.telemetry.zookeeper_log import Call, Children, Exists, Failure, Get, Multi, Request, ZooKeeperLog
+from coordinator.wire.sizes import EMPTY_MULTI_BYTES
+from replica.telemetry.zookeeper_log import Call, Children, Exists, Failure, Get, Multi, Request, Sync, ZooKeeperLog
 
 SESSIONS_PATH = "/clickhouse/sessions/zookeeper"
 RECONNECT_SECONDS = 0.5
@@ -41,13 +43,12 @@ _TELL_AGAIN_SECONDS = 8.0
 
 log = logging.getLogger(__name__)
 
-MAX_MULTI_OPS = 100
-
 
 class ServerSession:
     """A live session of this server, with its check, a log of its requests and a count of the round trips made.
 
-    Speaks the `Session` port; `multi_checked` is the addition.
+    Implements the `Session` port and adds `multi_checked`. An oversized write raises RequestTooLarge instead of
+    ending the session that all tables share.
     """
 
     def __init__(self, session: Session, guard_path: str, guard_version: int, log: ZooKeeperLog) -> None:
@@ -68,10 +69,40 @@ class ServerSession:
     def timeout_seconds(self) -> float:
         return self._session.timeout_seconds
 
+    @property
+    def max_request_bytes(self) -> int:
+        return self._session.max_request_bytes
+
+    def encoded_size(self, operation: Operation) -> int:
+        return self._session.encoded_size(operation)
+
+    def spare_bytes(self, operations: Sequence[Operation]) -> int:
+        """Return the room left in a checked multi of these operations; negative if they do not fit."""
+        return self.max_request_bytes - self._size([*operations, self._guard])
+
+    def check_size(self, operations: Sequence[Operation]) -> None:
+        """Raise RequestTooLarge unless a checked multi of these operations fits in one request."""
+        self._refuse_oversized([*operations, self._guard])
+
+    def _size(self, operations: Sequence[Operation]) -> int:
+        return EMPTY_MULTI_BYTES + sum(map(self._session.encoded_size, operations))
+
+    def _refuse_oversized(self, operations: Sequence[Operation]) -> None:
+        if (size := self._size(operations)) > self.max_request_bytes:
+            raise RequestTooLarge(
+                f"a coordinator request of {size:,} bytes was not sent, because the limit is "
+                f"{self.max_request_bytes:,} (keeper_max_request_size)"
+            )
+
+    async def sync(self, path: str) -> None:
+        with self._asking("sync", Sync(path)):
+            await self._session.sync(path)
+
     async def wait_dead(self) -> None:
         await self._session.wait_dead()
 
     async def create(self, path: str, data: bytes = b"", *, ephemeral: bool = False, sequential: bool = False) -> str:
+        self._refuse_oversized([Create(path, data)])
         with self._asking("create", Create(path, data, ephemeral, sequential)) as call:
             call.result = created = await self._session.create(path, data, ephemeral=ephemeral, sequential=sequential)
             return created
@@ -81,6 +112,7 @@ class ServerSession:
             await self._session.delete(path, version)
 
     async def set(self, path: str, data: bytes, version: int = ANY_VERSION) -> Stat:
+        self._refuse_oversized([Set(path, data)])
         with self._asking("set", Set(path, data, version)) as call:
             call.result = stat = await self._session.set(path, data, version)
             return stat
@@ -111,6 +143,7 @@ class ServerSession:
             return names
 
     async def multi(self, operations: Sequence[Operation]) -> list[Result]:
+        self._refuse_oversized(operations)
         with self._asking("multi", Multi(tuple(operations))) as call:
             call.result = results = await self._session.multi(operations)
             return results

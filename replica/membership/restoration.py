@@ -54,6 +54,7 @@ async def check_restorable(state: TableState) -> None:
     if not state.is_readonly:
         raise BadArguments(f"Replica must be readonly to be restored, and {state.znodes.root} is active")
     try:
+        await session.sync(state.znodes.root)
         present = await session.exists(state.znodes.root) is not None
     except CoordinationError as problem:
         raise KeeperException(f"{state.full_name} cannot be restored: {problem}") from problem

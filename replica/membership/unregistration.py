@@ -22,7 +22,8 @@ from coordinator.api import (
     Set,
 )
 from replica.api.errors import BadArguments, TableWasNotDropped
-from replica.keeper.session import MAX_MULTI_OPS, ServerSession
+from replica.keeper.batches import delete_batches
+from replica.keeper.session import ServerSession
 from replica.protocol.znodes import ReplicaZnodes, TableZnodes
 from replica.state.replicated import TableState
 
@@ -53,6 +54,7 @@ async def drop_other_replica(state: TableState, name: str) -> None:
     session, table = state.writable_session(), state.znodes.table
     if name == state.znodes.name:
         raise BadArguments(f"Cannot drop the local replica {name}: use DROP TABLE {state.full_name}")
+    await session.sync(table.root)  # a lagging follower may not show that the replica is active
     names = await session.children(table.replicas)
     if name not in names:
         raise BadArguments(f"{table.root} has no replica {name!r}; its replicas are {', '.join(names)}")
@@ -124,8 +126,8 @@ async def _remove_children(session: ServerSession, path: str) -> None:
     except NoNode:
         return
     paths = [f"{path}/{name}" for name in names]
-    for start in range(0, len(paths), MAX_MULTI_OPS):
-        await _delete_at_once(session, paths[start : start + MAX_MULTI_OPS])
+    for batch in delete_batches(session, paths):
+        await _delete_at_once(session, batch)
 
 
 async def _delete_at_once(session: ServerSession, paths: Sequence[str]) -> None:

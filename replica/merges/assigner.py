@@ -12,7 +12,16 @@ import logging
 from collections.abc import Sequence
 from enum import Enum
 
-from coordinator.api import BadVersion, CoordinationError, Create, MultiFailed, NoNode, SessionLost, Set
+from coordinator.api import (
+    BadVersion,
+    CoordinationError,
+    Create,
+    MultiFailed,
+    NoNode,
+    RequestTooLarge,
+    SessionLost,
+    Set,
+)
 from replica.api.commands import Action
 from replica.api.errors import ClickHouseError, LogicalError
 from replica.keeper.entry_znode import entry_bytes
@@ -106,7 +115,8 @@ class MergeAssigner:
         Raises Aborted while merges or the pulling of the log are stopped, and CoordinationError.
         """
         self._state.blockers.check(Action.MERGES)
-        await self._puller.pull()  # an insert that was acknowledged just now is to count
+        await self._session.sync(self._state.znodes.table.log)  # include inserts just acknowledged on other replicas
+        await self._puller.pull()
         return [await self._assign_one(partition, choose, asked) for partition, choose in choices(self._state, asked)]
 
     async def _assign_one(self, partition_id: str, choose: Choice, asked: Optimize) -> Assigned:
@@ -166,6 +176,12 @@ class MergeAssigner:
         create = Create(
             f"{znodes.table.log}/log-", entry_bytes(entry, self._state.structure.settings), sequential=True
         )
+        # Counted twice, to leave every replica room to copy the entry to its queue.
+        if self._session.spare_bytes([create, create]) < 0:
+            raise RequestTooLarge(
+                f"the log entry for a merge of {len(sources):,} parts is too large for keeper_max_request_size; "
+                "run OPTIMIZE without FINAL first, or lower max_parts_to_merge_at_once"
+            )
         try:
             await self._session.multi_checked([create, Set(znodes.table.log, b"", log_version)])
         except MultiFailed as failure:

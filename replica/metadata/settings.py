@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from typing import Any
 
+from coordinator.api import MAX_REQUEST_BYTES
 from replica.api.errors import BadArguments, UnknownSetting
 from replica.dedup.hashes import DeduplicationVersion
 from replica.protocol.log_entry import NEWEST_FORMAT_VERSION, USUAL_FORMAT_VERSION
@@ -250,6 +251,7 @@ class ServerSettings:
     lock_acquire_timeout: float = 120.0  # seconds that DROP PARTITION waits for a block number of another kind
     replication_wait_for_inactive_replica_timeout: float = 120.0  # seconds, with alter_sync = 2
     receive_timeout: float = 300.0  # seconds that SYSTEM SYNC REPLICA waits
+    keeper_max_request_size: int = MAX_REQUEST_BYTES
 
     @property
     def merges_mutations_at_once(self) -> int:

@@ -10,7 +10,8 @@ import contextlib
 
 from coordinator.api import Delete, MultiFailed, NoNode
 from replica.api.errors import PartIsTemporarilyLocked
-from replica.keeper.session import MAX_MULTI_OPS, ServerSession
+from replica.keeper.batches import delete_batches
+from replica.keeper.session import ServerSession
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
 from replica.state.replicated import TableState, insert_time_operations
@@ -58,8 +59,8 @@ async def unregister_inside(state: TableState, session: ServerSession, drop_rang
     """Remove the znodes of this replica's parts in the range."""
     names = filter(None, map(PartName.try_parse, await session.children(state.znodes.parts)))
     paths = [state.znodes.part(str(name)) for name in names if drop_range.contains(name)]
-    for start in range(0, len(paths), MAX_MULTI_OPS):
-        await _delete(session, paths[start : start + MAX_MULTI_OPS])
+    for batch in delete_batches(session, paths):
+        await _delete(session, batch)
 
 
 async def delete_inside(state: TableState, drop_range: PartName) -> None:

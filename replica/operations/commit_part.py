@@ -116,6 +116,10 @@ async def _register(
         operations = [each for name, header in parts for each in await _registration(state, session, name, header)]
         if not operations:
             return
+        if len(parts) > 1 and session.spare_bytes(operations) < 0:
+            # A REPLACE_RANGE entry fixes the checksums of its parts, so `nobody_has` can be left out. The rest is
+            # smaller than the multi that wrote the entry.
+            operations = [each for each in operations if isinstance(each, Create) and each.data]
         try:
             await session.multi_checked([*not_failed, *operations])
             return

@@ -6,6 +6,7 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `executeDropRange`.
 from __future__ import annotations
 
 from replica.api.errors import LogicalError
+from replica.keeper.dedup_ids import remove_ids_inside
 from replica.keeper.session import ServerSession
 from replica.operations.clear_range import (
     delete_inside,
@@ -14,6 +15,7 @@ from replica.operations.clear_range import (
     remove_covered_entries,
     unregister_inside,
 )
+from replica.protocol.log_entry import EntryType
 from replica.quorum.dropping import end_quorums_inside
 from replica.scheduling.queue import QueuedEntry
 from replica.state.replicated import TableState
@@ -28,6 +30,8 @@ async def drop_range(state: TableState, session: ServerSession, queued: QueuedEn
     dropped = queued.entry.drop_range
     if dropped is None:
         raise LogicalError(f"Log entry {queued.znode_name} has no range to drop")
+    if queued.entry.type is EntryType.DROP_PART:
+        await remove_ids_inside(session, state.znodes.table, dropped)  # those that did not fit in the entry's multi
     await remove_covered_entries(state, session, dropped, queued.entry)
     refuse_undecided_parts(state, dropped)
     if queued.entry.is_detach:

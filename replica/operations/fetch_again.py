@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 
 from coordinator.api import BadVersion, Check, Create, Delete, MultiFailed, NoNode, Operation, Set
+from replica.keeper.batches import commit_deletes_first
 from replica.keeper.session import ServerSession
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
@@ -42,13 +43,15 @@ async def fetch_again(state: TableState, session: ServerSession, name: PartName,
         operations = [
             Create(f"{state.znodes.queue}/queue-", entry.to_text().encode(), sequential=True),
             await _noticed_by_clones(state, session),
-            *(Delete(state.znodes.part(str(each))) for each in registered),
-            *(Delete(path) for path in await _existing(session, state, needless)),
+            Delete(state.znodes.part(str(name))),
         ]
-        if log_version is not None:
-            operations.append(Check(state.znodes.table.log, log_version))
+        guards = [] if log_version is None else [Check(state.znodes.table.log, log_version)]
+        covered = [state.znodes.part(str(each)) for each in registered if each != name]
+        covered += await _existing(session, state, needless)
         try:
-            results = await session.multi_checked(operations)
+            # While the part itself stays registered, a restart finds it missing and comes back here.
+            deletes = await commit_deletes_first(session, covered, [*operations, *guards], guards)
+            results = await session.multi_checked([*operations, *deletes, *guards])
         except MultiFailed as failure:
             if isinstance(failure.error, BadVersion | NoNode):
                 continue  # the log moved on, or an entry was done, or a part cleaned away

@@ -10,6 +10,7 @@ from functools import partial
 from coordinator.api import CoordinationError, NoNode
 from replica.api.commands import Action
 from replica.api.errors import BadArguments, ClickHouseError, NoReplicaHasPart, PartIsTemporarilyLocked
+from replica.keeper.dedup_ids import remove_ids_inside
 from replica.keeper.session import ServerSession
 from replica.operations.commit_part import commit_part
 from replica.operations.not_done import NotDone
@@ -41,6 +42,7 @@ async def get_part(state: TableState, session: ServerSession, queued: QueuedEntr
     assert wanted is not None
     has_quorum = queued.entry.quorum > 0
     if has_quorum and await is_failed(session, state.znodes.table, wanted):
+        await remove_ids_inside(session, state.znodes.table, wanted)  # see `give_up_quorum`
         return False
     source = None
     try:

@@ -23,7 +23,8 @@ from coordinator.api import (
     Set,
 )
 from replica.api.errors import ClickHouseError, NoReplicaHasPart
-from replica.keeper.dedup_ids import ids_inside
+from replica.keeper.batches import can_delete_with
+from replica.keeper.dedup_ids import ids_inside, remove_ids_inside
 from replica.keeper.session import ServerSession
 from replica.operations.commit_part import nobody_has
 from replica.protocol.part_name import PartName
@@ -91,17 +92,25 @@ async def _register(
             return False
         _, replicas_stat = await session.get(table.replicas)
         count, count_stat = await session.get(table.lost_part_count)
-        operations: list[Operation] = [
-            *nobody_has(state, await _replicas(session, table), name),
-            Create(state.znodes.part(str(name)), header.to_bytes()),
+        nowhere = nobody_has(state, await _replicas(session, table), name)
+        unchanged: list[Operation] = [
             CheckNotExists(failed_path(table, name)),
             Check(table.log, log_version),
             Check(table.replicas, replicas_stat.version),
-            Set(table.lost_part_count, str(int(count or b"0") + 1).encode(), count_stat.version),
-            *(Delete(path) for path in await ids_inside(session, table, name)),
         ]
+        operations: list[Operation] = [
+            *nowhere,
+            Create(state.znodes.part(str(name)), header.to_bytes()),
+            *unchanged,
+            Set(table.lost_part_count, str(int(count or b"0") + 1).encode(), count_stat.version),
+        ]
+        ids = await ids_inside(session, table, name)
         try:
-            await session.multi_checked(operations)
+            if not can_delete_with(session, ids, operations):
+                # The ids go first: after a crash the part is still missing, so its check resumes the work.
+                await remove_ids_inside(session, table, name, guards=[*nowhere, *unchanged])
+                ids = []
+            await session.multi_checked([*operations, *map(Delete, ids)])
             return True
         except MultiFailed as failure:
             if isinstance(failure.error, NodeExists):

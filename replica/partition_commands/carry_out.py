@@ -24,6 +24,9 @@ from replica.state.replicated import TableState
 
 async def carry_out(state: TableState, command: PartitionCommand) -> None:
     """Do what the command asks of the table, and wait as it says. Raises ClickHouseError and CoordinationError."""
+    if isinstance(command, DropPartition | DropPart | ForgetPartition):
+        # These decide by what they read, which must include everything acknowledged on other replicas.
+        await state.writable_session().sync(state.znodes.table.root)
     match command:
         case DropPartition():
             await drop_partition(state, command)

@@ -8,9 +8,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from coordinator.api import BadVersion, CoordinationError, Create, Delete, MultiFailed, Operation, SessionLost, Set
-from replica.api.errors import ClickHouseError
-from replica.keeper.block_number import BlockNumberLock, release_all
+from coordinator.api import (
+    BadVersion,
+    CoordinationError,
+    Create,
+    Delete,
+    MultiFailed,
+    Operation,
+    RequestTooLarge,
+    SessionLost,
+    Set,
+)
+from replica.api.errors import ClickHouseError, TooManyParts
+from replica.keeper.block_number import LAST_BLOCK_NUMBER, BlockNumberLock, last_lock_path, release_all
 from replica.keeper.session import ServerSession
 from replica.operations.commit_part import activate_all, publish_all, withdraw_all
 from replica.partition_commands.logged import Logged
@@ -20,6 +30,52 @@ from replica.runtime.cancellation import to_the_end
 from replica.state.replicated import TableState
 from replica.storage.part_store import StoredPart, TemporaryPart
 from replica.telemetry.part_log import PartEventType
+
+
+def check_copy_fits(
+    state: TableState, session: ServerSession, source: TableState, parts: Sequence[StoredPart]
+) -> None:
+    """Raise TooManyParts if the copies may not fit in one multi. Call it before the statement changes anything."""
+    if not parts:
+        return
+    table, partition_id = state.znodes.table, parts[0].name.partition_id
+    longest = PartName.drop_range(partition_id, LAST_BLOCK_NUMBER)
+    unlock = Delete(last_lock_path(table, partition_id))
+    operations: list[Operation] = [unlock]
+    replaced = []
+    for part in parts:
+        name = PartName(partition_id, LAST_BLOCK_NUMBER, LAST_BLOCK_NUMBER, part.name.level)
+        replaced.append(ReplacedPart(part.name, name, part.header.total))
+        operations += [
+            Create(table.attached_from_another_table(partition_id, part.header.total), str(name).encode()),
+            Create(state.znodes.part(str(name)), part.header.to_bytes()),
+            unlock,
+        ]
+    try:
+        session.check_size([*operations, *_logging(state, _entry(state, source, longest, replaced), 0)])
+    except RequestTooLarge as problem:
+        raise TooManyParts(
+            f"Cannot copy the {len(parts):,} parts of partition {partition_id} atomically: {problem}. "
+            f"Nothing was changed. Merge them first with OPTIMIZE TABLE {source.full_name} FINAL"
+        ) from None
+
+
+def _entry(state: TableState, source: TableState, drop_range: PartName, replaced: Sequence[ReplacedPart]) -> LogEntry:
+    return LogEntry(
+        type=EntryType.REPLACE_RANGE,
+        create_time=int(state.now()),
+        source_replica=state.znodes.name,
+        replace_range=ReplaceRange(drop_range, source.database, source.name, tuple(replaced)),
+    )
+
+
+def _logging(state: TableState, entry: LogEntry, alter_partition_version: int) -> list[Operation]:
+    table = state.znodes.table
+    return [
+        Set(table.alter_partition_version, b"", alter_partition_version),
+        Set(table.log, b""),
+        Create(f"{table.log}/log-", entry.to_text().encode(), sequential=True),
+    ]
 
 
 @dataclass(slots=True)
@@ -75,21 +131,14 @@ class CopiedParts:
     async def _commit(
         self, drop_range: PartName, delimiter: BlockNumberLock | None, alter_partition_version: int
     ) -> Logged | None:
-        state, table = self.state, self.state.znodes.table
-        entry = LogEntry(
-            type=EntryType.REPLACE_RANGE,
-            create_time=int(state.now()),
-            source_replica=state.znodes.name,
-            replace_range=ReplaceRange(drop_range, self.source.database, self.source.name, tuple(self._replaced)),
-        )
+        state = self.state
+        entry = _entry(state, self.source, drop_range, self._replaced)
         parts, self.parts = self.parts, []
         published = await publish_all(state, parts)
         operations = [
             *self._registrations(published),
             *([Delete(delimiter.path)] if delimiter is not None else []),
-            Set(table.alter_partition_version, b"", alter_partition_version),
-            Set(table.log, b""),
-            Create(f"{table.log}/log-", entry.to_text().encode(), sequential=True),
+            *_logging(state, entry, alter_partition_version),
         ]
         try:
             results = await self.session.multi_checked(operations)

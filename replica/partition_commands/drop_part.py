@@ -8,7 +8,8 @@ from __future__ import annotations
 from coordinator.api import BadVersion, Check, Create, Delete, MultiFailed, NoNode, Operation, Set
 from replica.api.commands import DropPart
 from replica.api.errors import NoSuchDataPart, PartIsTemporarilyLocked
-from replica.keeper.dedup_ids import ids_inside
+from replica.keeper.batches import can_delete_with
+from replica.keeper.dedup_ids import ids_inside, remove_ids_inside
 from replica.partition_commands.drop_partition import TRIES, too_many_tries
 from replica.partition_commands.logged import Logged, check_alter_sync, wait_until_done
 from replica.protocol.log_entry import EntryType, LogEntry
@@ -52,13 +53,19 @@ async def _write_entry(state: TableState, name: PartName, detach: bool) -> Logge
         is_detach=detach,
     )
     create = Create(f"{table.log}/log-", entry.to_text().encode(), sequential=True)
-    forget: list[Operation] = [Delete(path) for path in await ids_inside(session, table, name, or_of_no_part=True)]
+    logging: list[Operation] = [Check(table.log, log_version), create, Set(table.log, b"")]
+    ids = await ids_inside(session, table, name, or_of_no_part=True)
+    is_atomic = can_delete_with(session, ids, logging)
+    forget = [*map(Delete, ids)] if is_atomic else []
     try:
-        results = await session.multi_checked([*forget, Check(table.log, log_version), create, Set(table.log, b"")])
+        results = await session.multi_checked([*forget, *logging])
     except MultiFailed as failure:
         if isinstance(failure.error, BadVersion | NoNode):
             return None
         raise failure.error from failure
+    if not is_atomic:
+        # After a crash here, the first replica to execute the entry removes the rest before it drops the rows.
+        await remove_ids_inside(session, table, name)
     return Logged.made(entry, results[len(forget) + 1])
 
 

@@ -5,10 +5,13 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `dropAllPartsInPartitions`.
 
 from __future__ import annotations
 
+from functools import partial
+
 from coordinator.api import BadVersion, Create, Delete, MultiFailed, Operation, Set
 from replica.api.commands import DropPartition
 from replica.api.errors import CannotAssignAlter
-from replica.keeper.block_number import BlockNumberLock, release_all
+from replica.keeper.batches import batches
+from replica.keeper.block_number import LAST_BLOCK_NUMBER, BlockNumberLock, last_lock_path, release_all
 from replica.keeper.session import ServerSession
 from replica.partition_commands.logged import Logged, check_alter_sync, wait_until_done
 from replica.partition_commands.meant_partition import meant_partition
@@ -23,17 +26,32 @@ TRIES = 1000
 
 
 async def drop_partition(state: TableState, command: DropPartition) -> None:
-    """Write the entries and wait for them.
+    """Write the entries and wait for them. Partitions that do not fit in one multi are dropped in several.
 
     Raises TableIsReadOnly, CannotAssignAlter, what `clear_range` and `wait_until_done` raise, and CoordinationError.
     """
     check_alter_sync(command.alter_sync)
     meant = meant_partition(state, command.partition, command.partition_id)
+    session, table = state.writable_session(), state.znodes.table
+    partitions = await session.children(table.block_numbers) if meant is None else [meant]
+    versions = [Set(table.alter_partition_version, b""), Set(table.log, b"")]
+    logged: list[Logged] = []
+    for batch in batches(session, partitions, partial(_largest_operations, state), versions, max_items=None):
+        logged += await _log_drops(state, batch, command.detach)
+    await wait_until_done(state, logged, command.alter_sync)
+
+
+def _largest_operations(state: TableState, partition_id: str) -> list[Operation]:
+    """Return an upper bound of what one partition adds to the multi."""
+    entry = _entry(state, PartName.drop_range(partition_id, LAST_BLOCK_NUMBER), detach=True)
+    return [_create(state, entry), Delete(last_lock_path(state.znodes.table, partition_id))]
+
+
+async def _log_drops(state: TableState, partitions: list[str], detach: bool) -> list[Logged]:
     for _ in range(TRIES):
-        entries = await _write_entries(state, state.writable_session(), meant, command.detach)
+        entries = await _write_entries(state, state.writable_session(), partitions, detach)
         if entries is not None:
-            await wait_until_done(state, entries, command.alter_sync)
-            return
+            return entries
     raise too_many_tries(state)
 
 
@@ -44,12 +62,11 @@ def too_many_tries(state: TableState) -> CannotAssignAlter:
 
 
 async def _write_entries(
-    state: TableState, session: ServerSession, meant: str | None, detach: bool
+    state: TableState, session: ServerSession, partitions: list[str], detach: bool
 ) -> list[Logged] | None:
     """What is in the log now; None when another statement was quicker."""
     table = state.znodes.table
     _, alter_stat = await session.get(table.alter_partition_version)
-    partitions = await session.children(table.block_numbers) if meant is None else [meant]
     locks: list[BlockNumberLock] = []
     entries: list[LogEntry] = []
     operations: list[Operation] = []

@@ -9,6 +9,7 @@ from __future__ import annotations
 from coordinator.api import CheckNotExists, Delete, MultiFailed, NodeExists, NoNode, RequestRefused
 from replica.api.commands import ForgetPartition
 from replica.api.errors import CannotForgetPartition
+from replica.keeper.batches import commit_deletes_first
 from replica.keeper.session import ServerSession
 from replica.partition_commands.drop_partition import TRIES, too_many_tries
 from replica.partition_commands.meant_partition import one_partition
@@ -48,14 +49,11 @@ async def _forget(state: TableState, session: ServerSession, partition_id: str) 
             raise CannotForgetPartition(f"Partition {partition_id} is not empty: {reason}")
     # Their names will come again, and nobody has, or waits for, an old one.
     failed = [path for path, part in await failed_parts(session, table) if part.partition_id == partition_id]
+    no_new_entry = CheckNotExists(table.log_entry(f"log-{next_entry:010d}"))
+    forget = Delete(table.partition(partition_id))
     try:
-        await session.multi_checked(
-            [
-                CheckNotExists(table.log_entry(f"log-{next_entry:010d}")),
-                Delete(table.partition(partition_id)),
-                *(Delete(path) for path in failed),
-            ]
-        )
+        deletes = await commit_deletes_first(session, failed, [no_new_entry, forget], [no_new_entry])
+        await session.multi_checked([no_new_entry, forget, *deletes])
     except MultiFailed as failure:
         if failure.index == 0 and isinstance(failure.error, NodeExists):
             return False

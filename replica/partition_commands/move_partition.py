@@ -12,7 +12,7 @@ from replica.api.commands import MovePartition
 from replica.api.errors import BadArguments, CannotAssignAlter, KeeperException
 from replica.keeper.block_number import BlockNumberLock
 from replica.keeper.session import ServerSession
-from replica.partition_commands.copied_parts import CopiedParts
+from replica.partition_commands.copied_parts import CopiedParts, check_copy_fits
 from replica.partition_commands.drop_partition import TRIES, too_many_tries
 from replica.partition_commands.intent import drop_replace_intent
 from replica.partition_commands.logged import Logged, check_alter_sync, wait_until_done
@@ -38,6 +38,7 @@ async def move_partition(state: TableState, command: MovePartition) -> None:
     check_same_structure(state, destination)
     partition_id = one_partition(state, command.partition, command.partition_id)
     session = state.writable_session()
+    check_copy_fits(destination, session, state, active_parts(state, partition_id))
     _, alter_stat = await session.get(state.znodes.table.alter_partition_version)
     async with AsyncExitStack() as ending:
         delimiter = await state.block_numbers.allocate_delimiter(session, partition_id)

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import asyncio
 
-from coordinator.api import Delete, MultiFailed, NoNode, Operation, Watch
+from coordinator.api import Delete, MultiFailed, NoNode, Watch
 from replica.api.errors import TimeoutExceeded
+from replica.keeper.batches import delete_batches
 from replica.keeper.dedup_ids import ids_inside
-from replica.keeper.session import MAX_MULTI_OPS, ServerSession
+from replica.keeper.session import ServerSession
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import TableZnodes, sequence_number
 from replica.state.replicated import TableState
@@ -28,10 +29,9 @@ async def clear_range(state: TableState, session: ServerSession, drop_range: Par
     """
     await cancel_inserts(session, state.znodes.table, drop_range, state.server.settings.lock_acquire_timeout)
     while paths := await ids_inside(session, state.znodes.table, drop_range, or_of_no_part=True):
-        for start in range(0, len(paths), MAX_MULTI_OPS):
-            deletes: list[Operation] = [Delete(path) for path in paths[start : start + MAX_MULTI_OPS]]
+        for batch in delete_batches(session, paths):
             try:
-                await session.multi_checked(deletes)
+                await session.multi_checked([*map(Delete, batch)])
             except MultiFailed as failure:
                 if not isinstance(failure.error, NoNode):
                     raise failure.error from failure

@@ -11,7 +11,7 @@ from contextlib import AsyncExitStack
 from coordinator.api import CoordinationError
 from replica.api.commands import ReplacePartition
 from replica.api.errors import Aborted, TableIsReadOnly
-from replica.partition_commands.copied_parts import CopiedParts
+from replica.partition_commands.copied_parts import CopiedParts, check_copy_fits
 from replica.partition_commands.drop_partition import TRIES, too_many_tries
 from replica.partition_commands.intent import drop_replace_intent
 from replica.partition_commands.logged import Logged, check_alter_sync, wait_until_done
@@ -44,6 +44,7 @@ async def replace_partition(state: TableState, command: ReplacePartition) -> Non
 async def _replace(state: TableState, source: TableState, partition_id: str, replace: bool) -> Logged | None:
     """What is in the log now; None when another statement was quicker."""
     session, table = state.writable_session(), state.znodes.table
+    check_copy_fits(state, session, source, active_parts(source, partition_id))
     _, alter_stat = await session.get(table.alter_partition_version)
     async with AsyncExitStack() as ending:
         delimiter = await state.block_numbers.allocate_delimiter(session, partition_id)

@@ -14,7 +14,8 @@ from __future__ import annotations
 import logging
 
 from coordinator.api import Check, CheckNotExists, Delete, MultiFailed, Operation
-from replica.keeper.dedup_ids import ids_inside
+from replica.keeper.batches import can_delete_with
+from replica.keeper.dedup_ids import ids_inside, remove_ids_inside
 from replica.keeper.session import ServerSession
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
@@ -45,14 +46,18 @@ async def give_up_quorum(state: TableState, session: ServerSession, entry: LogEn
         *await _everybody_without(state, session, part),
         Check(table.log, log_version),
         *pending.failed(),
-        *(Delete(path) for path in await ids_inside(session, table, part)),
     ]
+    ids = await ids_inside(session, table, part)
+    is_atomic = can_delete_with(session, ids, operations)
     try:
-        await session.multi_checked(operations)
+        await session.multi_checked([*operations, *map(Delete, ids)] if is_atomic else operations)
     except MultiFailed as failure:
         log.info("%s: cannot mark the quorum of part %s as failed: %s", state.full_name, part, failure)
         return False
     log.warning("%s: part %s has failed its quorum: no active replica has it", state.full_name, part)
+    if not is_atomic:
+        # Until its id is gone, a retry gets an unknown status. After a crash here, `get_part` removes the rest.
+        await remove_ids_inside(session, table, part)
     return True
 
 

@@ -12,7 +12,16 @@ import contextlib
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
-from coordinator.api import Check, CoordinationError, Create, NoNode, Operation, SessionLost, Watch, WatchOutcome
+from coordinator.api import (
+    Check,
+    CoordinationError,
+    Create,
+    NoNode,
+    Operation,
+    SessionLost,
+    Watch,
+    WatchOutcome,
+)
 from replica.api.commands import InsertOptions
 from replica.api.errors import (
     BadArguments,
@@ -89,6 +98,7 @@ class InsertQuorum:
 
     async def _look(self, session: ServerSession) -> QuorumTerms:
         znodes = self._state.znodes
+        await session.sync(self._table.root)  # a stale replica list would give too small a majority
         names = await session.children(self._table.replicas)
         required = self._required(names)
         dead = await self._not_active(session, [name for name in names if name != znodes.name])

@@ -29,6 +29,7 @@ async def settled_parts(state: TableState) -> Readable:
     table = state.znodes.table
     try:
         session = state.writable_session()
+        await session.sync(table.root)
         last = LastParts.parse((await session.get(table.quorum_last_part))[0])
         await state.puller().pull()
     except (TableIsReadOnly, Aborted) as problem:

@@ -10,11 +10,21 @@ import asyncio
 import logging
 from collections.abc import Iterator
 
-from coordinator.api import CoordinationError, Create, NoNode, Operation, SessionLost, Set, Stat, Watch
+from coordinator.api import (
+    CoordinationError,
+    Create,
+    NoNode,
+    Operation,
+    SessionLost,
+    Set,
+    Stat,
+    Watch,
+)
 from replica.api.commands import Action
 from replica.api.errors import Aborted, CannotParseText, ClickHouseError, LogicalError, UnexpectedNodeInZooKeeper
+from replica.keeper.batches import MAX_MULTI_OPS, batches
 from replica.keeper.entry_znode import read_entry
-from replica.keeper.session import MAX_MULTI_OPS, ServerSession
+from replica.keeper.session import ServerSession
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.znodes import sequence_number
 from replica.runtime.cancellation import to_the_end
@@ -23,6 +33,7 @@ from replica.state.replicated import TableState, insert_time_operations
 log = logging.getLogger(__name__)
 
 RETRY_SECONDS = 1.0
+_COUNTER_DIGITS = 20
 
 
 class LogPuller:
@@ -34,6 +45,9 @@ class LogPuller:
         self._znodes = state.znodes
         self._one_at_a_time = asyncio.Lock()
         self._batch_size = 1
+        znodes = state.znodes
+        counters = (znodes.log_pointer, znodes.min_unprocessed_insert_time, znodes.max_processed_insert_time)
+        self._counters = [Set(path, bytes(_COUNTER_DIGITS)) for path in counters]  # each batch leaves room for these
 
     async def run(self) -> None:
         """Pull whenever the log changes, until the session is lost or the replica's znodes are gone.
@@ -126,13 +140,13 @@ class LogPuller:
                 path = self._znodes.table.log_entry(name)
                 entries.append(read_entry(path, data, stat, self._state.structure.settings))
         finally:
-            if entries:
-                await self._append(entries, [data for data, _ in found[: len(entries)]], names[len(entries) - 1])
+            creates = [Create(f"{self._znodes.queue}/queue-", data, sequential=True) for data, _ in found]
+            for batch in batches(self._session, range(len(entries)), lambda index: [creates[index]], self._counters):
+                await self._append([entries[i] for i in batch], [creates[i] for i in batch], names[batch[-1]])
 
-    async def _append(self, entries: list[LogEntry], texts: list[bytes], last_name: str) -> None:
+    async def _append(self, entries: list[LogEntry], creates: list[Operation], last_name: str) -> None:
         """Put them into the queue, the pointer behind the last one, all in one multi."""
         state = self._state
-        creates: list[Operation] = [Create(f"{self._znodes.queue}/queue-", text, sequential=True) for text in texts]
         operations = [*creates, Set(self._znodes.log_pointer, str(self._number(last_name) + 1).encode())]
         state.queue.expect_inserts(entries)
         operations += insert_time_operations(state)

@@ -25,6 +25,7 @@ async def sync_replica(state: TableState, mode: SyncMode) -> None:
 
     Raises TableIsReadOnly, TimeoutExceeded with what is still waited for, and what the pull raises.
     """
+    await state.writable_session().sync(state.znodes.table.log)
     await state.puller().pull()
     if mode is SyncMode.PULL:
         return

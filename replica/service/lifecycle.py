@@ -8,7 +8,7 @@ import logging
 from collections.abc import Sequence
 from dataclasses import replace
 
-from coordinator.api import CoordinationError
+from coordinator.api import CoordinationError, RequestTooLarge
 from replica.api.commands import (
     AlterSettings,
     CreateTable,
@@ -243,5 +243,5 @@ class TableLifecycle:
                 await table.register()
                 return
             except CoordinationError as problem:
-                if not await retries.wait():
+                if isinstance(problem, RequestTooLarge) or not await retries.wait():
                     raise KeeperException(f"The table could not be registered: {problem}") from problem

@@ -26,7 +26,7 @@ from coordinator.api import (
 )
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
-from replica.telemetry.zookeeper_log import Children, Exists, Failure, Get, Message, MessageType, Multi, Outcome
+from replica.telemetry.zookeeper_log import Children, Exists, Failure, Get, Message, MessageType, Multi, Outcome, Sync
 
 _COLUMNS = Columns.parse("""
     hostname LowCardinality(String)
@@ -41,7 +41,7 @@ _COLUMNS = Columns.parse("""
     duration_microseconds UInt64
     xid Int64
     has_watch UInt8
-    op_num Enum16(Watch, Close, Error, Create, Remove, Exists, Get, Set, List, Check, Multi, CheckNotExists)
+    op_num Enum16(Watch, Close, Error, Create, Remove, Exists, Get, Set, List, Check, Multi, Sync, CheckNotExists)
     path String
     data String
     is_ephemeral UInt8
@@ -121,7 +121,7 @@ def _of(outcome: Outcome, index: int) -> Outcome:
     return result
 
 
-def _request(request: Operation | Get | Exists | Children) -> dict[str, Any]:
+def _request(request: Operation | Get | Exists | Children | Sync) -> dict[str, Any]:
     row: dict[str, Any] = {"path": request.path}
     match request:
         case Create(data=data, ephemeral=ephemeral, sequential=sequential):
@@ -135,6 +135,8 @@ def _request(request: Operation | Get | Exists | Children) -> dict[str, Any]:
             row |= {"op_num": "Check", "version": version}
         case CheckNotExists():
             row |= {"op_num": "CheckNotExists", "version": -1}
+        case Sync():
+            row["op_num"] = "Sync"
         case Get() | Exists() | Children():
             kind = {Get: "Get", Exists: "Exists", Children: "List"}[type(request)]
             row |= {"op_num": kind, "has_watch": int(request.has_watch)}

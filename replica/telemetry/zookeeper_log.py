@@ -39,11 +39,16 @@ class Children:
 
 
 @dataclass(frozen=True, slots=True)
+class Sync:
+    path: str
+
+
+@dataclass(frozen=True, slots=True)
 class Multi:
     operations: tuple[Operation, ...]
 
 
-Request = Operation | Get | Exists | Children | Multi
+Request = Operation | Get | Exists | Children | Sync | Multi
 
 
 @dataclass(frozen=True, slots=True)

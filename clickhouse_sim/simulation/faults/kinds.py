@@ -248,6 +248,18 @@ def _expire_session(scene: Scene, name: str) -> End | None:
     return _over
 
 
+def _lag_follower(scene: Scene, name: str) -> End:
+    seconds = scene.chance.choose("follower lag", (0.1, 3, 20))
+    scene.world.service.set_follower_lag(name, seconds)
+    scene.note(name, f"reads from a follower that lags by {seconds} s", Mark.SLOW)
+
+    def end() -> None:
+        scene.world.service.set_follower_lag(name, 0)
+        scene.note(name, "reads current data again", Mark.HEALED)
+
+    return end
+
+
 def _restart_coordinator(scene: Scene, name: str) -> End:
     scene.note(COORDINATOR, "restarts", Mark.COORDINATOR_RESTART)
     scene.world.service.restart()
@@ -445,6 +457,7 @@ KINDS = (
     FaultKind("clock skew", _skew_clock, 120),
     FaultKind("expired session", _expire_session),
     FaultKind("coordinator restart", _restart_coordinator),
+    FaultKind("lagging follower", _lag_follower, 120),
     FaultKind("lost multi replies", _lose_multi_replies, 180),
     FaultKind("lost multi requests", _lose_multi_requests, 180),
     FaultKind("one lost reply", _lose_one_reply, 60),

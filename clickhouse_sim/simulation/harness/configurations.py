@@ -34,3 +34,7 @@ STEPS_OF_AN_UPGRADE = (
 
 # Of a table that is not replicated, in ids: a block has two. Its log begins a new file at twice as many lines.
 LOCAL_WINDOWS = (4, 8, 16, 100)
+
+# Request size limits that force replicas to split their work, but leave room for the multis that must be atomic.
+FITS_INSERT_BYTES = 2048
+FITS_CREATE_BYTES = 6144

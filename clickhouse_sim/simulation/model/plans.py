@@ -138,7 +138,7 @@ QUORUMS = Plan(
     pause_seconds=10,
     faults=24,
     longest_down_seconds=150,
-    always=("lost writer", "writer that comes back", "crash"),
+    always=("lost writer", "writer that comes back", "crash", "lagging follower"),
     quorums=True,
     reads=60,
 )

@@ -29,6 +29,7 @@ from clickhouse_sim.simulation.properties.quorum_has_holders import QuorumHasHol
 from clickhouse_sim.simulation.properties.quorum_is_told import QuorumIsTold
 from clickhouse_sim.simulation.properties.registered_is_expected import RegisteredIsExpected
 from clickhouse_sim.simulation.properties.registered_keeps_its_files import RegisteredKeepsItsFiles
+from clickhouse_sim.simulation.properties.requests_fit import check_request_fits
 from coordinator.clients.local_service import Exchange
 from coordinator.core.processor import Transaction
 from replica.api.commands import BlockOutcome, InsertOptions
@@ -116,6 +117,7 @@ class FollowedProperties:
         try:
             self._known_blocks.hear(exchange)
             self._asked.hear(exchange)
+            check_request_fits(exchange)
         except PropertyBroken as broken:
             self._keep(broken)
 

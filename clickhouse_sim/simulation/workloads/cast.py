@@ -8,7 +8,12 @@ from dataclasses import replace
 from clickhouse_sim.simulation.faults.destruction import Destruction
 from clickhouse_sim.simulation.harness.client import InsertClient
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
-from clickhouse_sim.simulation.harness.configurations import OLDER, STEPS_OF_AN_UPGRADE
+from clickhouse_sim.simulation.harness.configurations import (
+    FITS_CREATE_BYTES,
+    FITS_INSERT_BYTES,
+    OLDER,
+    STEPS_OF_AN_UPGRADE,
+)
 from clickhouse_sim.simulation.harness.seen_by_views import SeenByViews
 from clickhouse_sim.simulation.harness.views import draw_shape
 from clickhouse_sim.simulation.model.client_history import InsertHistory, PartitionHistory
@@ -23,8 +28,9 @@ from clickhouse_sim.simulation.workloads.operator import (
     optimize_now_and_again,
 )
 from clickhouse_sim.simulation.workloads.partitions import SOURCE_BLOCK, SOURCE_TABLE, change_partitions, fill_source
-from clickhouse_sim.simulation.workloads.reads import read_now_and_again
+from clickhouse_sim.simulation.workloads.reads import read_now_and_again, sync_now_and_again
 from clickhouse_sim.simulation.workloads.view_changes import change_views
+from coordinator.api import MAX_REQUEST_BYTES
 from replica.api.commands import CreateTable
 from replica.metadata.table_structure import TableStructure
 from replica.runtime.environment import Chance
@@ -68,6 +74,9 @@ class Cast:
             for name in REPLICAS:
                 await client.execute(name, source)
             await fill_source(client, REPLICAS[0])
+        creates_later = self._plan.member_changes or self._plan.tree_is_lost
+        limits = (MAX_REQUEST_BYTES, FITS_CREATE_BYTES if creates_later else FITS_INSERT_BYTES)
+        cluster.world.service.max_request_bytes = self._chance.choose("request size limit", limits)
 
     async def act(self, cluster: SimulatedCluster, destruction: Destruction, healed: asyncio.Event) -> None:
         """All at once, until each is through; that may take until the world is `healed`."""
@@ -79,6 +88,7 @@ class Cast:
             for number in range(plan.clients):
                 begin(self._insert(cluster, number))
             begin(read_now_and_again(cluster, chance, plan.reads, self.inserts))
+            begin(sync_now_and_again(cluster, chance, plan.reads // 4))
             begin(optimize_now_and_again(operator, chance, REPLICAS, plan.optimizes, 2 * pause))
             begin(self._change_partitions(cluster))
             begin(members.change(plan.member_changes, 2 * pause))

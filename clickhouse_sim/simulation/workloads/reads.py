@@ -7,8 +7,11 @@ import asyncio
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.model.client_history import InsertHistory
 from clickhouse_sim.simulation.properties.sequential_reads import check_sequential_read
+from clickhouse_sim.simulation.properties.sync_is_current import check_synced, log_end
+from replica.api.commands import SyncMode, SyncReplica
 from replica.api.errors import ClickHouseError
 from replica.runtime.environment import Chance
+from replica.service.server import DEFAULT_DATABASE
 
 
 async def read_now_and_again(cluster: SimulatedCluster, chance: Chance, times: int, history: InsertHistory) -> None:
@@ -22,3 +25,16 @@ async def read_now_and_again(cluster: SimulatedCluster, chance: Chance, times: i
         except ClickHouseError:
             continue
         check_sequential_read(cluster.world, replica, set(keys), due, history)
+
+
+async def sync_now_and_again(cluster: SimulatedCluster, chance: Chance, times: int) -> None:
+    """Run SYSTEM SYNC REPLICA … PULL on random replicas. Raises PropertyBroken if one returns too early."""
+    client, tree = cluster.client("reader"), cluster.world.service.processor.tree
+    for _ in range(times):
+        await asyncio.sleep(chance.choose("pause before a sync", range(1, 200)) / 10)
+        replica, end = chance.choose("replica to sync", cluster.replicas), log_end(tree)
+        try:
+            await client.execute(replica, SyncReplica(DEFAULT_DATABASE, "t", SyncMode.PULL))
+        except ClickHouseError:
+            continue
+        check_synced(tree, replica, end)
