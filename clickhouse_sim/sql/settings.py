@@ -58,6 +58,7 @@ def insert_options(settings: Mapping[str, str]) -> InsertOptions:
     """
     settings = {_SAME.get(name, name): value for name, value in settings.items()}
     kinds = {field.name: type(field.default) for field in fields(InsertOptions) if field.name != "row_source"}
+    kinds["max_partitions_per_insert_block"] = int
     for name in settings:
         if name not in kinds:
             raise UnknownSetting(

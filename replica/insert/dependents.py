@@ -68,7 +68,9 @@ class Dependent:
         steps = tuple(ViewStep(view) for view in self.views)
         return source.passed(steps, self.state.structure.settings.insert_deduplication_version)
 
-    def pieces(self, info: DeduplicationInfo, codec: PartCodec, *, deduplicated: bool) -> list[Piece]:
+    def pieces(
+        self, info: DeduplicationInfo, codec: PartCodec, *, deduplicated: bool, max_partitions: int = 0
+    ) -> list[Piece]:
         """The parts that the block makes here, as `pieces_of`. Raises as `Passage.rows`."""
         derive: Callable[[pa.Table], pa.Table] = partial(complete, schema=self.inserted)
         for passage in self.passages:
@@ -77,7 +79,7 @@ class Dependent:
                 info = info.reanchored(derive(info.block))
                 derive = partial(complete, schema=passage.target_schema)
         recipe = Recipe(self.state.structure, codec, derive, row_by_row=False)
-        return pieces_of(recipe, info, deduplicated=deduplicated)
+        return pieces_of(recipe, info, deduplicated=deduplicated, max_partitions=max_partitions)
 
 
 @dataclass(frozen=True, slots=True)

@@ -110,16 +110,19 @@ class Piece:
         return None
 
 
-def pieces_of(recipe: Recipe, info: DeduplicationInfo, *, deduplicated: bool) -> list[Piece]:
+def pieces_of(recipe: Recipe, info: DeduplicationInfo, *, deduplicated: bool, max_partitions: int = 0) -> list[Piece]:
     """The parts that a block makes, one a partition, in order of first appearance. A pure job for the workers."""
-    return [piece.without_repetitions() for piece in _pieces(recipe, info, deduplicated=deduplicated)]
+    return [
+        piece.without_repetitions()
+        for piece in _pieces(recipe, info, deduplicated=deduplicated, max_partitions=max_partitions)
+    ]
 
 
 def _pieces(
-    recipe: Recipe, info: DeduplicationInfo, *, deduplicated: bool, only: str | None = None
+    recipe: Recipe, info: DeduplicationInfo, *, deduplicated: bool, only: str | None = None, max_partitions: int = 0
 ) -> Iterator[Piece]:
     stored = recipe.derive(info.block)
-    for partition_id, numbers, rows in recipe.structure.partition_key.split_with_numbers(stored):
+    for partition_id, numbers, rows in recipe.structure.partition_key.split_with_numbers(stored, max_partitions):
         if only in (None, partition_id):
             image = recipe.image(rows)
             tokens = _tokens_in(recipe, info, numbers) if deduplicated and len(info.tokens) > 1 else (0,)

@@ -18,6 +18,7 @@ from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken
 from replica.insert.batch_outcomes import shares_of
 from replica.insert.dependents import DIRECT, Dependent, Route
+from replica.insert.partition_limit import partition_limit, with_partition_warning
 from replica.insert.piece import Piece, Recipe, data_files_hash, pieces_of
 from replica.insert.piece_commit import PieceCommit
 from replica.insert.table_kinds import begin_quorum, commit_of
@@ -81,13 +82,20 @@ async def insert_tokens(
     quorum = await begin_quorum(table, options, is_async=is_async)
     environment = table.environment
     job = partial(
-        prepare_block, table.structure, environment.codec, tokens, block, deduplication.enabled, is_async=is_async
+        prepare_block,
+        table.structure,
+        environment.codec,
+        tokens,
+        block,
+        deduplication.enabled,
+        is_async=is_async,
+        max_partitions=partition_limit(options),
     )
     prepared = await environment.workers.run("prepare insert", job)
     if prepared.computations:
         table.server.events.add(ProfileEvent.DUPLICATION_DATA_HASH_COMPUTATIONS, prepared.computations)
     storing = _store(table, prepared.pieces, started, quorum)
-    parts = await table.requests.run_to_its_end(storing)
+    parts = with_partition_warning(await table.requests.run_to_its_end(storing), options)
     outcome = BlockOutcome(source_number, block.num_rows, parts, str(deduplication), prepared.computations)
     if is_async and block.num_rows:
         told = partial(shares_of, prepared.info, table.structure, parts, deduplicated=deduplication.enabled)
@@ -116,13 +124,16 @@ def prepare_block(
     deduplicated: bool,
     *,
     is_async: bool = False,
+    max_partitions: int = 0,
 ) -> PreparedBlock:
     """The parts that the block makes, one a partition, without names. A pure job for the workers."""
     listed = conform(block, structure.schema)
     version = structure.settings.insert_deduplication_version
     info = DeduplicationInfo(listed, structure.schema, tokens, version, is_async=is_async)
     recipe = Recipe.of_table(structure, codec)
-    pieces = pieces_of(recipe, info, deduplicated=deduplicated) if listed.num_rows else []
+    pieces = (
+        pieces_of(recipe, info, deduplicated=deduplicated, max_partitions=max_partitions) if listed.num_rows else []
+    )
     info.source_parts = sorted(data_files_hash(piece.image) for piece in pieces)
     return PreparedBlock(info, tuple(pieces), info.computations)
 
@@ -164,7 +175,13 @@ async def _push(dependent: Dependent, info: DeduplicationInfo, options: InsertOp
     table = dependent.state
     deduplication = table.deduplication(options, is_async=info.is_async).in_view(options)
     started = table.now()
-    job = partial(dependent.pieces, info, table.environment.codec, deduplicated=deduplication.enabled)
+    job = partial(
+        dependent.pieces,
+        info,
+        table.environment.codec,
+        deduplicated=deduplication.enabled,
+        max_partitions=partition_limit(options),
+    )
     try:
         with table.requests.insert():
             quorum = await begin_quorum(table, options, is_async=info.is_async)
@@ -173,7 +190,7 @@ async def _push(dependent: Dependent, info: DeduplicationInfo, options: InsertOp
     except ClickHouseError as problem:
         error = f"{problem.message} ({problem.name})"
         return ViewOutcome(dependent.views, table.full_name, (), str(deduplication), error)
-    return ViewOutcome(dependent.views, table.full_name, parts, str(deduplication))
+    return ViewOutcome(dependent.views, table.full_name, with_partition_warning(parts, options), str(deduplication))
 
 
 # --- storing ---------------------------------------------------------------------------------------------------

@@ -14,6 +14,7 @@ from replica.api.errors import (
     BadArguments,
     CannotInsertNullInOrdinaryColumn,
     CannotParseText,
+    TooManyParts,
     TypeMismatch,
     UnknownElementOfEnum,
     UnknownIdentifier,
@@ -67,20 +68,20 @@ class PartitionKey:
         """
         return [(partition, rows) for partition, _, rows in self.split_with_numbers(block)]
 
-    def split_with_numbers(self, block: pa.Table) -> list[tuple[str, np.ndarray, pa.Table]]:
+    def split_with_numbers(self, block: pa.Table, max_partitions: int = 0) -> list[tuple[str, np.ndarray, pa.Table]]:
         """As `split`, with the numbers that the rows have in the block between each id and its rows."""
-        numbers = self.row_numbers(block)
+        numbers = self.row_numbers(block, max_partitions)
         pieces = _pieces(block, [rows for _, rows in numbers]) if numbers else ()
         return [(partition, of_rows, rows) for (partition, of_rows), rows in zip(numbers, pieces, strict=True)]
 
-    def row_numbers(self, block: pa.Table) -> list[tuple[str, np.ndarray]]:
-        """Which rows `split` gives to which partition, by their numbers in the block."""
+    def row_numbers(self, block: pa.Table, max_partitions: int = 0) -> list[tuple[str, np.ndarray]]:
+        """Return the row numbers of each partition. Raises TooManyParts above a non-zero `max_partitions`."""
         if block.num_rows == 0:
             return []
         if not self.key:
             return [(UNPARTITIONED, np.arange(block.num_rows))]
         columns = [_KeyColumn(expression, block) for expression in self.key.expressions]
-        groups = _groups([column.codes() for column in columns])
+        groups = _groups([column.codes() for column in columns], max_partitions)
         return [(partition_id([column.element(int(rows[0])) for column in columns]), rows) for rows in groups]
 
     def value_of(self, partition_id: str) -> str:
@@ -138,12 +139,17 @@ def _pieces(block: pa.Table, groups: list[np.ndarray]) -> Iterator[pa.Table]:
         begin += len(rows)
 
 
-def _groups(codes: Sequence[np.ndarray]) -> list[np.ndarray]:
+def _groups(codes: Sequence[np.ndarray], max_partitions: int) -> list[np.ndarray]:
     """The row numbers of each group of rows with equal codes, groups in order of first appearance."""
     combined = codes[0]
     for more in codes[1:]:
         combined = _numbered(combined * (int(more.max()) + 1) + more)
     combined = _numbered(combined)
+    if 0 < max_partitions < (count := int(combined.max()) + 1):
+        raise TooManyParts(
+            f"Too many partitions for single INSERT block (more than {max_partitions}): it has {count:,}. "
+            "Use a coarser PARTITION BY, or raise max_partitions_per_insert_block (0 means no limit)"
+        )
     by_group = np.argsort(combined, kind="stable")
     groups = np.split(by_group, np.cumsum(np.bincount(combined))[:-1])
     return sorted(groups, key=lambda rows: int(rows[0]))

@@ -44,7 +44,8 @@ def narrate_deduplication(outcome: BlockOutcome) -> None:
     others = {view.deduplication: view for view in outcome.views if view.deduplication != outcome.deduplication}
     for view in others.values():
         narrate(f"For {_name(view)}, deduplication was {view.deduplication}.")
-    for warning in {part.warning: None for part in outcome.parts if part.warning}:
+    parts = [*outcome.parts, *(part for view in outcome.views for part in view.parts)]
+    for warning in {part.warning: None for part in parts if part.warning}:
         narrate(f"Warning: {warning}.")
 
 

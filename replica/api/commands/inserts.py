@@ -63,6 +63,7 @@ class InsertOptions:
     insert_quorum_timeout: int = 600_000
     select_sequential_consistency: bool = False
     row_source: RowSource = RowSource.DATA
+    max_partitions_per_insert_block: int | None = None  # see replica.insert.partition_limit
 
 
 class InsertStatus(StrEnum):
