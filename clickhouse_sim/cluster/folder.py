@@ -31,6 +31,7 @@ from clickhouse_sim.cluster.settings import ZOOKEEPER as ZOOKEEPER
 from clickhouse_sim.cluster.settings import Backend as Backend
 from clickhouse_sim.cluster.settings import Settings as Settings
 from clickhouse_sim.cluster.settings import decode_settings, encode_settings
+from coordinator.primitives.durability import sync_directory, sync_file
 from replica.storage.versioned_json import NewerFormat
 
 NETWORK = "network"
@@ -207,5 +208,6 @@ def _replace_file(path: Path, data: bytes) -> None:
     with temporary.open("wb") as file:
         file.write(data)
         file.flush()
-        os.fsync(file.fileno())
+        sync_file(file.fileno())
     temporary.replace(path)
+    sync_directory(path.parent)

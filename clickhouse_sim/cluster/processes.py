@@ -98,7 +98,7 @@ def start_of(pid: int) -> str | None:
 def _state_and_start(pid: int) -> tuple[str, str] | None:
     """The letter of the process's state, and when it started, in the system's words."""
     if not _BOOT_ID.exists():
-        return _by_ps(pid)
+        return _without_proc(pid)
     try:
         status = Path(f"/proc/{pid}/stat").read_text()
     except OSError:
@@ -108,12 +108,16 @@ def _state_and_start(pid: int) -> tuple[str, str] | None:
     return fields[0], f"{_BOOT_ID.read_text().strip()} {fields[19]}"
 
 
-def _by_ps(pid: int) -> tuple[str, str] | None:
-    answer = subprocess.run(
-        ["ps", "-o", "stat=,lstart=", "-p", str(pid)], capture_output=True, text=True, check=False
-    )
-    state, _, started = answer.stdout.strip().partition(" ")
-    return (state[:1], started.strip()) if started else None
+def _without_proc(pid: int) -> tuple[str, str] | None:
+    """Ask psutil. On Linux its start times move when the clock is set, so /proc is read directly there."""
+    import psutil
+
+    letters = {psutil.STATUS_STOPPED: "T", psutil.STATUS_ZOMBIE: "Z", psutil.STATUS_DEAD: "X"}
+    try:
+        process = psutil.Process(pid)
+        return letters.get(process.status(), "R"), repr(process.create_time())
+    except psutil.Error:
+        return None
 
 
 def _reap(pid: int) -> None:

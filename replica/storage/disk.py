@@ -19,6 +19,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TypeVar
 
+from coordinator.primitives.durability import sync_directory, sync_file
 from replica.api.errors import BadArguments
 
 T = TypeVar("T")
@@ -27,8 +28,6 @@ _THREADS = 4
 
 # Where new content is written before it takes its name; invisible through the port.
 _SCRATCH = ".writing"
-
-_FOLDER = os.O_RDONLY | os.O_DIRECTORY
 
 
 @lru_cache(maxsize=4096)
@@ -109,7 +108,7 @@ class LocalDisk:
             old, new = self._locate_entry(source), self._locate_entry(target)
             self._rename(old, new)
             if fsync:
-                _fsync(new.parent, _FOLDER)
+                sync_directory(new.parent)
 
         await self._run(rename)
 
@@ -120,10 +119,10 @@ class LocalDisk:
         await self._run(lambda: _remove(self._locate_entry(path)))
 
     async def fsync(self, path: str) -> None:
-        await self._run(lambda: _fsync(self._locate_entry(path), os.O_RDONLY))
+        await self._run(lambda: _fsync(self._locate_entry(path)))
 
     async def fsync_folder(self, path: str) -> None:
-        await self._run(lambda: _fsync(self._locate(path), _FOLDER))
+        await self._run(lambda: sync_directory(self._locate(path)))
 
     async def _run(self, operation: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._threads, operation)
@@ -176,8 +175,8 @@ def _write_folder(place: Path, files: Sequence[tuple[str, bytes]], fsync: bool) 
                 file.write(content)
         if fsync:  # not before all are written: what the first one waits for then serves the others, too
             for path in paths:
-                _fsync(path, os.O_RDONLY)
-            _fsync(place, _FOLDER)
+                _fsync(path)
+            sync_directory(place)
     except OSError:
         shutil.rmtree(place, ignore_errors=True)
         raise
@@ -214,10 +213,10 @@ def _remove(place: Path) -> None:
         place.unlink()
 
 
-def _fsync(place: Path | str, flags: int) -> None:
-    descriptor = os.open(place, flags)
+def _fsync(place: Path | str) -> None:
+    descriptor = os.open(place, os.O_RDONLY)
     try:
-        os.fsync(descriptor)
+        sync_file(descriptor)
     finally:
         os.close(descriptor)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
+import psutil
 import pytest
 from click.testing import CliRunner
 
@@ -49,7 +50,7 @@ def test_a_process_that_ends_too_early_is_told_with_its_last_words(tmp_path: Pat
 def test_a_stopped_process_is_gone(tmp_path: Path) -> None:
     process = Process([sys.executable, "-c", "import time; time.sleep(600)"], tmp_path / "log")
     process.stop()
-    assert not Path(f"/proc/{process.pid}").exists()
+    assert not psutil.pid_exists(process.pid)
     process.stop()
 
 

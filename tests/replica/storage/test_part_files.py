@@ -291,6 +291,7 @@ def synced(monkeypatch: pytest.MonkeyPatch) -> list[str]:
         paths.append(os.readlink(f"/dev/fd/{descriptor}"))
 
     monkeypatch.setattr(os, "fsync", noting)
+    monkeypatch.setattr(os, "fdatasync", noting, raising=False)
     return paths
 
 
