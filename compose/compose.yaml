@@ -12,6 +12,7 @@ x-chsim: &chsim
     args:
       BASE: ${CHSIM_BASE:-python:3.11-slim-bookworm}
       INSTALL: ${CHSIM_INSTALL:-/src}
+  environment: {CHSIM_SECRET: "${CHSIM_SECRET:-}"}
   init: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

@@ -13,8 +13,17 @@ from typing import Any, TypeVar
 import pyarrow as pa
 import pyarrow.flight as flight
 
+from clickhouse_sim.access.secret import secret_from
 from replica.api.commands import BlockOutcome, Command, InsertOptions, from_json, to_json
-from replica.api.errors import ClickHouseError, LogicalError, NetworkError, TypeMismatch, error_from_json
+from replica.api.errors import (
+    ClickHouseError,
+    LimitExceeded,
+    LogicalError,
+    NetworkError,
+    TypeMismatch,
+    error_from_json,
+)
+from replica.transfer.flight_auth import call_options
 from replica.transfer.flight_client import connect
 from replica.transfer.flight_errors import received_as_clickhouse_errors
 
@@ -24,6 +33,7 @@ T = TypeVar("T")
 _PATIENCE_SECONDS = 900.0
 _PATIENCE_AT_CLOSE_SECONDS = 5.0
 _LONGEST_WAIT_SECONDS = 0.25
+MAX_BLOCK_BYTES = 2**31 - 2**24  # a Flight message is below 2 GiB, including padding and metadata
 
 
 class EndpointClient:
@@ -36,6 +46,7 @@ class EndpointClient:
     def __init__(self, address: str, seconds: float = _PATIENCE_SECONDS) -> None:
         self._address = address
         self._seconds = seconds
+        self._secret = secret_from()
         self._client = connect(address)
 
     def __enter__(self) -> EndpointClient:
@@ -83,14 +94,14 @@ class EndpointClient:
         """One INSERT statement, which lasts as long as the `with` block and has any number of blocks."""
         request = {"database": database, "table": table, "options": json.loads(to_json(options or InsertOptions()))}
         descriptor = flight.FlightDescriptor.for_command(json.dumps(request).encode())
-        insert = Insert(self._client, self._address, self._seconds, descriptor, schema)
+        insert = Insert(self._client, self._address, self._seconds, descriptor, schema, self._secret)
         try:
             yield insert
         finally:
             insert.close()
 
     def _bounded(self) -> flight.FlightCallOptions:
-        return flight.FlightCallOptions(timeout=self._seconds)
+        return call_options(self._secret, self._seconds)
 
 
 class Insert:
@@ -107,7 +118,9 @@ class Insert:
         seconds: float,
         descriptor: flight.FlightDescriptor,
         schema: pa.Schema,
+        secret: str | None = None,
     ) -> None:
+        self._options = call_options(secret)
         self._address = address
         self._seconds = seconds
         self._schema = schema
@@ -128,6 +141,11 @@ class Insert:
             raise LogicalError("this insert has ended; begin another one for more blocks")
         if not block.schema.equals(self._schema):
             raise TypeMismatch(f"a block of ({block.schema}) cannot be sent in an insert of ({self._schema})")
+        if block.nbytes > MAX_BLOCK_BYTES:
+            raise LimitExceeded(
+                f"The block was not sent: it has {block.nbytes:,} bytes, and the limit is {MAX_BLOCK_BYTES:,}. "
+                "Insert smaller blocks, for example with --block-rows"
+            )
         self._blocks.put(_as_one_batch(block))
         self._over = True  # until it is answered: whoever gives up waiting has given up the insert
         answer = self._answer()
@@ -156,7 +174,7 @@ class Insert:
     def _carry(self, client: flight.FlightClient, descriptor: flight.FlightDescriptor) -> None:
         try:
             with received_as_clickhouse_errors(self._address):
-                writer, outcomes = client.do_put(descriptor, self._schema)
+                writer, outcomes = client.do_put(descriptor, self._schema, self._options)
                 with writer:  # leaving it raises what the server gave as its reason to end the call, if it did
                     while (block := self._blocks.get()) is not None:
                         writer.write_batch(block)

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from clickhouse_sim.access.secret import SECRET_VARIABLE, secret_from
 from clickhouse_sim.cluster import engine, runtime, zookeeper
 from clickhouse_sim.cluster.container_plan import (
     CLUSTER_LABEL,
@@ -255,13 +256,14 @@ class ContainerRuntime:
         network = self._network()
         volume = self.client.volumes.create(name, labels=labels)
         is_our_image = plan.image is OUR_IMAGE
+        secret = {SECRET_VARIABLE: secret_from() or ""} if is_our_image else {}
         container = self.client.containers.create(
             plan.image.name,
             list(plan.command) or None,
             name=name,
             hostname=member,
             labels=labels,
-            environment=dict(plan.environment),
+            environment={**plan.environment, **secret},
             init=True,
             ports={f"{plan.port}/tcp": (LOOPBACK, None)},
             volumes={volume.name: {"bind": plan.data, "mode": "rw"}},

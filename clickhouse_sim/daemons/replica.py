@@ -9,6 +9,7 @@ import signal
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from clickhouse_sim.access.secret import exposure_warning, secret_from
 from clickhouse_sim.cluster.folder import hold, write_ready
 from clickhouse_sim.daemons.ports import free_port
 from clickhouse_sim.daemons.process_log import log_to_stderr
@@ -64,7 +65,9 @@ async def _serve(options: ReplicaOptions) -> None:
     told_to_stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, told_to_stop.set)
-    host = options.listen[0]
+    host, secret = options.listen[0], secret_from()
+    if warning := exposure_warning(f"Replica {options.name}", host, secret):
+        _log.warning("%s", warning)
     port = free_port(*options.listen)  # other replicas are told it before the endpoint listens on it
     workers, merge_workers = (ThreadWorkers(os.cpu_count() or 1) for _ in range(2))
 
@@ -75,10 +78,11 @@ async def _serve(options: ReplicaOptions) -> None:
         advertised_host=options.interserver_host or host,
         fetches_at_once=2 * options.settings.background_fetches_pool_size,
         proxy=options.proxy,
+        secret=secret,
     )
     environment = replace(_environment(options, workers, transfer), merge_workers=merge_workers)
     server = Server(environment, ServerConfig(options.name, options.shard, tcp_port=port, settings=options.settings))
-    endpoint = Endpoint(server, host, port)
+    endpoint = Endpoint(server, host, port, secret)
     running = asyncio.create_task(server.run())
     started = asyncio.create_task(server.started.wait())
     stopping = asyncio.create_task(told_to_stop.wait())

@@ -275,6 +275,10 @@ class ReplicaIsNotInQuorum(ClickHouseError):
     code, name = 289, "REPLICA_IS_NOT_IN_QUORUM"
 
 
+class LimitExceeded(ClickHouseError):
+    code, name = 290, "LIMIT_EXCEEDED"
+
+
 class TableWasNotDropped(ClickHouseError):
     code, name = 305, "TABLE_WAS_NOT_DROPPED"
 
@@ -349,6 +353,10 @@ class InvalidSettingValue(ClickHouseError):
 
 class ReadonlySetting(ClickHouseError):
     code, name = 472, "READONLY_SETTING"
+
+
+class AuthenticationFailed(ClickHouseError):
+    code, name = 516, "AUTHENTICATION_FAILED"
 
 
 class CannotAssignAlter(ClickHouseError):

@@ -65,9 +65,9 @@ class Server(Protocol):
 class Endpoint(HostedFlightServer):
     """Listens on `host:port` from its construction on; `stop()` ends it."""
 
-    def __init__(self, server: Server, host: str = "127.0.0.1", port: int = 0) -> None:
+    def __init__(self, server: Server, host: str = "127.0.0.1", port: int = 0, secret: str | None = None) -> None:
         self._server = server
-        super().__init__(host, port)
+        super().__init__(host, port, secret)
 
     def do_action(self, context: flight.ServerCallContext, action: flight.Action) -> Iterator[bytes]:
         with sent_as_flight_errors():

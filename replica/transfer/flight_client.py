@@ -12,6 +12,7 @@ import pyarrow.flight as flight
 
 from replica.api.errors import NetworkError
 from replica.runtime.environment import PartFiles, PartRequest
+from replica.transfer.flight_auth import call_options
 from replica.transfer.flight_errors import received_as_clickhouse_errors
 from replica.transfer.part_stream import join
 
@@ -42,7 +43,8 @@ class PartClients:
     A connection costs more than a small part, so one is kept for each address, until a call over it fails.
     """
 
-    def __init__(self, proxy: str) -> None:
+    def __init__(self, proxy: str, secret: str | None = None) -> None:
+        self._secret = secret
         self._proxy = proxy
         self._kept: dict[str, flight.FlightClient] = {}
 
@@ -53,7 +55,7 @@ class PartClients:
         try:
             with received_as_clickhouse_errors(address):
                 reader = client.do_get(
-                    flight.Ticket(json.dumps(ticket).encode()), flight.FlightCallOptions(timeout=seconds)
+                    flight.Ticket(json.dumps(ticket).encode()), call_options(self._secret, seconds)
                 )
                 with _cancelled_unless_finished(reader):
                     return join(_batches(reader, abandoned))

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 import pyarrow as pa
 import pyarrow.flight as flight
 
-from replica.api.errors import ClickHouseError, NetworkError, error_from_json
+from replica.api.errors import AuthenticationFailed, ClickHouseError, NetworkError, error_from_json
 
 # gRPC refuses to carry more than 16 KiB of details and decorations.
 _LARGEST_JSON = 4096
@@ -51,6 +51,10 @@ def _fitting_json(error: ClickHouseError) -> str:
 
 
 def _received(problem: Exception, address: str) -> ClickHouseError:
+    if isinstance(problem, flight.FlightUnauthenticatedError):
+        return AuthenticationFailed(
+            f"The server at {address} requires a secret. Set CHSIM_SECRET to the value that it was started with"
+        )
     details = problem.extra_info if isinstance(problem, flight.FlightError) else b""
     if details:
         return error_from_json(details.decode(errors="replace"))

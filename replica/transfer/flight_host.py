@@ -19,7 +19,13 @@ from typing import Any, TypeVar
 
 import pyarrow.flight as flight
 
-from replica.api.errors import Aborted, BadArguments, ClickHouseError, TimeoutExceeded
+from replica.api.errors import (
+    Aborted,
+    BadArguments,
+    ClickHouseError,
+    TimeoutExceeded,
+)
+from replica.transfer.flight_auth import RequireSecret
 
 T = TypeVar("T")
 
@@ -34,12 +40,14 @@ class HostedFlightServer(flight.FlightServerBase):  # type: ignore[misc]  # pyar
     goes away; `stop` cancels it.
     """
 
-    def __init__(self, host: str, port: int) -> None:
+    def __init__(self, host: str, port: int, secret: str | None = None) -> None:
         self._loop = asyncio.get_running_loop()
         self._under_way: dict[Future[Any], None] = {}
         self._handing_over = threading.Lock()
         self._stopping = False
-        super().__init__(f"grpc://{host}:{port}")
+        super().__init__(
+            f"grpc://{host}:{port}", middleware=None if secret is None else {"secret": RequireSecret(secret)}
+        )
 
     def answer(self, work: Coroutine[Any, Any, T], seconds: float) -> T:
         """For handlers, in Flight's threads: what the work returns, done on the event loop.

@@ -21,9 +21,9 @@ class PartServer(HostedFlightServer):
     """Gives away the parts of one source. The source knows which paths and parts there are; here only the form
     of a request is checked."""
 
-    def __init__(self, host: str, port: int, source: PartSource) -> None:
+    def __init__(self, host: str, port: int, source: PartSource, secret: str | None = None) -> None:
         self._source = source
-        super().__init__(host, port)
+        super().__init__(host, port, secret)
 
     def do_get(self, context: flight.ServerCallContext, ticket: flight.Ticket) -> flight.FlightDataStream:
         with sent_as_flight_errors():

@@ -26,17 +26,19 @@ class FlightTransfer:
         advertised_host: str | None = None,
         fetches_at_once: int = 32,
         proxy: str = "",
+        secret: str | None = None,
     ) -> None:
         self._host = host
         self._port = port
         self._advertised_host = advertised_host or host
-        self._clients = PartClients(proxy)
+        self._clients = PartClients(proxy, secret)
+        self._secret = secret
         self._server: PartServer | None = None
         self._threads = ThreadPoolExecutor(fetches_at_once, thread_name_prefix="fetch")
 
     async def serve(self, source: PartSource) -> str:
         """Raises OSError when the address cannot be listened on."""
-        self._server = PartServer(self._host, self._port, source)
+        self._server = PartServer(self._host, self._port, source, self._secret)
         return f"{self._advertised_host}:{self._server.port}"
 
     async def fetch(self, address: str, request: PartRequest, deadline_seconds: float) -> PartFiles:
