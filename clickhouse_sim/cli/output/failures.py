@@ -26,6 +26,7 @@ class Failure:
 
 def failure_of(problem: Exception) -> Failure | None:
     """What to say of an expected problem; None for one that is a fault of the program."""
+    from clickhouse_sim.access.secret import InvalidSecret
     from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable, UnknownMember
     from clickhouse_sim.ingest.gateway.errors import DedupeConfigError, DedupeError
     from clickhouse_sim.ingest.partition_log.errors import (
@@ -55,7 +56,7 @@ def failure_of(problem: Exception) -> Failure | None:
             return Failure(str(problem), FAILED)
         case BrokerUnreachable() | StorageUnavailable():
             return Failure(str(problem), UNREACHABLE)
-        case BadSetting():
+        case BadSetting() | InvalidSecret():
             return Failure(str(problem), USAGE)
         case PartitionLogError():
             return Failure(str(problem), FAILED)

@@ -181,7 +181,7 @@ def sealed_package(tmp_path: Path) -> Path:
     """A copy of the package where no machine code can be kept beside the source, not even by root."""
     shutil.copytree(ROOT / "replica", tmp_path / "replica", ignore=shutil.ignore_patterns("__pycache__"))
     shutil.copytree(ROOT / "coordinator", tmp_path / "coordinator", ignore=shutil.ignore_patterns("__pycache__"))
-    (tmp_path / "replica" / "dedup" / "__pycache__").write_text("in the way")
+    (tmp_path / "replica" / "hashing" / "__pycache__").write_text("in the way")
     return tmp_path
 
 
