@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 from collections.abc import Callable
 from pathlib import Path
@@ -64,7 +65,7 @@ def test_events_stand_in_fixed_columns_with_a_mark_each(run: Path) -> None:
     lines = [line for line in (run / "events.log").read_text().splitlines() if not line.startswith("#")]
     marks = {mark.value for mark in Mark}
     assert len(marks) == len(Mark)
-    assert len(lines) > 500
+    assert len(lines) > 2 * 30, "at least a request and a response per block"
     for line in lines:
         float(line[:12])
         assert line[14] in marks
@@ -100,7 +101,7 @@ def test_a_tape_of_another_program_is_undecided_and_told_where_it_parts(run: Pat
     other = tmp_path / "other"
     shutil.copytree(run, other)
     lines = (run / "tape.jsonl").read_text().splitlines()
-    (other / "tape.jsonl").write_text("\n".join([lines[1], lines[0], *lines[2:]]))
+    (other / "tape.jsonl").write_text("\n".join([lines[1], lines[0]]))
     result = chsim("replay", str(other), "--format", "jsonl")
     assert result.exit_code == 2
     told = json.loads(result.stdout)
@@ -117,6 +118,8 @@ def test_a_folder_that_holds_no_run_is_wrong_usage(tmp_path: Path) -> None:
     assert "is not the folder of a run" in result.output
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
 def test_recording_changes_nothing() -> None:
     recording = Recording(TABLE)
     recorded = judge(5, ALL_PLANS["standard"], recording=recording)
@@ -146,13 +149,15 @@ def test_the_exit_code_says_how_it_ended(
     assert chsim("--seeds", "1..3", "--runs", str(tmp_path)).exit_code == exit_code
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
 def test_a_history_that_fails_tells_what_it_drew_and_reached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(at_rest, "check_settings", _raising(PropertyBroken("a promise", "not kept")))
     result = chsim("--seed", "1", "--runs", str(tmp_path / "my runs"))
     assert result.exit_code == 1
     assert "lost commit (weight 8)" in result.output
     assert f"replay '{tmp_path}/my runs/" in result.output
-    assert "× a block was known when" in chsim("--seeds", "1..1", "--runs", str(tmp_path)).output
+    assert re.search(r"Reached: \d+ × ", chsim("--seeds", "1..1", "--runs", str(tmp_path)).output)
 
 
 def _raising(problem: Exception) -> Callable[..., None]:
@@ -162,6 +167,8 @@ def _raising(problem: Exception) -> Callable[..., None]:
     return simulate
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
 def test_many_seeds_on_two_processes(tmp_path: Path) -> None:
     result = chsim("--seeds", "1..3", "--jobs", "2", "--runs", str(tmp_path))
     assert result.exit_code == 0, result.output

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -25,17 +26,22 @@ from clickhouse_sim.simulation.ingest.dedupe_scenario import (
     SimulatedLedger,
     simulate_dedupe,
 )
-from clickhouse_sim.simulation.model.errors import DidNotConverge
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.no_unhandled_exception import NAME as PROGRAMMING_ERROR
+from clickhouse_sim.simulation.reports.verdict import judge
+from tests.support.seeds import SEARCH
 
 SEEDS = range(40)
 
 
 @pytest.mark.parametrize("plan", [IN_MEMORY, DURABLE, FULL], ids=["in memory", "durable", "full"])
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
 def test_every_promise_holds_under_faults(plan: DedupePlan) -> None:
     _simulate_all(plan)
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
 def test_the_interesting_things_do_happen() -> None:
     reports = [simulate_dedupe(seed, plan) for plan in (IN_MEMORY, DURABLE, FULL) for seed in SEEDS]
     faults = {kind for report in reports for kind in report.faults}
@@ -44,6 +50,8 @@ def test_the_interesting_things_do_happen() -> None:
         assert any(report.sometimes[state] for report in reports), state
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
 def test_a_crash_between_claim_and_effect_loses_more_with_a_ledger_than_without() -> None:
     """The claim is durable and the effect is not: who needs both or neither needs an outbox around the two."""
     calm = {"events_per_producer": 6, "faults": 14}
@@ -213,7 +221,7 @@ BROKEN = [
     (IN_MEMORY, {"deliver": filters_on_the_bypass}, "on route dedupe_bypass_throttled had"),
     (IN_MEMORY, {"deliver": tells_the_gateway_of_the_bypass}, "dropped|never ordered|but counts"),
     (IN_MEMORY, {"gateway": ForgetsTooEarly}, "within the window"),
-    (IN_MEMORY, {"gateway": NeverCleansUp}, "dropped|still remembers"),
+    (IN_MEMORY, {"gateway": NeverCleansUp}, "dropped|still holds"),
     (IN_MEMORY, {"gateway": CleansUpTooRarely}, "ms after it was accepted"),
     (IN_MEMORY, {"gateway": GrowsYoungerWithRepeats}, "ms after it was accepted"),
     (IN_MEMORY, {"gateway": StopsWhenTheClockIsSetBack}, "ms after it was accepted"),
@@ -237,8 +245,12 @@ BROKEN = [
     ("plan", "broken", "why"), BROKEN, ids=[next(iter(broken.values())).__name__ for _, broken, _ in BROKEN]
 )
 def test_a_broken_one_is_caught(plan: DedupePlan, broken: dict[str, Callable[..., Any]], why: str) -> None:
-    with pytest.raises((PropertyBroken, DidNotConverge), match=why):
-        _simulate_all(replace(plan, **broken))  # type: ignore[arg-type]
+    for seed in SEARCH:
+        verdict = judge(seed, replace(plan, **broken))  # type: ignore[arg-type]
+        assert verdict.property != PROGRAMMING_ERROR, verdict.message
+        if verdict.property and re.search(why, verdict.message):
+            return
+    pytest.fail("not detected")
 
 
 def _simulate_all(plan: DedupePlan) -> None:

@@ -23,19 +23,23 @@ from clickhouse_sim.simulation.ingest.partition_log_scenario import (
     PartitionLogPlan,
     simulate_partition_log,
 )
-from clickhouse_sim.simulation.model.errors import DidNotConverge
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.no_unhandled_exception import NAME as PROGRAMMING_ERROR
+from clickhouse_sim.simulation.reports.verdict import judge
 
 SEEDS = range(25)
 PLANS = {"standard": STANDARD, "without cache": WITHOUT_CACHE, "crowded": CROWDED}
 
 
 @pytest.mark.parametrize("plan", PLANS.values(), ids=PLANS)
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
 def test_every_promise_holds_under_faults(plan: PartitionLogPlan) -> None:
     for seed in SEEDS:
         simulate_partition_log(seed, plan)
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
 def test_the_interesting_things_do_happen() -> None:
     reports = [simulate_partition_log(seed) for seed in SEEDS]
     assert {kind for report in reports for kind in report.faults} == {
@@ -51,6 +55,8 @@ def test_the_interesting_things_do_happen() -> None:
         assert any(report.sometimes[state] for report in reports), state
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
 def test_the_cache_changes_nothing_but_how_much_is_probed() -> None:
     for seed in SEEDS[:8]:
         runs = [simulate_partition_log(seed, plan) for plan in PLANS.values()]
@@ -69,16 +75,15 @@ def test_equal_seeds_give_equal_runs() -> None:
 RESTLESS = replace(STANDARD, faults=40)
 
 
-def caught(plan: PartitionLogPlan = RESTLESS, seeds: Sequence[int] = range(120)) -> str:
-    """The property that the first seed to find something names."""
-    for seed in seeds:
-        try:
-            simulate_partition_log(seed, plan)
-        except PropertyBroken as broken:
-            return broken.property
-        except DidNotConverge:
-            return "converges"
-    return "nothing"
+def assert_detected(invariant: str, plan: PartitionLogPlan = RESTLESS) -> None:
+    found = set()
+    for seed in range(1, 2001):  # some of these bugs need dozens of seeds
+        verdict = judge(seed, plan)
+        assert verdict.property != PROGRAMMING_ERROR, verdict.message
+        if verdict.property == invariant:
+            return
+        found.add(verdict.property or verdict.ending)
+    pytest.fail(f"expected {invariant!r}, found only {found}")
 
 
 class DecidesInTheCache(JudgedLog):
@@ -178,16 +183,16 @@ def storage_of(broken: type[WatchedTransaction]) -> PartitionLogPlan:
         (storage_of(PicksTheLatest), properties.EXACT),
         (storage_of(ForgetsTheWindow), properties.EXACT),
         (storage_of(WritesNoSidecarRow), properties.EXACT),
-        (storage_of(SkipsAnOffset), None),
+        (storage_of(SkipsAnOffset), properties.DENSE),
         (storage_of(PurgesTheSidecarTooEarly), properties.RETAINED),
         (storage_of(DeletesTooEarly), properties.RETAINED),
     ],
     ids=lambda case: (case.log.__name__ + case.storage.transactions.__name__) if hasattr(case, "log") else "",
 )
-def test_broken_logs_and_databases_are_caught(plan: PartitionLogPlan, property: str | None) -> None:
-    found = caught(plan)
-    assert found != "nothing"
-    assert property in (None, found)
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
+def test_broken_logs_and_databases_are_caught(plan: PartitionLogPlan, property: str) -> None:
+    assert_detected(property, plan)
 
 
 # --- broken parts, each in place of the real one ------------------------------------------------------------------
@@ -270,17 +275,17 @@ def forgets_leases(monkeypatch: pytest.MonkeyPatch) -> None:
         (expires_too_early, properties.EXACT),
         (trusts_a_vouch_for_another_window, properties.EXACT),
         (lets_time_go_back, properties.EXACT),
-        (lets_followers_lead, None),
+        (lets_followers_lead, properties.EXACT),
         (fuses_nothing_in_a_flush, properties.EXACT),
         (invents_an_original, properties.ORIGINAL),
         (acknowledges_all_before, properties.AGAIN),
-        (forgets_acknowledgements, None),
+        (forgets_acknowledgements, properties.ACKED),
         (forgets_leases, properties.LEASED),
     ],
     ids=lambda case: getattr(case, "__name__", ""),
 )
-def test_broken_parts_are_caught(monkeypatch: pytest.MonkeyPatch, breaks: Break, property: str | None) -> None:
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
+def test_broken_parts_are_caught(monkeypatch: pytest.MonkeyPatch, breaks: Break, property: str) -> None:
     breaks(monkeypatch)
-    found = caught()
-    assert found != "nothing"
-    assert property in (None, found)
+    assert_detected(property)

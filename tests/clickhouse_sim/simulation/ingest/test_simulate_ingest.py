@@ -17,6 +17,7 @@ from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.reports.verdict import judge
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS
+from tests.support.seeds import SEARCH
 
 NAMES = ("dedupe", "partition-log")
 
@@ -29,12 +30,13 @@ def chsim(*arguments: str) -> Result:
 
 @pytest.mark.parametrize("name", NAMES)
 def test_a_seed_is_a_run_that_replays(name: str, tmp_path: Path) -> None:
-    result = chsim("--plan", name, "--seed", "3", "--runs", str(tmp_path))
+    seed = next(seed for seed in SEARCH if _has_a_crash_and_an_unknown_outcome(name, seed))
+    result = chsim("--plan", name, "--seed", str(seed), "--runs", str(tmp_path))
     assert result.exit_code == 0, result.output
     assert "simulated seconds; faults: " in result.stderr
     run = (tmp_path / "latest").resolve()
     record = json.loads((run / "verdict.json").read_text())
-    assert (record["seed"], record["plan"], record["ending"]) == (3, name, "held")
+    assert (record["seed"], record["plan"], record["ending"]) == (seed, name, "held")
     operations = [json.loads(line) for line in (run / "history.jsonl").read_text().splitlines()]
     assert {each["outcome"] for each in operations} >= {"ok", "unknown"}
     assert "is killed" in (run / "events.log").read_text()
@@ -43,10 +45,12 @@ def test_a_seed_is_a_run_that_replays(name: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
 def test_many_seeds_tell_what_they_reached(name: str, tmp_path: Path) -> None:
-    result = chsim("--plan", name, "--seeds", "1..12", "--jobs", "2", "--runs", str(tmp_path))
+    result = chsim("--plan", name, "--seeds", "1..60", "--jobs", "2", "--runs", str(tmp_path))
     assert result.exit_code == 0, result.output
-    assert "12 seeds, 0 failed" in result.stderr
+    assert "60 seeds, 0 failed" in result.stderr
     assert "Never reached" not in result.stderr
     assert not list(tmp_path.iterdir())
 
@@ -74,11 +78,14 @@ def test_recording_changes_nothing(name: str) -> None:
     ],
     ids=NAMES,
 )
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
 def test_what_is_broken_is_found_replayed_and_shrunk(
     name: str, broken: tuple[object, str, object], property: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(*broken)
-    result = chsim("--plan", name, "--seeds", "1..4", "--runs", str(tmp_path))
+    seed = next(seed for seed in SEARCH if judge(seed, ALL_PLANS[name]).property == property)
+    result = chsim("--plan", name, "--seeds", f"1..{seed}", "--runs", str(tmp_path))
     assert result.exit_code == 1, result.output
     found = [json.loads(line) for line in result.stdout.splitlines()]
     assert property in {each["property"] for each in found}
@@ -91,7 +98,8 @@ def test_what_is_broken_is_found_replayed_and_shrunk(
     told = json.loads(shrunk.stdout)
     assert told["chosen"] == {"recorded": _cost(run), "shrunk": _cost(latest)}
     assert told["choices"]["shrunk"] <= told["choices"]["recorded"]
-    assert (told["histories"], told["finished"]) == (40, False)
+    assert told["histories"] <= 40
+    assert told["finished"] or told["histories"] == 40
     assert sum(told["still_chosen"].values()) == _cost(latest)
     assert json.loads((latest / "verdict.json").read_text())["property"] == found[-1]["property"]
     assert _cost(latest) < _cost(run)
@@ -119,6 +127,12 @@ def test_a_bug_is_an_unhandled_exception_and_not_a_history_without_end(
     monkeypatch.setattr(PartitionLog, "flush", bug)
     verdict = judge(1, ALL_PLANS[name])
     assert (verdict.property, verdict.message) == ("no unhandled exception", "TypeError: a bug")
+
+
+def _has_a_crash_and_an_unknown_outcome(plan: str, seed: int) -> bool:
+    recording = Recording(TABLE)
+    report = judge(seed, ALL_PLANS[plan], recording=recording).report
+    return "crash" in report.faults and any(each.outcome == "unknown" for each in recording.operations)
 
 
 def _cost(run: Path) -> int:

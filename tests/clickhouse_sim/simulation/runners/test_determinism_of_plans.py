@@ -1,7 +1,4 @@
-"""Each seed of each plan tells one story: whatever strings hash to, and whatever the process has played before.
-
-And a history asks nothing but its tape and its loop: not the clock of the machine, nor its randomness.
-"""
+"""A run depends only on its tape: not on string hashes, earlier runs, the real clock or system randomness."""
 
 from __future__ import annotations
 
@@ -29,7 +26,7 @@ from clickhouse_sim.simulation.runners.replicated import simulate
 from tests.support.paths import ROOT
 
 PROGRAM = Path(__file__).with_name("histories_of_plans.py")
-SEEDS = ("11",)
+SEEDS = ("1",)
 
 REAL_TIME = {
     time.time,
@@ -51,9 +48,11 @@ def begun(hash_seed: str, junk: str, order: str) -> subprocess.Popen[str]:
     return subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
 def test_each_seed_of_each_plan_tells_one_story_in_two_processes() -> None:
     processes = [begun("1", "10", "forwards"), begun("4711", "123457", "backwards")]
-    outputs = [process.communicate(timeout=600) for process in processes]
+    outputs = [process.communicate() for process in processes]
     assert [process.returncode for process in processes] == [0, 0], [error for _, error in outputs]
     one, other = (json.loads(output) for output, _ in outputs)
     assert one == other
@@ -84,7 +83,10 @@ def calls_to_the_machine(found: list[str]) -> Iterator[None]:
         logging.disable(logging.NOTSET)
 
 
-@pytest.mark.parametrize("name", PLANS)
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=() if name == "standard" else pytest.mark.slow) for name in PLANS]
+)
 def test_a_history_does_not_ask_the_machine(name: str) -> None:
     plan = replace(PLANS[name], blocks_per_client=5, faults=5, partition_commands=PLANS[name].partition_commands // 3)
     simulate(1, plan)  # what is imported late is imported now

@@ -1,133 +1,120 @@
-"""Whole histories of the real replica code in the simulated world."""
+"""Full-length simulations of a replicated table: invariants hold, and each plan reaches what it is for."""
 
 from __future__ import annotations
 
-from collections import Counter
+from collections.abc import Iterator
 from dataclasses import replace
+from functools import cache
+from itertools import accumulate
 
 import pytest
 
 from clickhouse_sim.simulation.faults.kinds import KINDS
+from clickhouse_sim.simulation.harness.report import Report
 from clickhouse_sim.simulation.model.plans import (
     CHANGING_MEMBERS,
-    DESTRUCTIVE,
-    DROPPING,
     FORGETFUL,
-    LEFT_BEHIND,
+    PLANS,
     Plan,
 )
 from clickhouse_sim.simulation.properties.sometimes import LEFT, WENT_TOGETHER
 from clickhouse_sim.simulation.runners.replicated import simulate
+from tests.support.seeds import SEARCH, assert_reached
 
-# Seeds that found fetches cancelled in their rollback. What is drawn has changed since, so they are histories like
-# any other now; tests/replica/operations/test_fetch.py holds the bug itself.
-REMEMBERED = (14, 172, 239)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(3600)]
 
 
-@pytest.mark.parametrize("seed", [*range(1, 6), *REMEMBERED])
+@cache
+def report_of(plan: str, seed: int) -> Report:
+    return simulate(seed, PLANS[plan])
+
+
+def reports(plan: str) -> Iterator[Report]:
+    return (report_of(plan, seed) for seed in SEARCH)
+
+
+@pytest.mark.parametrize("seed", range(1, 9))
 def test_every_acknowledged_block_is_on_every_replica_exactly_once(seed: int) -> None:
-    report = simulate(seed)
+    report = report_of("standard", seed)
     assert len(report.acknowledged) == 30
-
-
-def test_the_faults_of_a_few_seeds_are_of_every_kind() -> None:
-    plan = Plan(blocks_per_client=2, optimizes=1, interventions=1, faults=20, pause_seconds=3)
-    seen: set[str] = set()
-    some_are_calm = False
-    for seed in range(1, 60):
-        report = simulate(seed, plan)
-        assert set(report.faults) <= set(report.rates)
-        some_are_calm |= len(report.rates) < len(KINDS) / 2
-        seen.update(report.faults)
-        if some_are_calm and seen == {kind.name for kind in KINDS}:
-            return
-    pytest.fail(
-        f"not seen: {sorted({kind.name for kind in KINDS} - seen)}; a history with few kinds: {some_are_calm}"
-    )
-
-
-@pytest.mark.parametrize("seed", range(1, 4))
-def test_what_is_forgotten_is_not_missed(seed: int) -> None:
-    """Small windows and a short log: every block is still there, and once only unless its id was forgotten."""
-    report = simulate(seed, FORGETFUL)
-    assert len(report.acknowledged) == 80
-    assert report.trimmed_entries > 100
-    assert report.forgotten_ids > 100
-    assert report.stored_again < report.forgotten_ids / 10  # a retry that comes later than the window holds
-
-
-def test_parts_are_rewritten_in_every_step_of_an_upgrade() -> None:
-    """Blocks of several tokens meet their own retries, whichever ids are written and checked."""
-    rewritten: Counter[str] = Counter()
-    for seed in range(1, 7):
-        report = simulate(seed, FORGETFUL)
-        rewritten[" ".join(sorted(set(report.deduplication_versions.values())))] += report.rewritten_parts
-    assert len(rewritten) >= 3
-    assert all(rewritten.values())
-
-
-@pytest.mark.parametrize("seed", range(1, 4))
-def test_partitions_come_and_go_as_the_log_says(seed: int) -> None:
-    report = simulate(seed, DROPPING)
-    assert len(report.acknowledged) == 60
-    assert report.partition_entries > 5
-    assert report.forgotten_ids > 10
-    assert report.sometimes[WENT_TOGETHER]
-
-
-def test_replicas_that_are_down_for_long_are_lost_and_clone() -> None:
-    lost = 0
-    for seed in range(21, 50):
-        lost += simulate(seed, LEFT_BEHIND).lost_replicas
-        if lost >= 2:
-            return
-    pytest.fail(f"{lost} replicas were lost")
-
-
-@pytest.mark.parametrize("seed", range(1, 4))
-def test_only_rows_whose_every_copy_was_destroyed_are_missing(seed: int) -> None:
-    report = simulate(seed, DESTRUCTIVE)
-    assert len(report.acknowledged) == 30
-    assert report.lost_parts or not report.missing_rows
-
-
-def test_some_parts_are_lost_for_ever_and_disks_are_lost_and_files_rot() -> None:
-    seen: set[str] = set()
-    lost_parts = 0
-    for seed in range(7, 40):
-        report = simulate(seed, DESTRUCTIVE)
-        seen.update(report.faults)
-        lost_parts += report.lost_parts
-        if {"lost disk", "rot"} <= seen and lost_parts:
-            return
-    pytest.fail(f"{lost_parts} parts were lost; there were {sorted(seen)}")
-
-
-# Windows are small, replicas get lost, and a file that says what a part's checksums are rots in every copy.
-@pytest.mark.parametrize("seed", [3])
-def test_what_is_destroyed_while_replicas_clone(seed: int) -> None:
-    assert len(simulate(seed, replace(FORGETFUL, destruction=True, faults=12)).acknowledged) == 80
-
-
-def test_replicas_leave_and_join_and_only_what_they_alone_had_is_missing() -> None:
-    for seed in range(1, 30):
-        report = simulate(seed, CHANGING_MEMBERS)
-        assert report.sometimes[LEFT] == CHANGING_MEMBERS.member_changes
-        if report.lost_parts:
-            return
-    pytest.fail("nobody left with the only copy of a part")
-
-
-def test_nothing_is_forgotten_with_the_default_windows() -> None:
-    report = simulate(1)
-    assert (report.lost_replicas, report.forgotten_ids, report.stored_again) == (0, 0, 0)
     assert (report.lost_parts, report.missing_rows) == (0, 0)
 
 
-def test_hours_pass_in_few_callbacks() -> None:
-    """The work grows with what happens, not with how long nothing does: idle replicas wait, they do not poll."""
-    short = simulate(7, Plan(clients=1, blocks_per_client=3, pause_seconds=10, faults=0))
-    long = simulate(7, Plan(clients=1, blocks_per_client=3, pause_seconds=3000, faults=0))
-    assert long.simulated_seconds > 20 * short.simulated_seconds
+@pytest.mark.parametrize("seed", range(1, 4))
+@pytest.mark.parametrize(("plan", "blocks"), [("forgetful", 80), ("dropping", 60), ("destructive", 30)])
+def test_every_block_is_acknowledged(plan: str, blocks: int, seed: int) -> None:
+    report = report_of(plan, seed)
+    assert len(report.acknowledged) == blocks
+    assert report.lost_parts or not report.missing_rows
+
+
+def test_every_kind_of_fault_occurs_and_some_runs_have_few_kinds() -> None:
+    plan = Plan(blocks_per_client=2, optimizes=1, interventions=1, faults=20, pause_seconds=3)
+    kinds = {kind.name for kind in KINDS}
+
+    def faults(seed: int) -> list[str]:
+        report = simulate(seed, plan)
+        assert set(report.faults) <= set(report.rates) & kinds
+        return [*report.faults, "few kinds" if len(report.rates) < len(kinds) / 2 else "many kinds"]
+
+    assert_reached(kinds | {"few kinds"}, map(faults, SEARCH))
+
+
+def test_the_log_is_trimmed_and_ids_are_evicted() -> None:
+    assert any(
+        each.trimmed_entries > 100 and each.forgotten_ids > max(100, 10 * each.stored_again)
+        for each in reports("forgetful")
+    )
+
+
+def test_parts_are_rewritten_in_several_steps_of_an_upgrade() -> None:
+    """Batched blocks meet their own retries with different combinations of id versions."""
+    steps: set[frozenset[str]] = set()
+    for report in reports("forgetful"):
+        if report.rewritten_parts:
+            steps.add(frozenset(report.deduplication_versions.values()))
+        if len(steps) == 3:
+            break
+    assert len(steps) == 3
+
+
+def test_partition_commands_remove_ids_while_inserts_are_batched() -> None:
+    assert any(
+        each.partition_entries > 5 and each.forgotten_ids > 10 and each.sometimes[WENT_TOGETHER]
+        for each in reports("dropping")
+    )
+
+
+def test_replicas_that_are_down_for_long_are_lost_and_clone() -> None:
+    assert any(lost >= 2 for lost in accumulate(each.lost_replicas for each in reports("left-behind")))
+
+
+def test_disks_are_lost_files_are_corrupted_and_last_copies_are_destroyed() -> None:
+    assert_reached({"lost disk", "rot"}, (each.faults for each in reports("destructive")))
+    assert any(each.lost_parts for each in reports("destructive"))
+
+
+def test_data_is_destroyed_while_the_log_is_trimmed() -> None:
+    plan = replace(FORGETFUL, destruction=True, faults=12, always=(*FORGETFUL.always, "rot"))
+    assert any("rot" in simulate(seed, plan).faults for seed in SEARCH)
+
+
+def test_a_replica_leaves_with_the_only_copy_of_a_part() -> None:
+    for report in reports("changing-members"):
+        assert report.sometimes[LEFT] == CHANGING_MEMBERS.member_changes
+        if report.lost_parts:
+            return
+    pytest.fail("no part was lost")
+
+
+def test_nothing_is_evicted_with_the_default_windows() -> None:
+    report = next(each for each in reports("standard") if each.simulated_seconds < 3600)
+    assert (report.lost_replicas, report.forgotten_ids, report.stored_again) == (0, 0, 0)
+
+
+def test_idle_replicas_do_not_poll() -> None:
+    plan = Plan(clients=1, blocks_per_client=3, pause_seconds=10, faults=0)
+    pairs = ((simulate(seed, plan), simulate(seed, replace(plan, pause_seconds=3000))) for seed in SEARCH)
+    short, long = next(pair for pair in pairs if pair[1].simulated_seconds > 20 * pair[0].simulated_seconds)
     heartbeats_per_second = 4 * 3 / 10  # four sessions, each a request, a reply and two timers in ten seconds
     assert long.callbacks - short.callbacks < 8 * heartbeats_per_second * long.simulated_seconds

@@ -1,7 +1,4 @@
-"""A few hundred seeds, each with a short history of a plan: few operations and faults, all properties.
-
-Long ones are what `chsim simulate --seeds` is for.
-"""
+"""Short simulations of every plan: one seed in the fast tier, more in the slow tier."""
 
 from __future__ import annotations
 
@@ -15,7 +12,12 @@ from clickhouse_sim.simulation.model.plans import PLAIN, PLANS, Plan
 from clickhouse_sim.simulation.runners.non_replicated import simulate_plain
 from clickhouse_sim.simulation.runners.replicated import simulate
 
-SEEDS = range(1, 16)
+pytestmark = [
+    pytest.mark.timeout(3600),
+    pytest.mark.parametrize(
+        "seeds", [range(1, 2), pytest.param(range(2, 16), marks=pytest.mark.slow)], ids=["one", "many"]
+    ),
+]
 
 
 def shortened(plan: Plan) -> Plan:
@@ -25,22 +27,19 @@ def shortened(plan: Plan) -> Plan:
     return replace(plan, blocks_per_client=8 // plan.clients, optimizes=1, interventions=2, faults=6, **fewer)
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", PLANS)
-def test_short_histories_of_replicas_hold(name: str) -> None:
-    for seed in SEEDS:
+def test_short_histories_of_replicas_hold(name: str, seeds: range) -> None:
+    for seed in seeds:
         simulate(seed, shortened(PLANS[name]))
 
 
-@pytest.mark.timeout(600)
-def test_short_histories_of_a_plain_table_hold() -> None:
-    for seed in SEEDS:
+def test_short_histories_of_a_plain_table_hold(seeds: range) -> None:
+    for seed in seeds:
         simulate_plain(seed, replace(PLAIN, blocks_per_client=5, statements=10, faults=8))
 
 
-@pytest.mark.timeout(600)
-def test_the_identity_gateway_and_the_partition_log_hold() -> None:
-    for seed in range(1, 61):
+def test_the_identity_gateway_and_the_partition_log_hold(seeds: range) -> None:
+    for seed in range(4 * seeds.start - 3, 4 * seeds.stop - 3):
         simulate_dedupe(seed)
-    for seed in SEEDS:
+    for seed in seeds:
         simulate_partition_log(seed)

@@ -9,6 +9,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.support.paths import ROOT
 
 PROGRAM = Path(__file__).with_name("restless_world.py")
@@ -23,6 +25,8 @@ def outcome(seed: int, hash_seed: int, junk: int) -> dict[str, Any]:
     return json.loads(finished.stdout)
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
 def test_another_process_with_other_hashes_and_another_heap_tells_the_same_story() -> None:
     one = outcome(seed=1, hash_seed=1, junk=0)
     assert one == outcome(seed=1, hash_seed=2, junk=123_457)
@@ -31,5 +35,7 @@ def test_another_process_with_other_hashes_and_another_heap_tells_the_same_story
     assert min(one["parts"]) > 0
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
 def test_another_seed_tells_another_story() -> None:
     assert outcome(seed=1, hash_seed=0, junk=0)["trace"] != outcome(seed=2, hash_seed=0, junk=0)["trace"]

@@ -127,7 +127,7 @@ def test_nothing_passes_after_a_crash(seed: int, lose_unsynced: bool) -> None:
         await asyncio.sleep(1)
         world.crash("r1", lose_unsynced=lose_unsynced)
         at_once = await observer.exists("/r1") is not None
-        with pytest.raises(NetworkError, match="it died"):
+        with pytest.raises(NetworkError, match="the server died"):
             await asking
         await asyncio.sleep(100)
         assert await observer.exists("/r1-came-back") is None
