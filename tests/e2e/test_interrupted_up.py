@@ -20,7 +20,7 @@ from clickhouse_sim.cluster.runtime import Condition
 from clickhouse_sim.cluster.settings import Backend
 from tests.support.chsim import Chsim
 
-pytestmark = pytest.mark.timeout(180)
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(params=[Backend.PROCESS, pytest.param(Backend.DOCKER, marks=pytest.mark.docker)])

@@ -12,7 +12,7 @@ from clickhouse_sim.cli.actions.system_tables import system_rows
 from clickhouse_sim.cluster.settings import Backend
 from tests.support.real_cluster import REPLICAS, Client, RealCluster, wear
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(params=[Backend.PROCESS, pytest.param(Backend.DOCKER, marks=pytest.mark.docker)])

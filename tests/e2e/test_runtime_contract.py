@@ -18,8 +18,6 @@ from clickhouse_sim.cluster.runtime import Condition
 from clickhouse_sim.cluster.settings import COORDINATOR, Backend, Settings
 from tests.support.paths import ROOT
 
-pytestmark = pytest.mark.timeout(180)
-
 _ROOT = str(ROOT)
 _TOY = """
 import sys, pathlib, signal

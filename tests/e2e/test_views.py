@@ -2,39 +2,17 @@
 
 from __future__ import annotations
 
-import json
-import os
-import subprocess
-import sys
 from collections.abc import Iterator
-from pathlib import Path
-from typing import Any
 
 import pytest
 
-from tests.support.paths import ROOT
+from tests.support.chsim import Chsim
 
 _TABLE = (
     "CREATE TABLE {0} (k UInt64, v String) "
     "ENGINE = ReplicatedMergeTree('/clickhouse/tables/{{shard}}/{0}', '{{replica}}') ORDER BY k"
 )
 _VIEW = "CREATE MATERIALIZED VIEW mv TO big AS SELECT k * 10 AS k, v FROM t"
-
-
-class Chsim:
-    def __init__(self, folder: Path) -> None:
-        self._environment = {**os.environ, "CHSIM_DIR": str(folder), "PYTHONPATH": str(ROOT)}
-
-    def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        command = [sys.executable, "-m", "clickhouse_sim", *arguments]
-        return subprocess.run(
-            command, env=self._environment, capture_output=True, text=True, check=False, timeout=100
-        )
-
-    def sql(self, text: str) -> list[dict[str, Any]]:
-        done = self.run("sql", text)
-        assert done.returncode == 0, done.stderr
-        return [json.loads(line) for line in done.stdout.splitlines()]
 
 
 @pytest.fixture(scope="module")

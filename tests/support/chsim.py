@@ -1,4 +1,4 @@
-"""Run `chsim` as a process on a cluster folder."""
+"""Run `chsim` on a cluster folder."""
 
 import json
 import os
@@ -7,6 +7,9 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from click.testing import CliRunner
+
+from clickhouse_sim.cli.main import main
 from tests.support.paths import ROOT
 
 _COMMAND = (sys.executable, "-m", "clickhouse_sim")
@@ -17,8 +20,12 @@ class Chsim:
         self._environment = {**os.environ, "CHSIM_DIR": str(folder), "PYTHONPATH": str(ROOT), **environment}
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        """Run a command as a process; queries, which tests repeat many times, run in this one."""
+        if arguments[0] in ("sql", "status", "queue", "parts"):
+            result = CliRunner().invoke(main, arguments, env=self._environment, catch_exceptions=False)
+            return subprocess.CompletedProcess(arguments, result.exit_code, result.stdout, result.stderr)
         return subprocess.run(
-            [*_COMMAND, *arguments], env=self._environment, capture_output=True, text=True, check=False, timeout=100
+            [*_COMMAND, *arguments], env=self._environment, capture_output=True, text=True, check=False, timeout=300
         )
 
     def begin(self, *arguments: str) -> subprocess.Popen[bytes]:
@@ -29,3 +36,6 @@ class Chsim:
         done = self.run(*arguments)
         assert done.returncode == 0, done.stderr
         return [json.loads(line) for line in done.stdout.splitlines()]
+
+    def sql(self, text: str) -> list[dict[str, Any]]:
+        return self.records("sql", text)

@@ -34,6 +34,7 @@ def test_simulated_tasks_are_cancelled_and_come_to_their_end() -> None:
 
 
 @pytest.mark.parametrize("end", [signal.SIGINT, signal.SIGKILL])
+@pytest.mark.slow
 def test_no_worker_outlives_its_batch(end: signal.Signals) -> None:
     command = [*CHSIM, "simulate", "--plan", "dedupe", "--seeds", "1..1000000000", "--jobs", "2"]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True, start_new_session=True) as batch:

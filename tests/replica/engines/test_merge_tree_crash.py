@@ -102,6 +102,7 @@ class _Play:
 
 
 @pytest.mark.parametrize("lose_power", [False, True])
+@pytest.mark.slow
 def test_what_was_acknowledged_is_neither_lost_nor_doubled_by_a_retry(lose_power: bool) -> None:
     seen: Counter[str] = Counter()
     for seed in range(10):

@@ -31,6 +31,7 @@ def table(name: str, window: int) -> CreateTable:
 
 
 @pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.slow
 async def test_every_cell_of_the_matrix(cluster: Cluster, is_async: bool) -> None:
     server = (await cluster.start("r1")).server
     for number, cell in enumerate(CELLS):

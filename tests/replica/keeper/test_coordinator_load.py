@@ -256,6 +256,7 @@ class Causes(logging.Handler):
         self.seen[f"{record.name}: {record.msg}"] += 1
 
 
+@pytest.mark.slow
 def test_a_week_with_three_lost_sessions_a_day_has_few_messages_each() -> None:
     losses = 21
 

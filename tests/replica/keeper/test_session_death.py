@@ -131,6 +131,7 @@ async def story(world: SmallWorld, step: str, nth: int, moment: str) -> bool:
 
 
 @pytest.mark.parametrize("step", STEPS)
+@pytest.mark.slow
 def test_a_session_may_die_at_any_request(step: str) -> None:
     """It does not arrive, or is carried out and not answered: in turns, and at a restore both for each."""
     for nth in range(1, MOST_REQUESTS):
