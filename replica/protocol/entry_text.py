@@ -11,8 +11,10 @@ from replica.protocol.plurals import counted
 _ESCAPES = {"\\": "\\\\", "\n": "\\n", "\t": "\\t", "\r": "\\r", "\0": "\\0", "\b": "\\b", "\f": "\\f", "'": "\\'"}
 _UNESCAPES = {escape[1]: character for character, escape in _ESCAPES.items()}
 _TO_ESCAPE = re.compile(r"[\\\n\t\r\0\b\f']")
-_ESCAPED = re.compile(r"(?:[^\\\n\t]|\\[\\ntr0bf'])*")
-_QUOTED = re.compile(r"'((?:[^\\\n\t']|\\[\\ntr0bf'])*)'")
+# Possessive repeats: backtracking state would take over 100 bytes per character.
+_ESCAPED = re.compile(r"(?:[^\\\n\t]|\\[\\ntr0bf'])*+")
+_QUOTED = re.compile(r"'((?:[^\\\n\t']|\\[\\ntr0bf'])*+)'")
+_QUOTED_LIST = r"'(?:[^\\\n\t']|\\[\\ntr0bf']|',')*+'"
 _RAW = re.compile(r"[^\n\t]*")
 _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _MAX_UINT64 = 2**64 - 1
@@ -85,12 +87,12 @@ class EntryReader:
 
     def quoted_names(self, label: str) -> tuple[str, ...]:
         """One or more quoted strings, with commas between them."""
-        names = re.compile(rf"{_QUOTED.pattern}(?:,{_QUOTED.pattern})*")
+        names = re.compile(_QUOTED_LIST)
         return _strings(self._value(label, names, "quoted names")[0])
 
     def quoted_array(self, label: str) -> tuple[str, ...]:
         """Quoted strings in brackets, with commas between them."""
-        array = re.compile(rf"\[(?:{_QUOTED.pattern}(?:,{_QUOTED.pattern})*)?\]")
+        array = re.compile(rf"\[(?:{_QUOTED_LIST})?\]")
         return _strings(self._value(label, array, "an array of quoted strings")[0])
 
     def payload(self, size: int) -> str:

@@ -153,12 +153,12 @@ class PartName:
 def _parsed(text: str) -> PartName:
     match = _NAME.fullmatch(text)
     if match is None:
-        raise BadDataPartName(f"Unexpected part name: {text}{_why_unexpected(text)}")
+        raise BadDataPartName(f"Unexpected part name: {text[:300]}{_why_unexpected(text)}")
     partition_id, min_block, max_block, level, mutation = match.groups(default="0")
     try:
         return PartName(partition_id, int(min_block), int(max_block), int(level), int(mutation))
     except BadDataPartName:
-        raise BadDataPartName(f"Unexpected part name: {text}") from None
+        raise BadDataPartName(f"Unexpected part name: {text[:300]}") from None
 
 
 def _why_unexpected(text: str) -> str:
