@@ -19,7 +19,10 @@ from coordinator.core.requests import ErrorCode, Event, EventKind, Refused, Repl
 from coordinator.core.sessions import ServiceSession, SessionTable
 from coordinator.core.tree import Caller, Change, Node, OperationRefused, Tree
 from coordinator.core.watches import Notification, Watches, WatchTable
-from coordinator.primitives.acl import Identity, digest_identity
+from coordinator.primitives.acl import Identity, digest_identity, without_digest
+
+MAX_MULTI_READ_BYTES = 16 << 20
+"""Limit of one multi-read result. Without it, a 1 MB request could ask for a 60 GB response."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,11 +100,12 @@ class Processor:
         """A service with nothing in it; zxids and session ids start above and at the given ones."""
         self.tree = Tree()
         self.sessions = SessionTable(tick_ms)
-        self.watches = Watches()
+        self.watches = Watches(lambda path: self.tree.stored_acl(path), lambda number: self._peers[number].identities)
         self.zxid = first_zxid
         self._next_session_id = first_session_id
         self._next_peer_number = 1
         self._attached: dict[int, Peer] = {}
+        self._peers: dict[int, Peer] = {}  # the same connections by number
 
     # --- sessions and connections -------------------------------------------------------------------------------
 
@@ -134,6 +138,7 @@ class Processor:
     def detach(self, peer: Peer) -> None:
         """The connection is gone; its session waits for another one."""
         self.watches.forget(peer.number)
+        self._peers.pop(peer.number, None)
         if self._attached.get(peer.session_id) is peer:
             del self._attached[peer.session_id]
 
@@ -158,10 +163,21 @@ class Processor:
         """End all sessions that were not heard of for too long."""
         return [self.end_session(session_id, time_ms) for session_id in self.sessions.overdue(now_ms)]
 
+    def delete_empty_containers(self, time_ms: int) -> Step:
+        """Delete, in one transaction, the containers whose last child is gone."""
+        changes = self.tree.container_deletions()
+        for change in changes:
+            self.tree.apply(change, self.zxid + 1, time_ms)
+        return self._committed(None, changes, time_ms)
+
+    def _add_watch(self, peer: Peer, path: str, *, recursive: bool) -> None:
+        if peer.number in self._peers:  # a displaced connection can send requests until it is closed
+            self.watches.add_persistent(peer.number, path, recursive=recursive)
+
     def _attach(self, session_id: int, address: str) -> Peer:
         peer = Peer(self._next_peer_number, session_id, (Identity("ip", address), Identity("world", "anyone")))
         self._next_peer_number += 1
-        self._attached[session_id] = peer
+        self._attached[session_id] = self._peers[peer.number] = peer
         return peer
 
     # --- requests -----------------------------------------------------------------------------------------------
@@ -245,10 +261,34 @@ class Processor:
             case ask.Sync(path):
                 return ask.Path(path)
             case ask.WhoAmI():
-                return ask.Identities(tuple(who for who in peer.identities if who.scheme != "world"))
+                return ask.Identities(tuple(without_digest(who) for who in peer.identities if who.scheme != "world"))
+            case ask.MultiRead(operations):
+                return self._multi_read(operations, caller)
+            case ask.AddWatch(path, recursive):
+                self._add_watch(peer, path, recursive=recursive)
+                return ask.Number(ErrorCode.OK)  # ZooKeeper repeats the error code as the body
             case ask.RemoveWatches():
                 self._remove_watches(peer, request)
         return None
+
+    def _multi_read(self, operations: Sequence[ask.GetData | ask.GetChildren], caller: Caller) -> ask.ReadResults:
+        results: list[ask.Data | ask.Children | ErrorCode] = []
+        size = 0
+        for operation in operations:
+            try:
+                if isinstance(operation, ask.GetData):
+                    data, stat = self.tree.data(operation.path, caller)
+                    results.append(ask.Data(data, stat))
+                    size += stat.data_length
+                else:
+                    names, stat = self.tree.children(operation.path, caller)
+                    results.append(ask.Children(names, stat, with_stat=False))
+                    size += sum(map(len, names)) + 4 * len(names)
+            except Refused as refusal:
+                results.append(refusal.code)
+            if size > MAX_MULTI_READ_BYTES:
+                raise Refused(ErrorCode.BAD_ARGUMENTS, operation.path)
+        return ask.ReadResults(tuple(results))
 
     def _authenticate(self, peer: Peer, request: ask.Auth) -> Step:
         match request.scheme:
@@ -292,6 +332,9 @@ class Processor:
         arm(request.data, self.watches.data, data_change)
         arm(request.exist, self.watches.data, creation)
         arm(request.child, self.watches.child, child_change)
+        for paths, recursive in ((request.persistent, False), (request.recursive, True)):
+            for path in paths:
+                self._add_watch(peer, path, recursive=recursive)
         return [(peer.number, event) for event in missed]
 
     def _stat_or_none(self, path: str) -> Stat | None:
@@ -301,7 +344,7 @@ class Processor:
             return None
 
     def _remove_watches(self, peer: Peer, request: ask.RemoveWatches) -> None:
-        tables = {1: [self.watches.child], 2: [self.watches.data], 3: [self.watches.child, self.watches.data]}
+        tables = {1: self.watches.child_tables, 2: self.watches.data_tables, 3: self.watches.tables}
         if request.kind not in tables:
             raise Refused(ErrorCode.MARSHALLING, request.path)
         holding = [table for table in tables[request.kind] if table.holds(peer.number, request.path)]

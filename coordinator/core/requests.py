@@ -62,7 +62,7 @@ def client_error(code: int, path: str) -> api.RequestRefused:
 
 
 class CreateFlag(IntEnum):
-    """The flag bits of a create that this service knows; 4 (container) makes a plain node, as ZooKeeper does."""
+    """The flag bits of a create that this service knows; only `Create.container` creates a container."""
 
     EPHEMERAL = 1
     SEQUENTIAL = 2
@@ -76,6 +76,7 @@ class Create:
     flags: int = 0
     acl: tuple[Acl, ...] = OPEN_TO_ALL
     with_stat: bool = False
+    container: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,6 +147,13 @@ class GetChildren:
 
 
 @dataclass(frozen=True, slots=True)
+class MultiRead:
+    """Several reads of one state. Each fails independently, and watch flags are ignored."""
+
+    operations: tuple[GetData | GetChildren, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class GetEphemerals:
     prefix: str
 
@@ -184,6 +192,16 @@ class SetWatches:
     data: tuple[str, ...]
     exist: tuple[str, ...]
     child: tuple[str, ...]
+    persistent: tuple[str, ...] = ()
+    recursive: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class AddWatch:
+    """Set a persistent watch on a path, or on the path and all its descendants."""
+
+    path: str
+    recursive: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,6 +233,8 @@ class Unimplemented:
 Request = (
     WriteOperation
     | Multi
+    | MultiRead
+    | AddWatch
     | Exists
     | GetData
     | GetAcl
@@ -306,7 +326,24 @@ class MultiRefused:
     code: ErrorCode
 
 
-Body = WriteResult | Data | AclList | Children | Paths | Path | Number | Identities | MultiResults | MultiRefused
+@dataclass(frozen=True, slots=True)
+class ReadResults:
+    results: tuple[Data | Children | ErrorCode, ...]
+
+
+Body = (
+    ReadResults
+    | WriteResult
+    | Data
+    | AclList
+    | Children
+    | Paths
+    | Path
+    | Number
+    | Identities
+    | MultiResults
+    | MultiRefused
+)
 
 
 class Reply(NamedTuple):
@@ -326,7 +363,7 @@ class EventKind(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """One-shot news of a change to a watched path."""
+    """A notification of a change to a watched path."""
 
     kind: EventKind
     path: str

@@ -11,7 +11,7 @@ of creates, whatever was created); 32-bit counters wrap.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from coordinator.api import ANY_VERSION, Stat
@@ -34,6 +34,9 @@ from coordinator.primitives import acl as access
 from coordinator.primitives.acl import OPEN_TO_ALL, Acl, Identity, Permission
 from coordinator.primitives.features import KEEPER_NODES, belongs_to_keeper
 from coordinator.primitives.paths import ROOT, child_name, is_valid_path, parent_path
+
+CONTAINER_OWNER = -(2**63)
+"""The `owner` of a container node, as in ZooKeeper's `EphemeralType`. Clients see 0."""
 
 _UNDELETABLE = (ROOT, "/zookeeper", "/zookeeper/quota", "/zookeeper/config")
 
@@ -75,6 +78,8 @@ class NodeCreated:
 @dataclass(frozen=True, slots=True)
 class NodeDeleted:
     path: str
+    acl: tuple[Acl, ...] = field(default=OPEN_TO_ALL, compare=False, repr=False)
+    """Decides which persistent watchers are notified. Not stored in the journal."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,7 +163,15 @@ class Tree:
 
     def deletions_at_end(self, session_id: int) -> list[Change]:
         """What the end of a session does to the tree: its ephemerals go."""
-        return [NodeDeleted(path) for path in self._ephemerals.get(session_id, ())]
+        return [NodeDeleted(path, self.stored_acl(path)) for path in self._ephemerals.get(session_id, ())]
+
+    def container_deletions(self) -> list[Change]:
+        """Return the deletions of containers that have had children and are now empty (`ContainerManager`)."""
+        return [
+            NodeDeleted(path, self.stored_acl(path))
+            for path in self._ephemerals.get(CONTAINER_OWNER, ())
+            if self._nodes[path].creates and not self._children[path]
+        ]
 
     # --- reads -------------------------------------------------------------------------------------------------
 
@@ -186,6 +199,10 @@ class Tree:
         self._permit(node, Permission.READ, caller, path)
         return access.masked(node.acl), self._stat(path or ROOT, node)
 
+    def stored_acl(self, path: str) -> tuple[Acl, ...]:
+        """Return the ACL of an existing node without a permission check."""
+        return self._nodes[path].acl
+
     def descendants_number(self, path: str, caller: Caller) -> int:
         """Raises Refused: NO_NODE, NO_AUTH."""
         self._readable(path, caller)
@@ -196,7 +213,7 @@ class Tree:
         return tuple(self._ephemerals.get(session_id, ()))
 
     def ephemerals_by_session(self) -> dict[int, tuple[str, ...]]:
-        return {session_id: tuple(paths) for session_id, paths in sorted(self._ephemerals.items())}
+        return {owner: tuple(paths) for owner, paths in sorted(self._ephemerals.items()) if owner != CONTAINER_OWNER}
 
     def __len__(self) -> int:
         return len(self._nodes)
@@ -230,7 +247,7 @@ class Tree:
                 return self._decide_create(operation, caller)
             case Delete(path, version):
                 self._decide_delete(path, version, caller)
-                return NodeDeleted(path)
+                return NodeDeleted(path, self.stored_acl(path))
             case SetData(path, data, version):
                 _require_syntax(path)
                 self._permit(self._existing(path), Permission.WRITE, caller, path)
@@ -266,8 +283,10 @@ class Tree:
         _require_syntax(path)
         if path in self._nodes:
             raise Refused(ErrorCode.NODE_EXISTS, path)
-        if parent.owner:
+        if parent.owner not in (0, CONTAINER_OWNER):
             raise Refused(ErrorCode.NO_CHILDREN_FOR_EPHEMERALS, path)
+        if create.container:
+            return NodeCreated(path, create.data, acl, CONTAINER_OWNER)
         return NodeCreated(path, create.data, acl, caller.session_id if create.flags & CreateFlag.EPHEMERAL else 0)
 
     def _decide_delete(self, path: str, version: int, caller: Caller) -> None:
@@ -337,7 +356,7 @@ class Tree:
             version=node.version,
             cversion=_int32(2 * node.creates - num_children),
             aversion=node.aversion,
-            ephemeral_owner=node.owner,
+            ephemeral_owner=0 if node.owner == CONTAINER_OWNER else node.owner,
             data_length=len(node.data or b""),
             num_children=num_children,
             pzxid=node.pzxid,

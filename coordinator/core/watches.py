@@ -1,17 +1,19 @@
-"""One-shot watches: who wants to hear of the next change to which path.
+"""Watches, and the events that a change triggers.
 
-Two tables: *data* watches (set by reads of a node's data or existence) and *child* watches (set by listings). A
-watcher is a number, one per connection, and holds at most one watch per path and table.
+Data watches are set by reading a node's data or existence, and child watches by listing it. Both fire once. A
+persistent watch acts as both and stays set. A recursive watch is a persistent data watch on a whole subtree.
+A watcher is a connection's number, and gets one event per change even if several of its watches match.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Sequence
 from typing import TypeVar
 
 from coordinator.core.requests import Event, EventKind
 from coordinator.core.tree import Change, DataSet, NodeCreated, NodeDeleted
-from coordinator.primitives.paths import parent_path
+from coordinator.primitives.acl import Acl, Identity, Permission, permits
+from coordinator.primitives.paths import ROOT, parent_path
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -31,6 +33,12 @@ class WatchTable:
 
     def holds(self, watcher: int, path: str) -> bool:
         return watcher in self._watchers.get(path, ())
+
+    def __bool__(self) -> bool:
+        return bool(self._watchers)
+
+    def watchers(self, path: str) -> Collection[int]:
+        return self._watchers.get(path, ())
 
     def take(self, path: str) -> list[int]:
         """The watchers of a path, whose watches are spent by this."""
@@ -53,42 +61,84 @@ class WatchTable:
 
 
 class Watches:
-    """Both tables, and which events a change fires."""
+    """All watches of one server.
 
-    def __init__(self) -> None:
+    `acl_of` returns an existing node's ACL and `identities_of` a watcher's identities. Setting a persistent watch
+    needs no permission, so READ is checked for each event.
+    """
+
+    def __init__(
+        self,
+        acl_of: Callable[[str], Sequence[Acl]] = lambda path: (),
+        identities_of: Callable[[int], Sequence[Identity]] = lambda watcher: (),
+    ) -> None:
         self.data = WatchTable()
         self.child = WatchTable()
+        self.persistent_data = WatchTable()
+        self.persistent_child = WatchTable()
+        self.recursive_data = WatchTable()
+        self.recursive_child = WatchTable()  # ZooKeeper 3.8 lets a client remove either half of a watch
+        self.data_tables = (self.data, self.persistent_data, self.recursive_data)
+        self.child_tables = (self.child, self.persistent_child, self.recursive_child)
+        self.tables = self.data_tables + self.child_tables
+        self._acl_of = acl_of
+        self._identities_of = identities_of
 
-    def fire(self, changes: Iterable[Change]) -> list[Notification]:
-        """The events of these changes in the order in which they must go out; the watches are spent."""
+    def add_persistent(self, watcher: int, path: str, *, recursive: bool) -> None:
+        (self.recursive_data if recursive else self.persistent_data).add(watcher, path)
+        (self.recursive_child if recursive else self.persistent_child).add(watcher, path)
+
+    def fire(self, changes: Sequence[Change]) -> list[Notification]:
+        """Return the events of an applied transaction in delivery order, and remove the one-shot watches."""
         notifications: list[Notification] = []
+        any_persistent = self.persistent_data or self.persistent_child or self.recursive_data or self.recursive_child
+        # The ACLs of nodes that the rest of the transaction deletes, the next deletion last.
+        deleted: dict[str, list[Sequence[Acl]]] = {}
+        for change in reversed(changes):
+            if isinstance(change, NodeDeleted):
+                deleted.setdefault(change.path, []).append(change.acl)
+
+        def notify(kind: EventKind, path: str, watchers: list[int]) -> None:
+            if any_persistent and (persistent := self._persistent_watchers(kind, path)):
+                acl = deleted[path][-1] if deleted.get(path) else self._acl_of(path)
+                watchers += (each for each in persistent if permits(acl, Permission.READ, self._identities_of(each)))
+            if watchers:
+                event = Event(kind, path)
+                notifications.extend((watcher, event) for watcher in dict.fromkeys(watchers))
+
         for change in changes:
             match change:
                 case NodeCreated(path):
-                    notifications += _notify(EventKind.CREATED, path, self.data.take(path))
-                    notifications += self._fire_parent(path)
+                    notify(EventKind.CREATED, path, self.data.take(path))
                 case NodeDeleted(path):
-                    watchers = dict.fromkeys(self.data.take(path) + self.child.take(path))
-                    notifications += _notify(EventKind.DELETED, path, watchers)
-                    notifications += self._fire_parent(path)
+                    notify(EventKind.DELETED, path, self.data.take(path) + self.child.take(path))
+                    deleted[path].pop()
                 case DataSet(path):
-                    notifications += _notify(EventKind.DATA_CHANGED, path, self.data.take(path))
+                    notify(EventKind.DATA_CHANGED, path, self.data.take(path))
+            if isinstance(change, NodeCreated | NodeDeleted):
+                parent = parent_path(change.path)
+                notify(EventKind.CHILDREN_CHANGED, parent, self.child.take(parent))
         return notifications
 
     def forget(self, watcher: int) -> None:
-        self.data.forget(watcher)
-        self.child.forget(watcher)
+        for table in self.tables:
+            table.forget(watcher)
 
-    def _fire_parent(self, path: str) -> list[Notification]:
-        parent = parent_path(path)
-        return _notify(EventKind.CHILDREN_CHANGED, parent, self.child.take(parent))
-
-
-def _notify(kind: EventKind, path: str, watchers: Collection[int]) -> list[Notification]:
-    if not watchers:
-        return []
-    event = Event(kind, path)
-    return [(watcher, event) for watcher in watchers]
+    def _persistent_watchers(self, kind: EventKind, path: str) -> list[int]:
+        if kind is EventKind.CHILDREN_CHANGED:
+            return [*self.persistent_child.watchers(path)]
+        ancestry = [path]
+        while ancestry[-1] != ROOT:
+            ancestry.append(parent_path(ancestry[-1]))
+        halves = [(self.persistent_data, self.recursive_data)]
+        if kind is EventKind.DELETED:
+            halves.append((self.persistent_child, self.recursive_child))
+        found: list[int] = []
+        for exact, recursive in halves:
+            found += exact.watchers(path)
+            for ancestor in ancestry:
+                found += recursive.watchers(ancestor)
+        return found
 
 
 def _discard(table: dict[K, dict[V, None]], key: K, member: V) -> None:

@@ -68,6 +68,11 @@ def digest_identity(credentials: bytes) -> Identity:
     return Identity("digest", f"{user}:{base64.b64encode(hashlib.sha1(credentials).digest()).decode()}")
 
 
+def without_digest(identity: Identity) -> Identity:
+    """Return the identity as `whoami` reports it: only the user name of a digest."""
+    return Identity("digest", identity.id.partition(":")[0]) if identity.scheme == "digest" else identity
+
+
 def masked(acl: Sequence[Acl]) -> tuple[Acl, ...]:
     """The list as shown to one who may read the node but not administer it: digests hidden."""
     return tuple(
@@ -84,7 +89,7 @@ def _stored_identities(identity: Identity, callers: Sequence[Identity]) -> list[
             return [identity]
         case "ip" if _network(identity.id) is not None:
             return [identity]
-        case "digest" if identity.id.count(":") == 1:
+        case "digest" if identity.id.count(":") == 1 and not identity.id.endswith(":"):
             return [identity]
         case "auth":
             digests = [caller for caller in callers if caller.scheme == "digest"]

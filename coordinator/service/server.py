@@ -37,6 +37,8 @@ from coordinator.wire.protocol import (
 _log = logging.getLogger(__name__)
 
 _BACKLOG = 512
+CONTAINER_CHECK_TICKS = 30
+"""One minute at the default tick, as in ZooKeeper."""
 
 
 class CoordinatorServer:
@@ -67,7 +69,7 @@ class CoordinatorServer:
         self._open: dict[Connection, None] = {}
         self._held: deque[tuple[int, Connection, bytes | None]] = deque()
         self._unflushed: dict[Connection, None] = {}
-        self._received = self._sent = 0
+        self._received = self._sent = self._ticks = 0
         self._listener: asyncio.Server | None = None
         self._ticker: asyncio.TimerHandle | None = None
 
@@ -279,6 +281,11 @@ class CoordinatorServer:
         if not stalled:
             for ended in self._processor.expire(self._now_ms(), _time_ms()):
                 self._announce(ended)
+            self._ticks += 1
+            if self._ticks % CONTAINER_CHECK_TICKS == 0:
+                step = self._processor.delete_empty_containers(_time_ms())
+                self._keep(step.transaction)
+                self._send_events(step.events)
             self.flush()
         self._schedule_tick(now)
 
@@ -296,9 +303,10 @@ class CoordinatorServer:
     def _status(self) -> ServerStatus:
         processor, now_ms = self._processor, self._now_ms()
         sessions = processor.sessions
-        watched = processor.watches.data.paths_by_watcher()
-        for watcher, paths in processor.watches.child.paths_by_watcher().items():
-            watched.setdefault(watcher, []).extend(paths)
+        watched: dict[int, list[str]] = {}
+        for table in processor.watches.tables:
+            for watcher, paths in table.paths_by_watcher().items():
+                watched.setdefault(watcher, []).extend(paths)
         return ServerStatus(
             host=self._host,
             port=self._port,

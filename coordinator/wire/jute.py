@@ -49,10 +49,14 @@ class Reader:
         return self._take(length)
 
     def string(self) -> str:
-        """UTF-8; what is not becomes U+FFFD, as in Java. Raises Truncated for a null string."""
+        """Read UTF-8, replacing invalid bytes as Java does. Null reads as empty: kazoo sends "" as null."""
+        return (self.buffer() or b"").decode("utf-8", "replace")
+
+    def path(self) -> str:
+        """Read the path of a znode. Null raises Truncated, because an empty path would address the root."""
         data = self.buffer()
         if data is None:
-            raise Truncated("a null string")
+            raise Truncated("a null path")
         return data.decode("utf-8", "replace")
 
     def items(self, item: Callable[[], T]) -> tuple[T, ...]:

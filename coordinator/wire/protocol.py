@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from typing import TypeVar
 
 from coordinator.api import Stat
 from coordinator.core import requests as ask
@@ -24,6 +25,8 @@ EVENT_XID = -1
 _CONNECTED = 3  # the state that every event carries
 
 _LENGTH = struct.Struct(">i")
+
+T = TypeVar("T")
 
 
 class ProtocolViolation(Exception):
@@ -112,13 +115,19 @@ def decode_connect(frame: bytes) -> ConnectRequest:
 
 
 def _create(reader: Reader) -> ask.Create:
-    path, data, acl, flags = reader.string(), reader.buffer(), reader.acl(), reader.int32()
+    path, data, acl, flags = reader.path(), reader.buffer(), reader.acl(), reader.int32()
     return ask.Create(path, data, flags, acl)
 
 
-def _create_with_stat(reader: Reader) -> ask.Create:
-    path, data, acl, flags = reader.string(), reader.buffer(), reader.acl(), reader.int32()
-    return ask.Create(path, data, flags, acl, with_stat=True)
+def _create_in_multi(reader: Reader) -> ask.Create:
+    """Inside a multi, ZooKeeper 3.8 takes the kind of create from the flags and ignores the operation number."""
+    create = _create(reader)
+    return replace(create, with_stat=True, container=True) if create.flags == ask.CreateFlag.CONTAINER else create
+
+
+def _add_watch(reader: Reader) -> ask.Request:
+    path, mode = reader.string(), reader.int32()
+    return ask.AddWatch(path, recursive=mode == 1) if mode in (0, 1) else ask.Malformed()
 
 
 def _auth(reader: Reader) -> ask.Auth:
@@ -127,51 +136,62 @@ def _auth(reader: Reader) -> ask.Auth:
 
 
 _MULTI_OPERATIONS: dict[int, Callable[[Reader], ask.MultiOperation]] = {
-    1: _create,
-    2: lambda reader: ask.Delete(reader.string(), reader.int32()),
-    5: lambda reader: ask.SetData(reader.string(), reader.buffer(), reader.int32()),
-    13: lambda reader: ask.Check(reader.string(), reader.int32()),
-    15: _create,
-    501: lambda reader: ask.CheckNotExists(reader.string(), reader.int32()),
+    1: _create_in_multi,
+    2: lambda reader: ask.Delete(reader.path(), reader.int32()),
+    5: lambda reader: ask.SetData(reader.path(), reader.buffer(), reader.int32()),
+    13: lambda reader: ask.Check(reader.path(), reader.int32()),
+    15: _create_in_multi,
+    19: _create_in_multi,
+    501: lambda reader: ask.CheckNotExists(reader.path(), reader.int32()),
 }
 
 
-def _multi(reader: Reader) -> ask.Request:
-    operations: list[ask.MultiOperation] = []
+_READ_OPERATIONS: dict[int, Callable[[Reader], ask.GetData | ask.GetChildren]] = {
+    4: lambda reader: ask.GetData(reader.path(), reader.boolean()),
+    8: lambda reader: ask.GetChildren(reader.path(), reader.boolean()),
+}
+
+
+def _operations(reader: Reader, allowed: dict[int, Callable[[Reader], T]]) -> tuple[T, ...]:
+    operations: list[T] = []
     while True:
         kind, done, _ = reader.int32(), reader.boolean(), reader.int32()
         if done:
-            return ask.Multi(tuple(operations))
-        if kind not in _MULTI_OPERATIONS:
-            return ask.Malformed()
-        operations.append(_MULTI_OPERATIONS[kind](reader))
+            return tuple(operations)
+        if kind not in allowed:
+            raise Truncated(f"operation {kind} is not allowed in this multi")
+        operations.append(allowed[kind](reader))
 
 
 _REQUESTS: dict[int, Callable[[Reader], ask.Request]] = {
     **_MULTI_OPERATIONS,
-    3: lambda reader: ask.Exists(reader.string(), reader.boolean()),
-    4: lambda reader: ask.GetData(reader.string(), reader.boolean()),
-    6: lambda reader: ask.GetAcl(reader.string()),
+    **_READ_OPERATIONS,
+    1: _create,
+    3: lambda reader: ask.Exists(reader.path(), reader.boolean()),
+    5: lambda reader: ask.SetData(reader.string(), reader.buffer(), reader.int32()),  # a null path is BAD_ARGUMENTS
+    6: lambda reader: ask.GetAcl(reader.path()),
     7: lambda reader: ask.SetAcl(reader.string(), reader.acl(), reader.int32()),
-    8: lambda reader: ask.GetChildren(reader.string(), reader.boolean()),
     9: lambda reader: ask.Sync(reader.string()),
     11: lambda reader: ask.Ping(),
-    12: lambda reader: ask.GetChildren(reader.string(), reader.boolean(), with_stat=True),
-    14: _multi,
-    15: _create_with_stat,
-    17: lambda reader: ask.RemoveWatches(reader.string(), reader.int32(), only_check=True),
+    12: lambda reader: ask.GetChildren(reader.path(), reader.boolean(), with_stat=True),
+    14: lambda reader: ask.Multi(_operations(reader, _MULTI_OPERATIONS)),
+    15: lambda reader: replace(_create(reader), with_stat=True),
+    17: lambda reader: ask.RemoveWatches(reader.path(), reader.int32(), only_check=True),
     18: lambda reader: ask.RemoveWatches(reader.string(), reader.int32()),
+    19: lambda reader: replace(_create(reader), with_stat=True, container=True),
+    22: lambda reader: ask.MultiRead(_operations(reader, _READ_OPERATIONS)),
     100: _auth,
     101: lambda reader: ask.SetWatches(reader.int64(), reader.strings(), reader.strings(), reader.strings()),
     103: lambda reader: ask.GetEphemerals(reader.string()),
-    104: lambda reader: ask.GetAllChildrenNumber(reader.string()),
+    104: lambda reader: ask.GetAllChildrenNumber(reader.path()),
+    105: lambda reader: ask.SetWatches(reader.int64(), *(reader.strings() for _ in range(5))),
+    106: _add_watch,
     107: lambda reader: ask.WhoAmI(),
     -11: lambda reader: ask.CloseSession(),
 }
 
-# ZooKeeper's own operations that this service leaves out: reconfig, container and TTL nodes, multiRead, SASL and
-# persistent watches. A refusal does not cost the connection.
-_KNOWN_BUT_LEFT_OUT = (16, 19, 21, 22, 102, 105, 106)
+# Unsupported ZooKeeper operations: reconfig, TTL nodes and SASL. They fail without closing the connection.
+_KNOWN_BUT_LEFT_OUT = (16, 21, 102)
 
 
 def decode_request(operation: int, body: Reader) -> ask.Request:
@@ -240,23 +260,27 @@ def _write_body(writer: Writer, body: ask.Body) -> None:
             writer.int32(len(identities))
             for identity in identities:
                 writer.string(identity.scheme).string(identity.id)
-        case ask.MultiResults(results):
-            for result in results:
+        case ask.MultiResults() | ask.ReadResults():
+            for result in body.results:
                 _write_multi_result(writer, result)
             _write_multi_header(writer, -1, -1, done=True)
         case ask.MultiRefused(count, index, code):
             for position in range(count):
-                error = _error_at(position, index, code)
-                _write_multi_header(writer, -1, error)
-                writer.int32(error)
+                _write_multi_result(writer, _error_at(position, index, code))
             _write_multi_header(writer, -1, -1, done=True)
 
 
-def _write_multi_result(writer: Writer, result: ask.WriteResult) -> None:
+def _write_multi_result(writer: Writer, result: ask.WriteResult | ask.Data | ask.Children | ErrorCode) -> None:
     match result:
-        case ask.Created(path):
-            _write_multi_header(writer, 1, 0)
-            writer.string(path)
+        case ask.Created():
+            _write_multi_header(writer, 15 if result.with_stat else 1, 0)
+            _write_body(writer, result)
+        case ask.Data() | ask.Children():
+            _write_multi_header(writer, 4 if isinstance(result, ask.Data) else 8, 0)
+            _write_body(writer, result)
+        case ErrorCode():
+            _write_multi_header(writer, -1, result)
+            writer.int32(result)
         case Stat():
             _write_multi_header(writer, 5, 0)
             writer.stat(result)

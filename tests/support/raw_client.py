@@ -144,7 +144,7 @@ def multi(*operations: tuple[int, bytes]) -> bytes:
 
 
 def multi_results(body: bytes) -> list[tuple[int, int, object]]:
-    """(type, error, value) of each; the value is a path, a stat, or for an error its number once more."""
+    """(type, error, value) of each; the value is a path, a stat, children, (bytes, is ephemeral) or an error."""
     reader = Reader(body)
     results: list[tuple[int, int, object]] = []
     while True:
@@ -153,8 +153,12 @@ def multi_results(body: bytes) -> list[tuple[int, int, object]]:
             assert reader.at_end
             return results
         value: object = None
-        if kind in (1, 15):
+        if kind == 1:
             value = reader.string()
+        elif kind in (4, 15):
+            value = reader.buffer(), reader.stat().ephemeral_owner != 0
+        elif kind == 8:
+            value = sorted(reader.strings())
         elif kind == 5:
             value = reader.stat()
         elif kind == -1:

@@ -35,12 +35,14 @@ async def output(*command: str, text: str = "") -> str:
 async def test_the_zookeeper_shell(server: CoordinatorServer, java_class_path: str) -> None:
     commands = [
         "create /a hello", "create -s -e /a/s- x", "ls /a", "get -w /a", "set /a bye", "getAcl /a", "sync /",
+        "addauth digest me:pw", "addWatch /a", "create -c /a/c", "set /a/c 1", "delete /a/c", "removewatches /a -a",
         "whoami", "getEphemerals", "getAllChildrenNumber /a", "deleteall /a", "ls /", "quit",
     ]  # fmt: skip
     shell = ("java", "-cp", java_class_path, "org.apache.zookeeper.ZooKeeperMain", "-server", server.address)
     text = await output(*shell, text="\n".join(commands) + "\n")
     for expected in (
         "Created /a\n", "Created /a/s-0000000000", "[s-0000000000]", "hello", "type:NodeDataChanged path:/a",
+        "digest: me\n", "type:NodeCreated path:/a/c", "type:NodeDataChanged path:/a/c", "type:NodeDeleted path:/a/c",
         "'world,'anyone", "Sync is OK", "ip: 127.0.0.1", "[/a/s-0000000000]", "[keeper, zookeeper]",
     ):  # fmt: skip
         assert expected in text

@@ -52,6 +52,7 @@ _ACLS = (
     (Acl(31, Identity("ip", "127.0.0.1")), Acl(9, Identity("digest", "me:hash"))),
     (Acl(31, Identity("ip", "300.0.0.1")),),
     (Acl(31, Identity("auth", "")),),
+    (Acl(31, Identity("digest", "me:")),),
     (),
 )
 
@@ -123,6 +124,36 @@ class Script:
         return write if write[0] != 13 else (9, path_only("/"))  # a bare check breaks a real ZooKeeper's log
 
 
+class ExtendedScript(Script):
+    """Adds containers, multi-reads, persistent watches and authentication.
+
+    Each path gets one kind of watch only, because in ZooKeeper 3.8 a second kind replaces the first.
+    """
+
+    def write(self) -> Request:
+        if self._random.random() < 0.15:
+            return self._random.choice((1, 15, 19)), create(self.path(), self.data(), self._random.choice((0, 2, 4)))
+        return super().write()
+
+    def request(self) -> Request:
+        choose = self._random.choice
+        name, mode = choose((("a", 1), ("a/b", 0), ("b", 0), ("c/a", 1), ("c", 2)))
+        path = f"{self._root}/{name}"
+        match self._random.randrange(14):
+            case 0:
+                return 106, versioned(path, mode)
+            case 1:
+                return choose((17, 18)), versioned(path, choose((1, 2, 3, 6)))
+            case 2:
+                return 22, multi(
+                    *((choose((4, 4, 8, 8, 3)), watched(self.path(), True)) for _ in range(choose((0, 3))))
+                )
+            case 3:
+                return choose(((107, b""), (100, Writer().int32(0).string("digest").buffer(b"me:pw").finish())))
+        operation, body = super().request()
+        return operation, body[:-1] + b"\0" if operation in (3, 4, 12) else body
+
+
 def normal_stat(stat: Stat, first_zxids: dict[int, int]) -> Stat:
     """Without what cannot be equal: zxids by order of first sight, no times, owner yes or no."""
 
@@ -149,7 +180,7 @@ async def answer(client: RawClient, request: Request, zxids: dict[int, int]) -> 
         match operation:
             case 1 | 9:
                 value = reader.string()
-            case 15:
+            case 15 | 19:
                 value = reader.string(), normal_stat(reader.stat(), zxids)
             case 3 | 5 | 7:
                 value = normal_stat(reader.stat(), zxids)
@@ -161,7 +192,9 @@ async def answer(client: RawClient, request: Request, zxids: dict[int, int]) -> 
                 value = sorted(reader.strings()), normal_stat(reader.stat(), zxids)
             case 104:
                 value = reader.int32()
-            case 14:
+            case 107:
+                value = sorted(reader.items(lambda: (reader.string(), reader.string())))
+            case 14 | 22:
                 value = [
                     (kind, error, normal_stat(result, zxids) if isinstance(result, Stat) else result)
                     for kind, error, result in multi_results(reply.body)
@@ -179,10 +212,10 @@ async def ours(tmp_path: Path) -> AsyncIterator[str]:
     await server.stop()
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(20))
 async def test_random_requests_get_the_same_answers(ours: str, real_zookeeper: str, seed: int) -> None:
     root = f"/random-{seed}"
-    script = Script(seed, root)
+    script = (Script if seed < 12 else ExtendedScript)(seed, root)
     clients = [await RawClient.connect(address) for address in (ours, real_zookeeper)]
     zxids: tuple[dict[int, int], dict[int, int]] = ({}, {})
     for client in clients:
@@ -195,3 +228,32 @@ async def test_random_requests_get_the_same_answers(ours: str, real_zookeeper: s
     for client in clients:
         assert (await client.call(-11)).error == 0
         client.drop()
+
+
+NULL = b"\xff" * 4
+ONE, ALL = Writer().int32(1).finish(), Writer().int32(31).finish()
+NULL_REQUESTS = [
+    *((operation, NULL + create("")[4:]) for operation in (1, 15, 19)),
+    *((operation, NULL + b"\0") for operation in (3, 4, 6, 8, 9, 12, 103, 104)),
+    *((operation, NULL * 3) for operation in (2, 5, 7)),
+    *((operation, NULL + ONE) for operation in (17, 18)),
+    # A null id in another scheme fails on both, with INVALID_ACL here and MARSHALLING in ZooKeeper.
+    (1, path_only("/null-auth") + NULL + ONE + ALL + path_only("auth") + NULL + ONE),
+    (1, path_only("/null") + NULL + ONE + ALL + NULL * 2 + ONE),
+    (1, path_only("/null") + NULL * 2 + ONE),
+    (14, multi((5, NULL * 3))),
+    (14, multi((13, NULL * 2))),
+    (22, multi((4, NULL + b"\0"))),
+    (100, ONE + NULL * 2),
+]
+
+
+@pytest.mark.parametrize("sent", NULL_REQUESTS, ids=lambda sent: f"op{sent[0]}-")
+async def test_null_strings_get_the_same_answers(ours: str, real_zookeeper: str, sent: Request) -> None:
+    answers = []
+    for address in (ours, real_zookeeper):
+        client = await RawClient.connect(address)
+        await client.call(100, Writer().int32(0).string("digest").buffer(b"me:pw").finish())
+        answers.append(await answer(client, sent, {}))
+        client.drop()
+    assert answers[0] == answers[1]

@@ -166,7 +166,7 @@ async def test_unknown_operations_are_refused(server: CoordinatorServer) -> None
         assert again.welcome is not None
         assert again.welcome.session_id == client.welcome.session_id
     client = await RawClient.connect(server.address)
-    for operation in (16, 102, 22, 106):
+    for operation in (16, 21, 102):
         assert (await client.call(operation)).error == -6
     assert (await client.call(3, watched("/"))).error == 0
 
