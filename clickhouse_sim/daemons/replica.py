@@ -101,8 +101,11 @@ async def _serve(options: ReplicaOptions) -> None:
         await endpoint.stop()
         workers.close()
         merge_workers.close()
-    if isinstance(ended[0], Exception):
-        raise ended[0]
+    problem = ended[0]
+    while isinstance(problem, ExceptionGroup) and len(problem.exceptions) == 1:
+        problem = problem.exceptions[0]  # so that a known error, such as a corrupted file, needs no traceback
+    if isinstance(problem, Exception):
+        raise problem
 
 
 class _KnownTransfer(FlightTransfer):

@@ -310,7 +310,7 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         if self._closed:
             self._check_open()
         handle = _Callback(callback, args, self, context)
-        if callback is _report_task_error:  # not scheduled: observing must not change the order of callbacks
+        if cast(object, callback) is _report_task_error:  # not scheduled, so that it changes no random choice
             callback(*args)
             return handle
         last = self._last_made
