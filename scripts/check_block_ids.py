@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import ast
 import json
-import struct
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -23,6 +22,7 @@ import pyarrow as pa
 
 from clickhouse_sim.inspector.block_ids import ids_of_block
 from clickhouse_sim.sql.settings import insert_options
+from clickhouse_sim.terminal.escaping import printable
 from replica.api.commands import ColumnDefinition, CreateTable
 from replica.api.errors import ClickHouseError
 from replica.dedup.mode import deduplication_of
@@ -59,7 +59,7 @@ def main(path: str) -> int:
         problem = mismatch(vector)
         matching += not problem
         if problem:
-            print(f"{vector.get('name', f'line {number}')}: {problem}")
+            print(printable(f"{vector.get('name', f'line {number}')}: {problem}"))
     print(f"{matching} of {len(vectors)} ids match")
     return 0 if matching == len(vectors) else 1
 
@@ -72,7 +72,7 @@ def read_vectors(path: Path) -> dict[int, Vector]:
             continue
         try:
             vectors[number] = json.loads(line)
-        except ValueError as problem:
+        except (ValueError, RecursionError) as problem:
             raise ValueError(f"line {number} is not valid JSON: {problem}") from None
         if not isinstance(vectors[number], dict) or not isinstance(vectors[number].get("ids"), list):
             raise ValueError(f"line {number} is not a test vector: expected an object with columns, rows and ids")
@@ -149,7 +149,7 @@ def structure_and_block(vector: Vector, order_by: str = "tuple()") -> tuple[Tabl
         values = [row[place] for row in rows]
         data_type = as_pair(parse_type(text)) if has_leftovers(values) else parse_type(text)
         columns.append(ColumnDefinition(name, data_type.text, None))
-        arrays.append(pa.array([given(value, data_type) for value in values], shape(data_type)))
+        arrays.append(column(values, data_type))
     partition_by = "" if vector.get("views") else vector["partition_by"]
     definition = CreateTable(
         database="default",
@@ -161,7 +161,7 @@ def structure_and_block(vector: Vector, order_by: str = "tuple()") -> tuple[Tabl
         partition_by=partition_by,
         settings=_ALLOWED,
     )
-    return TableStructure.from_definition(definition), pa.table(arrays, names=[column.name for column in columns])
+    return TableStructure.from_definition(definition), pa.table(arrays, names=[each.name for each in columns])
 
 
 def rows_of(vector: Vector) -> list[list[Any]]:
@@ -177,18 +177,24 @@ def rows_of(vector: Vector) -> list[list[Any]]:
 # --- values --------------------------------------------------------------------------------------------------
 
 
-def shape(data_type: DataType) -> pa.DataType:
-    """The Arrow type in which values of a vector are given: floats as they are, all else as text, nested as it is."""
+def column(values: list[Any], data_type: DataType) -> pa.Array:
+    """Build a column. Floats pass through integers, because a Python float would quiet a Float32 signaling NaN."""
+    bits = pa.array([given(value, data_type) for value in values], shape(data_type, as_bits=True))
+    return bits.view(shape(data_type, as_bits=False))
+
+
+def shape(data_type: DataType, as_bits: bool) -> pa.DataType:
+    """Return the Arrow type for a vector's values: floats or their bit patterns, and text for other scalars."""
     data_type = data_type.value_type
     match data_type.kind:
         case Kind.FLOAT | Kind.BFLOAT:
-            return data_type.arrow
+            return pa.type_for_alias(f"uint{data_type.arrow.bit_width}") if as_bits else data_type.arrow
         case Kind.ARRAY:
-            return pa.large_list(shape(data_type.nested[0]))
+            return pa.large_list(shape(data_type.nested[0], as_bits))
         case Kind.MAP:
-            return pa.map_(*map(shape, data_type.nested))
+            return pa.map_(*(shape(each, as_bits) for each in data_type.nested))
         case Kind.TUPLE | Kind.VARIANT:
-            return pa.struct([(name, shape(each)) for name, each in named(data_type)])
+            return pa.struct([(name, shape(each, as_bits)) for name, each in named(data_type)])
     return pa.large_binary()
 
 
@@ -199,7 +205,7 @@ def given(value: Any, data_type: DataType) -> Any:
         return None
     match data_type.kind:
         case Kind.FLOAT | Kind.BFLOAT:
-            return number(value, data_type)
+            return float_bits(value, data_type)
         case Kind.ARRAY:
             return [given(each, data_type.nested[0]) for each in value]
         case Kind.MAP:
@@ -221,19 +227,18 @@ def named(data_type: DataType) -> list[tuple[str, DataType]]:
     return list(zip(names, data_type.nested, strict=True))
 
 
-def number(value: Any, data_type: DataType) -> float:
+def float_bits(value: Any, data_type: DataType) -> int:
+    width = data_type.arrow.bit_width // 8
     if not isinstance(value, dict):
-        return float(value)
-    bits = bytes.fromhex(value["bits"]).ljust(data_type.arrow.bit_width // 8, b"\0")
-    found: float = struct.unpack(">f" if len(bits) == 4 else ">d", bits)[0]
-    return found
+        return int(pa.array([float(value)], data_type.arrow).view(shape(data_type, as_bits=True))[0].as_py())
+    return int.from_bytes(bytes.fromhex(value["bits"]).ljust(width, b"\0"), "big")
 
 
 def arrow(value: Any, data_type: DataType) -> pa.Array:
-    return converted(pa.array([given(value, data_type)], shape(data_type)), data_type)
+    return converted(column([value], data_type), data_type)
 
 
-# --- NULLs over a value: what a client may send, and the model's doors make zero ------------------------------
+# --- NULLs over a value: a client may send them, but inserts here zero the value ------------------------------
 
 # A Nullable is its values followed by a byte for each, 1 for NULL: the bytes of a tuple of the two.
 _FLAG, _VALUE = "is null", "value under it"
@@ -274,7 +279,7 @@ def pair(value: Any, data_type: DataType) -> dict[str, Any]:
 
 
 def zero(data_type: DataType) -> Any:
-    return 0.0 if data_type.kind in (Kind.FLOAT, Kind.BFLOAT) else data_type.default_text
+    return 0 if data_type.kind in (Kind.FLOAT, Kind.BFLOAT) else data_type.default_text
 
 
 if __name__ == "__main__":

@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 
 from replica.hashing.chunks import Piece
 from replica.schema.types.containers import converted
+from replica.schema.types.conversions import plain
 from replica.schema.types.data_type import Conversion, DataType, Kind, null_map, rows_of_width
 
 
@@ -93,7 +94,7 @@ class Variant(DataType):
         def alternatives(values: pa.Array) -> pa.Array:
             given = dict(zip(found, values.flatten(), strict=True))
             nothing = pa.nulls(len(values))
-            columns = [converted(given.get(each.text, nothing), each) for each in self.alternatives]
+            columns = [_alternative(given.get(each.text, nothing), each) for each in self.alternatives]
             if any(np.sum([null_map(column) == 0 for column in columns], axis=0) > 1):
                 raise ValueError("more than one alternative is set")
             return pa.StructArray.from_arrays(columns, fields=self._fields, mask=self._is_null(columns))
@@ -106,5 +107,19 @@ class Variant(DataType):
     def readable(self, values: pa.Array) -> pa.Array:
         """The text of each value."""
         shown = [each.readable(column) for each, column in zip(self.alternatives, values.flatten(), strict=True)]
+        shown = [_masked(each, null_map(column)) for each, column in zip(shown, values.flatten(), strict=True)]
         rows = zip(*(column.to_pylist() for column in shown), strict=True)
         return pa.array([next((str(item) for item in row if item is not None), None) for row in rows], pa.string())
+
+
+def _alternative(values: pa.Array, data_type: DataType) -> pa.Array:
+    """Convert one alternative. Unused rows stay NULL, although arrays and maps convert NULL to an empty value."""
+    values = plain(values)
+    return _masked(converted(values, data_type), null_map(values))
+
+
+def _masked(values: pa.Array, nulls: np.ndarray) -> pa.Array:
+    """Set the rows marked in `nulls` to NULL."""
+    if values.null_count == np.count_nonzero(nulls):
+        return values
+    return values.take(pa.array(np.arange(len(values)), mask=nulls.astype(bool)))

@@ -162,6 +162,22 @@ class LowCardinality(_Wrapper):
     def can_be_nullable(self) -> bool:
         return False
 
+    @property
+    def arrow_is_exact(self) -> bool:
+        return self.inner.arrow_is_exact and not pa.types.is_floating(self.arrow)
+
+    def conversion(self, source: pa.DataType) -> Conversion | None:
+        convert = self.inner.conversion(source)
+        if convert is None or not pa.types.is_floating(self.arrow):
+            return convert
+
+        def with_one_nan(values: pa.Array) -> pa.Array:
+            """ClickHouse's dictionary stores every NaN as the positive quiet NaN."""
+            floats = convert(values)
+            return pc.if_else(pc.is_nan(floats), pa.scalar(np.nan, self.arrow), floats)
+
+        return with_one_nan
+
     def stream(self, values: pa.Array) -> Iterator[Piece]:
         if self.kind is Kind.STRING and len(values) >= _MANY_ROWS:
             yield from self._compiled_rows(values)

@@ -119,7 +119,7 @@ def random_type(chance: random.Random, depth: int) -> str:
     return f"Map({key}, {random_type(chance, depth - 1)})"
 
 
-def random_value(chance: random.Random, data_type: DataType) -> Any:
+def random_value(chance: random.Random, data_type: DataType, floats: Any = None) -> Any:
     """A value as files of vectors have it."""
     if data_type.nullable and chance.random() < 0.3:
         return None
@@ -131,7 +131,10 @@ def random_value(chance: random.Random, data_type: DataType) -> Any:
             low = 0 if text.startswith("U") else -(2 ** (bits - 1))
             return str(chance.choice([low, low + 2**bits - 1, 0, 1, chance.randrange(low, low + 2**bits)]))
         case Kind.FLOAT | Kind.BFLOAT:
-            return random_float(chance, data_type)
+            return (floats or random_float)(chance, data_type)
+        case Kind.VARIANT:
+            chosen = chance.choice(data_type.nested)
+            return {"type": chosen.text, "value": random_value(chance, chosen, floats)}
         case Kind.BOOL:
             return chance.random() < 0.5
         case Kind.DATE:
@@ -168,11 +171,13 @@ def random_value(chance: random.Random, data_type: DataType) -> Any:
             fraction = ".125" if "64" in text else ""
             return f"{chance.randrange(1000):02}:{chance.randrange(60):02}:{chance.randrange(60):02}{fraction}"
         case Kind.ARRAY:
-            return [random_value(chance, data_type.nested[0]) for _ in range(chance.choice([0, 0, 1, 2, 5]))]
+            return [random_value(chance, data_type.nested[0], floats) for _ in range(chance.choice([0, 0, 1, 2, 5]))]
         case Kind.TUPLE:
-            return [random_value(chance, each) for each in data_type.nested]
+            return [random_value(chance, each, floats) for each in data_type.nested]
         case Kind.MAP:
-            pairs = [[random_value(chance, each) for each in data_type.nested] for _ in range(chance.randrange(4))]
+            pairs = [
+                [random_value(chance, each, floats) for each in data_type.nested] for _ in range(chance.randrange(4))
+            ]
             return list({str(pair[0]): pair for pair in pairs}.values())
     raise AssertionError(text)
 
@@ -269,6 +274,83 @@ def test_random_sorting_keys(engine: Engine, seed: int) -> None:
     structure, block = structure_and_block(vector, order_by="(c, i)")
     ordered = sort_block(conform(block, structure.schema), structure.sorting_key)
     assert [str(number) for number in ordered["i"].to_pylist()] == engine.column("i"), columns
+
+
+BIT_PATTERNS = {
+    # Signaling NaNs of both signs, a quiet NaN with a payload, -0, the smallest subnormal and infinity.
+    "BFloat16": "7f81 ffa0 7fc1 8000 0001 7f80",
+    "Float32": "7f800001 ffa00000 7fc00001 80000000 00000001 7f800000",
+    "Float64": "7ff0000000000001 fff4000000000000 7ff8000000000001 8000000000000000 0000000000000001 "
+    "7ff0000000000000",
+}
+
+
+def row_binary(value: Any, data_type: DataType) -> bytes:
+    """Encode a vector's value in RowBinary, which preserves float bits and the choice of a Variant's alternative."""
+    if data_type.kind is Kind.VARIANT:
+        if value is None:
+            return b"\xff"
+        index = [each.text for each in data_type.nested].index(value["type"])
+        return bytes([index]) + row_binary(value["value"], data_type.nested[index])
+    data_type = data_type.value_type
+    if data_type.nullable:
+        return b"\1" if value is None else b"\0" + row_binary(value, data_type.with_nullable(False))
+    match data_type.kind:
+        case Kind.ARRAY:
+            return bytes([len(value)]) + b"".join(row_binary(each, data_type.nested[0]) for each in value)
+        case Kind.MAP:
+            return bytes([len(value)]) + b"".join(b"".join(map(row_binary, pair, data_type.nested)) for pair in value)
+        case Kind.TUPLE:
+            return b"".join(map(row_binary, value, data_type.nested))
+        case Kind.STRING:
+            return bytes([len(value.encode())]) + value.encode()
+        case Kind.UNSIGNED:
+            return int(value).to_bytes(data_type.width, "little")
+    return bytes.fromhex(value["bits"])[::-1]
+
+
+def random_bits(chance: random.Random, data_type: DataType) -> dict[str, str]:
+    return {"bits": chance.choice(BIT_PATTERNS[data_type.base].split())}
+
+
+@pytest.mark.parametrize("leaf", [*BIT_PATTERNS, "UInt8"])
+@pytest.mark.parametrize(
+    "template",
+    [
+        "{}",
+        "Nullable({})",
+        "Array({})",
+        "Array(Nullable({}))",
+        "Tuple({}, String)",
+        "Map(String, {})",
+        "LowCardinality({})",
+        "Array(LowCardinality(Nullable({})))",
+        "Variant({}, String)",
+        "Variant(Array({}), String)",
+        "Variant(Array(Array({})), Array(String))",
+        "Variant(Map(String, {}), UInt64)",
+        "Variant(Tuple(Array({}), String), LowCardinality(String))",
+        "Array(Variant(Array({}), String))",
+        "Map(String, Variant(Array({}), String))",
+        "Tuple(Variant(Array({}), String), UInt8)",
+        "Variant(Array(Variant(Array({}), String)), String)",
+        "Variant(Tuple(Variant(Map(String, {}), String), UInt8), String)",
+    ],
+)
+def test_float_bits_and_nested_variants(engine: Engine, tmp_path: Path, template: str, leaf: str) -> None:
+    text = template.format(leaf)
+    data_type, chance = parse_type(text), random.Random(text)
+    for count in (1, 2, 40):
+        values = [random_value(chance, data_type, random_bits) for _ in range(count)]
+        path = tmp_path / f"{count}.bin"
+        path.write_bytes(b"".join(row_binary(value, data_type) for value in values))
+        vector = {"columns": [("a", text)], "rows": [[value] for value in values], "partition_by": "", "settings": {}}
+        vector["ids"] = engine.ids_of(
+            f"a {text}",
+            ", deduplicate_insert_select = 'enable_even_for_bad_queries' "
+            f"SELECT * FROM file('{path}', RowBinary, 'a {text}')",
+        )
+        assert mismatch(vector) == "", values
 
 
 TEXTS = [
