@@ -6,6 +6,7 @@ import click
 
 from clickhouse_sim.cli.output.failures import INTERRUPTED
 from clickhouse_sim.cluster.cluster import Cluster
+from clickhouse_sim.terminal.escaping import printable
 
 
 def show_log(cluster: Cluster, member: str, lines: int, follow: bool) -> None:
@@ -15,6 +16,6 @@ def show_log(cluster: Cluster, member: str, lines: int, follow: bool) -> None:
     """
     try:
         for text in cluster.log(member, lines, follow=follow):
-            click.echo(text, nl=False)
+            click.echo(printable(text), nl=False)
     except KeyboardInterrupt:
         raise click.exceptions.Exit(INTERRUPTED) from None

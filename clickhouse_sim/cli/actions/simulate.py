@@ -32,6 +32,7 @@ from clickhouse_sim.simulation.scenarios.play import play_scenario
 from clickhouse_sim.simulation.scenarios.scenario import Scenario
 from clickhouse_sim.simulation.world.tape import Draw, Tape
 from clickhouse_sim.simulation.world.trace import first_difference
+from clickhouse_sim.terminal.escaping import printable
 
 
 def one_seed(seed: int, plan_name: str, runs: Path, renderer: Renderer) -> int:
@@ -76,7 +77,7 @@ def scenario(file: Path, accept: bool, runs: Path) -> int:
 
     def tell(line: str) -> None:
         transcript.append(line)
-        click.echo(line)
+        click.echo(printable(line))
 
     verdict = judged(lambda: play_scenario(story, tell, recording, tape), recording)
     golden = file.with_suffix(".golden")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from clickhouse_sim.cli.output.messages import complain
+from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.terminal.standard_streams import refuse_closed_output
 
 FAILED = 1
@@ -73,7 +74,10 @@ class PoliteGroup(click.Group):
         try:
             refuse_closed_output()
             return super().invoke(context)
-        except (click.ClickException, click.exceptions.Exit, click.Abort):
+        except click.ClickException as problem:
+            problem.message = printable(problem.message)  # type: ignore[misc]  # click prints it unescaped
+            raise
+        except (click.exceptions.Exit, click.Abort):
             raise
         except BrokenPipeError:
             raise

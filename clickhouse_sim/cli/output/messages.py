@@ -6,21 +6,21 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-import click
-
+from clickhouse_sim.cli.output.screen import write
+from clickhouse_sim.terminal.escaping import printable
 from replica.protocol.plurals import counted as counted
 
 _QUIET_SECONDS = 3.0
 
 
 def narrate(sentence: str) -> None:
-    """Tell people what happens."""
-    click.echo(sentence, err=True)
+    """Print a message to stderr, with control characters escaped."""
+    write(f"{printable(sentence)}\n", err=True)
 
 
 @contextmanager
 def told_if_slow(sentence: str) -> Iterator[None]:
-    """Tell it if the block is not done after three seconds."""
+    """Print the message if the block takes more than three seconds."""
     timer = threading.Timer(_QUIET_SECONDS, narrate, [sentence])
     timer.daemon = True
     timer.start()
@@ -31,8 +31,8 @@ def told_if_slow(sentence: str) -> Iterator[None]:
 
 
 def complain(sentence: str) -> None:
-    """Say what went wrong."""
-    click.echo(f"Error: {sentence}", err=True)
+    """Print an error message."""
+    narrate(f"Error: {sentence}")
 
 
 def row_count(rows: int, width: int) -> str:

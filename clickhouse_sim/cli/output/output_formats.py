@@ -2,4 +2,4 @@
 
 PRETTY = "pretty"
 JSONL = "jsonl"
-FORMATS = (PRETTY, "vertical", "json", JSONL, "csv", "tsv")
+FORMATS = (PRETTY, "vertical", "json", JSONL, "csv", "csv-safe", "tsv")

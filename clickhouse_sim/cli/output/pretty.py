@@ -16,6 +16,7 @@ from rich.text import Text
 from clickhouse_sim.cli.output.listing import Branch, Listing
 from clickhouse_sim.cli.output.record_formats import Vertical
 from clickhouse_sim.cli.output.values import is_number, shown
+from clickhouse_sim.terminal.escaping import printable
 
 _WIDTH_OF_A_FILE = 200
 _READABLE = 28
@@ -43,10 +44,11 @@ def picture(listing: Listing, width: int) -> tuple[RenderableType, list[str]]:
         return Group(), listing.narration
     if listing.tree:
         return _unwrapped("\n".join(_branch(each, width) for each in listing.tree)), listing.narration
-    grid = _Grid(list(listing.columns), [[shown(value, listing.null) for value in row] for row in listing.rows])
+    columns = [printable(column) for column in listing.columns]
+    grid = _Grid(columns, [[shown(value, listing.null) for value in row] for row in listing.rows])
     numeric = [
         column
-        for index, column in enumerate(listing.columns)
+        for index, column in enumerate(columns)
         if all(row[index] is None or is_number(row[index]) for row in listing.rows)
     ]
     fitting = _without_spare(grid, listing.spare, width)
@@ -119,7 +121,7 @@ def _one_value_a_line(grid: _Grid) -> str:
 def _branch(branch: Branch, width: int) -> str:
     """Its line: of what stands beside the name the first line, and `…` for whatever is left away."""
     first, *more = shown(branch.beside).split("\n", 1)
-    line = f"{'  ' * branch.depth}{branch.name}{'  ' if first else ''}{first}".expandtabs(1)
+    line = f"{'  ' * branch.depth}{printable(branch.name)}{'  ' if first else ''}{first}".expandtabs(1)
     if cell_len(line) > width:
         return set_cell_size(line, width - 1) + "…"
     return f"{line[: width - 2]} …" if more and more[0] else line

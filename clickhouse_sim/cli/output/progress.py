@@ -8,6 +8,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from clickhouse_sim.cli.output.messages import counted
+from clickhouse_sim.cli.output.screen import showing
+from clickhouse_sim.terminal.escaping import printable
 
 Advance = Callable[[int, int, int], None]
 """Takes how many rows, blocks and duplicate blocks there were so far."""
@@ -26,11 +28,12 @@ def insert_progress(what: str) -> Iterator[Advance]:
         return
     from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
-    columns = (TextColumn("{task.description}"), BarColumn(bar_width=12), TimeElapsedColumn())
+    columns = (TextColumn("{task.description}", markup=False), BarColumn(bar_width=12), TimeElapsedColumn())
     begun = time.monotonic()
-    with Progress(
-        *columns, console=console_of(sys.stderr), transient=True, redirect_stdout=sys.stdout.isatty()
-    ) as bar:
+    what = " ".join(printable(what).split())  # The bar must stay on one line.
+    console = console_of(sys.stderr)
+    bar = Progress(*columns, console=console, transient=True, redirect_stdout=False, redirect_stderr=False)
+    with showing(bar):
         task = bar.add_task(what, total=None)
 
         def advance(rows: int, blocks: int, duplicates: int) -> None:

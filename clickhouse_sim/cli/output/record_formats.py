@@ -6,10 +6,13 @@ printed as it is. The spelling is that of ClickHouse's JSONEachRow, CSVWithNames
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Any, Protocol
 
-from clickhouse_sim.cli.output.values import clickhouse_text, escaped, is_number, json_text
+from clickhouse_sim.cli.output.values import clickhouse_text, escaped, is_number, json_text, shown
+
+_FORMULA = re.compile(r"[\t\r\n]|[\s\0]*[-=+@－＝＋＠]")
 
 
 class RecordFormat(Protocol):
@@ -63,6 +66,13 @@ class Csv:
         return ""
 
 
+class SafeCsv(Csv):
+    """CSV with an apostrophe before any text that a spreadsheet could evaluate as a formula."""
+
+    def row(self, values: Sequence[Any]) -> str:
+        return super().row([_without_formula(value) for value in values])
+
+
 class Tsv:
     """A line of names, then the rows, with ClickHouse's backslashes; NULL is \\N."""
 
@@ -78,9 +88,10 @@ class Tsv:
 
 
 class Vertical:
-    """Each value on a line of its own."""
+    """One value per line, with control characters escaped."""
 
     def begin(self, columns: Sequence[str]) -> str:
+        columns = [shown(column) for column in columns]
         width = max(len(column) for column in columns) + 1
         self._labels = [f"{column}:".ljust(width) for column in columns]
         self._rows = 0
@@ -91,7 +102,7 @@ class Vertical:
         title = f"Row {self._rows}:"
         lines = [title, "─" * len(title)]
         for label, value in zip(self._labels, values, strict=True):
-            lines.append(f"{label} {'NULL' if value is None else clickhouse_text(value)}".rstrip())
+            lines.append(f"{label} {shown(value)}".rstrip())
         return ("\n" if self._rows > 1 else "") + "\n".join(lines) + "\n"
 
     def end(self) -> str:
@@ -103,6 +114,7 @@ RECORD_FORMATS: dict[str, type[RecordFormat]] = {
     "json": JsonArray,
     "jsonl": JsonLines,
     "csv": Csv,
+    "csv-safe": SafeCsv,
     "tsv": Tsv,
 }
 
@@ -114,6 +126,13 @@ def _csv_field(value: Any) -> str:
     if is_number(value) or isinstance(value, bool):
         return text
     return '"' + text.replace('"', '""') + '"'
+
+
+def _without_formula(value: Any) -> Any:
+    if value is None or is_number(value):
+        return value
+    text = clickhouse_text(value)
+    return f"'{text}" if _FORMULA.match(text) else value
 
 
 def _tsv_field(value: Any) -> str:

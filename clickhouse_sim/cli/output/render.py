@@ -8,13 +8,13 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-import click
-
 from clickhouse_sim.cli.output.listing import Listing
 from clickhouse_sim.cli.output.messages import narrate
 from clickhouse_sim.cli.output.output_formats import JSONL, PRETTY
 from clickhouse_sim.cli.output.record_formats import RECORD_FORMATS
+from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.cli.output.values import json_text, output_bytes
+from clickhouse_sim.terminal.escaping import printable, printable_json
 
 Tell = Callable[[Mapping[str, Any], str], None]
 """Takes one thing that happened: its values for programs, a sentence for people."""
@@ -41,17 +41,17 @@ class Renderer:
             self._pretty(listing)
             return
         writer = RECORD_FORMATS[self.format]()
-        _print(writer.begin(listing.columns))
+        self._print(writer.begin(listing.columns))
         for row in listing.rows:
-            _print(writer.row(row))
-        _print(writer.end())
+            self._print(writer.row(row))
+        self._print(writer.end())
         for sentence in listing.narration:
             narrate(sentence)
 
     def record(self, values: Mapping[str, Any], sentence: str) -> None:
         """One thing, a document of its own."""
         if self.format == "json":
-            _print(f"{json_text(values)}\n")
+            self._print(f"{json_text(values)}\n")
             return
         with self.records() as tell:
             tell(values, sentence)
@@ -60,7 +60,7 @@ class Renderer:
     def records(self) -> Iterator[Tell]:
         """One document of things with the same values, each of them printed when it is told."""
         if self.is_pretty:
-            yield lambda values, sentence: click.echo(sentence)
+            yield lambda values, sentence: write(f"{printable(sentence)}\n")
             return
         writer = RECORD_FORMATS[self.format]()
         begun = False
@@ -68,14 +68,14 @@ class Renderer:
         def tell(values: Mapping[str, Any], sentence: str) -> None:
             nonlocal begun
             if not begun:
-                _print(writer.begin(list(values)))
+                self._print(writer.begin(list(values)))
                 begun = True
-            _print(writer.row(list(values.values())))
+            self._print(writer.row(list(values.values())))
 
         try:
             yield tell
         finally:
-            _print(("" if begun else writer.begin(())) + writer.end() if begun or self.format == "json" else "")
+            self._print(("" if begun else writer.begin(())) + writer.end() if begun or self.format == "json" else "")
 
     def _pretty(self, listing: Listing) -> None:
         from clickhouse_sim.cli.output.pretty import console_of, picture
@@ -87,6 +87,7 @@ class Renderer:
         for sentence in notes:
             narrate(sentence)
 
-
-def _print(text: str) -> None:
-    click.echo(output_bytes(text), nl=False)
+    def _print(self, text: str) -> None:
+        if sys.stdout.isatty():
+            text = printable_json(text) if self.format in ("json", JSONL) else printable(text)
+        write(output_bytes(text))

@@ -14,6 +14,7 @@ from decimal import Decimal
 from typing import Any
 
 from clickhouse_sim.sql.result_values import NamedTuple
+from clickhouse_sim.terminal.escaping import printable
 from replica.protocol.quoting import STAND_IN
 
 _TEXT_ESCAPES = str.maketrans(
@@ -28,9 +29,7 @@ _TEXT_ESCAPES = str.maketrans(
         "\0": "\\0",
     }
 )
-_CONTROL = {code: f"\\x{code:02x}" for code in (*range(0x20), 0x7F, *range(0x80, 0xA0)) if chr(code) not in "\n\t"}
 _SPELLED_SURROGATES = {code: f"\\u{code:04x}" for code in range(0xD800, 0xE000)}
-_CONTROL |= _SPELLED_SURROGATES | {0xDC00 + byte: f"\\x{byte:02x}" for byte in range(0x80, 0x100)}
 _SURROGATES = {STAND_IN + byte: 0xDC00 + byte for byte in range(0x80, 0x100)}
 _NO_BYTES = {code: text for code, text in _SPELLED_SURROGATES.items() if not 0xDC80 <= code <= 0xDCFF}
 
@@ -112,8 +111,8 @@ def escaped(text: str) -> str:
 
 
 def shown(value: Any, null: str = "NULL") -> str:
-    """The value for people: control characters are spelled, so that no value moves the cursor."""
-    return null if value is None else clickhouse_text(value).translate(_CONTROL)
+    """Format a value for display, with control characters escaped."""
+    return null if value is None else printable(clickhouse_text(value))
 
 
 def _element(value: Any) -> str:

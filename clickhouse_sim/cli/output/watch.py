@@ -18,6 +18,7 @@ from clickhouse_sim.cli.output.failures import INTERRUPTED, UNREACHABLE, failure
 from clickhouse_sim.cli.output.listing import Listing
 from clickhouse_sim.cli.output.messages import narrate
 from clickhouse_sim.cli.output.render import Renderer
+from clickhouse_sim.terminal.escaping import printable
 
 Look = Callable[[], Listing]
 _Row = tuple[Any, ...]
@@ -103,7 +104,7 @@ def _redraw(looks: Iterator[Listing]) -> None:
     with Live(console=console, auto_refresh=False, redirect_stderr=False) as live:
         for listing in looks:
             shown, notes = picture(listing, console.width)
-            live.update(Group(shown, *(Text(note) for note in notes)), refresh=True)
+            live.update(Group(shown, *(Text(printable(note)) for note in notes)), refresh=True)
 
 
 def _is_still() -> bool:

@@ -60,7 +60,7 @@ def test_bytes_that_are_no_text_can_be_told_apart(capsysbinary: pytest.CaptureFi
     for value in (b"a\xffb\xc3\xa4", "a\U0010f7ffb\u00e4"):
         assert printed("csv", value) == b'"s"\n"a\xffb\xc3\xa4"\n'
         assert printed("tsv", value) == b"s\na\xffb\xc3\xa4\n"
-        assert printed("vertical", value).endswith(b"s: a\xffb\xc3\xa4\n")
+        assert printed("vertical", value).endswith(b"s: a\\xffb\xc3\xa4\n")
         for output_format in ("json", "jsonl"):
             document = printed(output_format, value)
             assert b'{"s": "a\\udcffb\xc3\xa4"}' in document
