@@ -45,7 +45,7 @@ def read_csv(
 
 def _batches(source: CheckedQuotes, schema: TableSchema, header: bool) -> Iterator[pa.RecordBatch]:
     """Batches of text columns, up to the record whose quotes are wrong, if there is one."""
-    width = len(schema.names) if not header else len(next(csv.reader([_header_line(source)]), []))
+    width = len(schema.names) if not header else _header_width(source)
     rows = 0
     try:
         reader = pyarrow.csv.open_csv(
@@ -73,9 +73,11 @@ def _batches(source: CheckedQuotes, schema: TableSchema, header: bool) -> Iterat
         raise CannotParseText(f"{'The header' if is_header else f'Row {rows + 1}'}: {source.problem}.")
 
 
-def _header_line(source: CheckedQuotes) -> str:
+def _header_width(source: CheckedQuotes) -> int:
     try:
-        return source.first_line().decode()
+        return len(next(csv.reader([source.first_line().decode()]), []))
+    except csv.Error as problem:
+        raise CannotParseText(f"cannot read the header: {problem}. If the file has none, use --no-header") from None
     except UnicodeDecodeError:
         raise CannotParseText("the header is not UTF-8: is the file compressed, or in another encoding?") from None
 

@@ -55,7 +55,7 @@ class CheckedQuotes(io.RawIOBase):
     def first_line(self) -> bytes:
         """The first line that is not blank, b"" if there is none, without reading over it."""
         while not self._checked.strip() and not self._at_end:
-            self._check_more(1 << 16)
+            self._check_more(max(1 << 16, len(self._rest), len(self._checked)))  # Doubling keeps rescans linear.
         lines = self._checked.lstrip(b"\r\n").splitlines()
         return lines[0] if lines else b""
 

@@ -19,6 +19,7 @@ import pyarrow as pa
 
 from clickhouse_sim.formats.column_text import text_block
 from clickhouse_sim.formats.json_values import JsonNumber, JsonObject, spelling
+from clickhouse_sim.formats.lines import bounded_lines
 from replica.api.errors import CannotParseText, NoSuchColumnInTable
 from replica.expression import complete
 from replica.schema import Column, TableSchema
@@ -53,13 +54,15 @@ def read_jsonl(source: BinaryIO, schema: TableSchema, block_rows: int) -> Iterat
 def _objects(source: BinaryIO) -> Iterator[tuple[int, JsonObject]]:
     """With their numbers. A line may have several, and after each may stand a comma or a semicolon."""
     number = 0
-    for line in source:
+    for line in bounded_lines(source):
         text, at = line.decode("utf-8", "surrogateescape").strip(), 0
         while at < len(text):
             number += 1
             try:
                 found, end = _DECODER.raw_decode(text, at)
-            except (json.JSONDecodeError, RecursionError) as problem:
+            except RecursionError:
+                raise CannotParseText(f"Row {number} is nested too deeply. Flatten the value.") from None
+            except json.JSONDecodeError as problem:
                 raise CannotParseText(f"Row {number} is not a JSON object on one line: {problem}") from None
             if not isinstance(found, JsonObject):
                 raise CannotParseText(f"Row {number} is not a JSON object: {text[at : at + 50]}")

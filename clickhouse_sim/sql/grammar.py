@@ -7,6 +7,8 @@ what a function is here.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any, ClassVar
 
 from sqlglot import TokenType, exp
@@ -15,6 +17,8 @@ from sqlglot.errors import ParseError
 from sqlglot.parsers.clickhouse import ClickHouseParser
 
 from replica.api.errors import SqlSyntaxError
+from replica.expression.nesting import check_type_calls, parser_problem
+from replica.protocol.quoting import abbreviated
 
 CALLS = (exp.Anonymous, exp.AnonymousAggFunc, exp.CombinedAggFunc, exp.ParameterizedAgg)
 """The nodes that a function call can be."""
@@ -41,26 +45,39 @@ class VerbatimClickHouse(ClickHouse):
         NO_PAREN_FUNCTIONS: ClassVar[dict[TokenType, Any]] = {}
 
 
+@contextmanager
+def nesting_checked() -> Iterator[None]:
+    """Raise SqlSyntaxError when a syntax tree is too deep to parse or walk. Also usable as a decorator."""
+    try:
+        yield
+    except RecursionError:
+        raise SqlSyntaxError("the statement is nested too deeply: simplify its expressions") from None
+
+
 def parse(text: str) -> exp.Expr:
     """The syntax tree of one statement. Raises SqlSyntaxError, with the place."""
+    dialect = VerbatimClickHouse()
+    tokens = dialect.tokenize(text)
+    check_type_calls(tokens)
     try:
-        tree = VerbatimClickHouse().parse(text)[0]
+        tree = dialect.parser().parse(tokens, text)[0]
     except ParseError as problem:
-        raise SqlSyntaxError(_explained(problem)) from None
+        raise SqlSyntaxError(parser_problem(_explained(problem))) from None
     if tree is None:
         raise SqlSyntaxError("the statement is empty")
     return tree
 
 
+@nesting_checked()
 def check_expression(text: str, meaning: str) -> None:
     """Raises SqlSyntaxError unless the text is one expression."""
     try:
         tree = parse(f"SELECT {text}")
     except SqlSyntaxError as problem:
-        raise SqlSyntaxError(f"{meaning} {text!r} is not an expression: {problem.message}") from None
+        raise SqlSyntaxError(f"{meaning} {abbreviated(text)!r} is not an expression: {problem.message}") from None
     parts = [name for name, value in tree.args.items() if value]
     if parts != ["expressions"] or len(tree.expressions) != 1 or isinstance(tree.expressions[0], exp.Alias):
-        raise SqlSyntaxError(f"{meaning} {text!r} is not one expression")
+        raise SqlSyntaxError(f"{meaning} {abbreviated(text)!r} is not one expression")
 
 
 def call_name(call: exp.Expr) -> str:

@@ -21,7 +21,7 @@ from sqlglot.generators.duckdb import DuckDBGenerator
 
 from clickhouse_sim.sql.aliases import resolve_aliases
 from clickhouse_sim.sql.functions import duckdb_call, to_integer
-from clickhouse_sim.sql.grammar import CALLS, call_arguments, call_name, call_parameters, parse
+from clickhouse_sim.sql.grammar import CALLS, call_arguments, call_name, call_parameters, nesting_checked, parse
 from clickhouse_sim.sql.lineage import Lineage
 from clickhouse_sim.sql.result_values import converter
 from clickhouse_sim.sql.type_names import MACRO, macro_sql
@@ -162,6 +162,7 @@ def scanned(rows: pa.Table, schema: TableSchema | None = None) -> pa.Table:
     return readable(rows, schema)
 
 
+@nesting_checked()
 def parse_select(text: str) -> Query:
     """The query that a SELECT statement (or WITH … SELECT, or UNION) asks.
 

@@ -10,6 +10,7 @@ from clickhouse_sim.sql.alter import parse_alter
 from clickhouse_sim.sql.alter_partition import parse_truncate
 from clickhouse_sim.sql.create import parse_create
 from clickhouse_sim.sql.drop import parse_drop
+from clickhouse_sim.sql.grammar import nesting_checked
 from clickhouse_sim.sql.inline_data import without_inline_data
 from clickhouse_sim.sql.insert import InsertFormat, InsertStatement, parse_insert
 from clickhouse_sim.sql.optimize import Optimization, parse_optimize
@@ -96,6 +97,7 @@ def _beginning(cursor: Cursor) -> str:
     return textwrap.shorten(whole, _BEGINNING, placeholder=" …") if " " in whole[:_BEGINNING] else whole[:_BEGINNING]
 
 
+@nesting_checked()
 def _parse(cursor: Cursor) -> Statement:
     first = (cursor.words() or ("",))[0]
     if first == "CREATE":

@@ -13,6 +13,9 @@ from clickhouse_sim.sql.grammar import VerbatimClickHouse
 from replica.api.errors import SqlSyntaxError
 from replica.protocol.quoting import literal_bytes
 
+MAX_BRACKET_DEPTH = 128
+"""Leaves room for the deepest type inside a statement."""
+
 _OPENING = {TokenType.L_PAREN, TokenType.L_BRACKET, TokenType.L_BRACE}
 _CLOSING = {TokenType.R_PAREN, TokenType.R_BRACKET, TokenType.R_BRACE}
 
@@ -47,7 +50,7 @@ class Cursor:
     def words(self, count: int = 1) -> tuple[str, ...]:
         """The next words in capitals, as far as they are keywords or bare identifiers."""
         words: list[str] = []
-        for token in self.tokens[self.position :]:
+        for token in self.tokens[self.position : self.position + count]:
             if token.token_type in (TokenType.STRING, TokenType.IDENTIFIER) or not token.text[:1].isalpha():
                 break
             words += token.text.upper().split()
@@ -153,8 +156,16 @@ def split_statements(text: str) -> list[Cursor]:
     except TokenError as problem:
         raise SqlSyntaxError(_open_quote(text) or f"cannot be read as SQL: {_first_line(problem)}") from None
     statements: list[list[Token]] = [[]]
+    depth = 0
     for token in tokens:
+        depth = max(0, depth + (token.token_type in _OPENING) - (token.token_type in _CLOSING))
+        if depth > MAX_BRACKET_DEPTH:
+            raise SqlSyntaxError(
+                f"the statement is nested too deeply at line {token.line}: "
+                f"use at most {MAX_BRACKET_DEPTH} levels of brackets"
+            )
         if token.token_type is TokenType.SEMICOLON:
+            depth = 0
             statements.append([])
         else:
             statements[-1].append(token)

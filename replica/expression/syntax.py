@@ -15,7 +15,8 @@ from sqlglot.errors import SqlglotError
 from sqlglot.parsers.clickhouse import ClickHouseParser
 
 from replica.api.errors import NotImplementedInModel, SqlSyntaxError
-from replica.protocol.quoting import backquote_if_needed, string_literal
+from replica.expression.nesting import check_tree_depth, check_type_calls, parser_problem
+from replica.protocol.quoting import abbreviated, backquote_if_needed, string_literal
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,19 +116,25 @@ def parse_list(text: str) -> tuple[Node, ...]:
 
 def _parse(text: str, shown: str) -> Node:
     try:
-        _require_closed_parentheses(text, shown)
-        return _node(sqlglot.parse_one(text, dialect=_DatesByName))
+        tokens = sqlglot.tokenize(text, dialect="clickhouse")
+        _require_closed_parentheses(tokens, shown)
+        check_type_calls(tokens)
+        tree = sqlglot.parse_one(text, dialect=_DatesByName)
+        check_tree_depth(tree)
+        return _node(tree)
     except SqlglotError as problem:
-        raise SqlSyntaxError(f"{shown!r} is not an expression: {_reason(problem)}") from None
+        raise SqlSyntaxError(
+            f"{abbreviated(shown)!r} is not an expression: {parser_problem(_reason(problem))}"
+        ) from None
     except RecursionError:
         raise SqlSyntaxError(f"The expression {shown[:40]!r}… is nested too deeply.") from None
 
 
-def _require_closed_parentheses(text: str, shown: str) -> None:
+def _require_closed_parentheses(tokens: list[sqlglot.Token], shown: str) -> None:
     """sqlglot forgives a function's missing parenthesis; ClickHouse does not."""
-    kinds = [token.token_type for token in sqlglot.tokenize(text, dialect="clickhouse")]
+    kinds = [token.token_type for token in tokens]
     if kinds.count(sqlglot.TokenType.L_PAREN) != kinds.count(sqlglot.TokenType.R_PAREN):
-        raise SqlSyntaxError(f"{shown!r} is not an expression: the parentheses do not match.")
+        raise SqlSyntaxError(f"{abbreviated(shown)!r} is not an expression: the parentheses do not match.")
 
 
 def _reason(problem: SqlglotError) -> str:

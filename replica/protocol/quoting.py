@@ -91,3 +91,8 @@ def readable_size(size: int) -> str:
     while scaled >= 1024 and (larger := next(units, None)):
         scaled, unit = scaled / 1024, larger
     return f"{scaled:.2f} {unit}"
+
+
+def abbreviated(text: str, length: int = 200) -> str:
+    """Shorten user input that is quoted in a message."""
+    return text if len(text) <= length else f"{text[:length]}…"

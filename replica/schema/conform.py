@@ -17,6 +17,7 @@ from replica.api.errors import (
     ValueIsOutOfRangeOfDataType,
 )
 from replica.protocol.plurals import counted
+from replica.protocol.quoting import abbreviated
 from replica.schema.table import Column, TableSchema, refuse_duplicates
 from replica.schema.types.containers import converted, lengths
 from replica.schema.types.conversions import is_text, plain
@@ -134,4 +135,4 @@ def _shown(value: pa.Scalar) -> str:
     shown = value.as_py()
     if isinstance(shown, bytes):
         shown = shown.decode("utf-8", "replace")
-    return repr(shown) if isinstance(shown, str) else str(shown)
+    return abbreviated(repr(shown) if isinstance(shown, str) else str(shown))

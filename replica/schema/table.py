@@ -18,7 +18,7 @@ from replica.api.errors import (
     NotImplementedInModel,
     UnknownFormatVersion,
 )
-from replica.protocol.quoting import backquote, did_you_mean, escape, unescape
+from replica.protocol.quoting import abbreviated, backquote, did_you_mean, escape, unescape
 from replica.schema.types import DataType, Kind, nested_columns, parse_type
 
 _VERSION_LINE = "columns format version: 1"
@@ -112,7 +112,7 @@ class TableSchema:
             return self._by_name[name]
         except KeyError:
             raise NoSuchColumnInTable(
-                f"There is no column {name!r} in the table.{did_you_mean(name, self.names)}"
+                f"There is no column {abbreviated(name)!r} in the table.{did_you_mean(name, self.names)}"
                 f" It has {', '.join(self.names)}."
             ) from None
 

@@ -14,6 +14,7 @@ from clickhouse_sim.cli.actions.insert import FileInsert, require_usable
 from clickhouse_sim.cli.output.messages import counted, narrate, row_count
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.formats.files import read_blocks
+from clickhouse_sim.formats.lines import bounded_lines
 from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.block_ids import BlockId, ids_of_block
 from clickhouse_sim.sql.inserted_table import parse_inserted_table
@@ -111,7 +112,8 @@ def _ids(request: FileInsert, structure: TableStructure) -> Iterator[tuple[int, 
 def _definition(ddl: Path) -> CreateTable:
     """The one CREATE TABLE that the file has."""
     try:
-        return parse_inserted_table(ddl.read_text(encoding="utf-8"))
+        with ddl.open(encoding="utf-8") as source:
+            return parse_inserted_table("".join(bounded_lines(source)))
     except UnicodeDecodeError as problem:
         raise click.UsageError(f"{ddl.name} is not UTF-8: {problem}") from None
     except ClickHouseError as error:

@@ -12,6 +12,7 @@ from clickhouse_sim.cli.output.listing import Listing
 from clickhouse_sim.cli.output.messages import narrate
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cli.output.values import shown
+from clickhouse_sim.formats.lines import bounded_lines
 from clickhouse_sim.ingest.json_reasons import why_no_json
 from clickhouse_sim.ingest.partition_log.client import BrokerClient
 from clickhouse_sim.ingest.partition_log.messages import AckItem, AckStatus, PushItem, PushStatus
@@ -42,7 +43,7 @@ def push(url: str, queue: str, partition: str, source: Path, renderer: Renderer)
 
     Raises CannotParseText, naming the line, before anything is sent.
     """
-    content = (standard_input() if source == _STDIN else source.open("rb")).read()
+    content = b"".join(bounded_lines(standard_input() if source == _STDIN else source.open("rb")))
     lines = content.removeprefix(BOM_UTF8).split(b"\n")
     messages = [_message(queue, partition, line, number) for number, line in enumerate(lines, 1) if line.strip()]
     with BrokerClient(url) as client, renderer.records() as tell:

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, NoReturn, cast
 
 from clickhouse_sim.cli.output.messages import narrate
+from clickhouse_sim.formats.lines import MAX_LINE_LENGTH, line_too_long
 from clickhouse_sim.ingest.gateway import DedupeError, DedupeGateway, FilterReason, SqliteIdentityLedger
 from clickhouse_sim.ingest.json_reasons import why_no_json
 from clickhouse_sim.terminal.interrupts import interrupt_deferred
@@ -76,11 +77,16 @@ def _opened(source: Path) -> AbstractContextManager[BinaryIO]:
 def _arriving_lines(stream: BinaryIO) -> Iterator[Sequence[bytes]]:
     """The complete lines that have arrived, each time that some have, without their ends; in the end the last one."""
     begun: list[bytes] = []
+    number, length = 1, 0  # of the unfinished line
     while chunk := cast(Any, stream).read1(_CHUNK_BYTES):
+        length += len(chunk.partition(b"\n")[0])
+        if length > MAX_LINE_LENGTH:
+            raise line_too_long(number)
         complete, end, rest = chunk.rpartition(b"\n")
         if end:
             yield (b"".join(begun) + complete).split(b"\n")
             begun.clear()
+            number, length = number + chunk.count(b"\n"), len(rest)
         begun.append(rest)
     if last := b"".join(begun):
         yield [last]

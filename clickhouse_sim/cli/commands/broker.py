@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from clickhouse_sim.cli.commands.options import output_format
+from clickhouse_sim.cli.commands.options import FiniteRange, output_format
 from clickhouse_sim.cli.commands.serve import Address
 from clickhouse_sim.ingest.partition_log.defaults import (
     DEFAULT_GROUP,
@@ -51,7 +51,7 @@ def broker() -> None:
 @click.option("--listen", type=Address(), default="127.0.0.1:6632", show_default=True, help="Port 0: any free one.")
 @click.option(
     "--retention-interval",
-    type=click.FloatRange(0.1, 86_400),
+    type=FiniteRange(0.1, 86_400),
     default=60.0,
     show_default=True,
     help="Seconds between deletions of what is past its retention.",

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from clickhouse_sim.cli.commands.completers import complete_member
-from clickhouse_sim.cli.commands.options import cluster_folder, output_format, watch_option
+from clickhouse_sim.cli.commands.options import FiniteRange, cluster_folder, output_format, watch_option
 from clickhouse_sim.cli.commands.serve import server_settings
 from clickhouse_sim.cli.commands.zookeeper_address import ZooKeeperAddress
 from clickhouse_sim.cli.output.messages import counted, narrate
@@ -35,7 +35,7 @@ _WHAT_NEXT = """Try next:
 @click.option("--replicas", type=click.IntRange(1, 32), help="Number of replicas. Default: the saved value, or 3.")
 @click.option(
     "--session-timeout",
-    type=click.FloatRange(0.5, 600),
+    type=FiniteRange(0.5, 600),
     help="Seconds before an unresponsive replica's session expires. Default: the saved value, or 6.",
 )
 @click.option(

@@ -51,10 +51,12 @@ def sql(text: str | None, file: IO[str] | None, replica: str | None, folder: Pat
 
 
 def _read_statements(source: IO[str]) -> str:
+    from clickhouse_sim.formats.lines import bounded_lines
+
     if source is sys.stdin and source.isatty():
         raise click.UsageError('No statement given. Example: chsim sql "SELECT 1"')
     try:
-        return source.read()
+        return "".join(bounded_lines(source))
     except UnicodeDecodeError as problem:
         raise click.UsageError(f"The statements are not UTF-8: {problem}") from None
 

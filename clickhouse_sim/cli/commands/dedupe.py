@@ -6,9 +6,10 @@ from pathlib import Path
 
 import click
 
+from clickhouse_sim.cli.commands.options import FiniteRange
 from clickhouse_sim.ingest.gateway.windows import PRESETS, chosen_windows
 
-_SECONDS = click.FloatRange(min=0, min_open=True)
+_SECONDS = FiniteRange(min=0, min_open=True)
 
 
 @click.command()

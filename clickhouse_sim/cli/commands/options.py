@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -23,6 +24,16 @@ def _renderer(context: click.Context, option: click.Parameter, value: str | None
     from clickhouse_sim.cli.output.render import Renderer
 
     return Renderer.chosen(value)
+
+
+class FiniteRange(click.FloatRange):
+    """A float range that also rejects `nan`, which passes every bounds check, and `inf`."""
+
+    def convert(self, value: Any, param: click.Parameter | None, context: click.Context | None) -> float:
+        number: float = super().convert(value, param, context)
+        if not math.isfinite(number):
+            self.fail(f"{value} is not a finite number.", param, context)
+        return number
 
 
 class _Seconds(click.ParamType[float]):
@@ -52,7 +63,7 @@ output_format = click.option(
     "renderer",
     type=click.Choice(FORMATS),
     callback=_renderer,
-    help="Output format. Default: pretty on a terminal, jsonl in a pipe.",
+    help="Output format; csv-safe is for spreadsheets. Default: pretty on a terminal, jsonl in a pipe.",
 )
 watch_option = click.option(
     "--watch",

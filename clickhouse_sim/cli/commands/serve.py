@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from clickhouse_sim.cli.commands.options import FiniteRange
 from clickhouse_sim.cli.commands.zookeeper_address import ZooKeeperAddress
 
 _data_folder = click.option(
@@ -135,7 +136,13 @@ def replica() -> None:
     type=Address(),
     help="HTTP CONNECT proxy for connections to the coordinator and other replicas.",
 )
-@click.option("--session-timeout", type=click.FloatRange(0.5, 600), default=30.0, show_default=True, help="Seconds.")
+@click.option(
+    "--session-timeout",
+    type=FiniteRange(0.5, 600),
+    default=30.0,
+    show_default=True,
+    help="Session timeout in seconds.",
+)
 @server_settings
 def serve_replica(
     name: str,

@@ -378,7 +378,7 @@ def test_the_order_of_keys_and_the_spelling_of_defaults_make_no_difference(tmp_p
         ("[1]\n", "CANNOT_PARSE_TEXT", "Row 1 is not a JSON object: [1]"),
         ('{"a": 1} {"a": 2\n', "CANNOT_PARSE_TEXT", "Row 2 is not a JSON object on one line"),
         ('{"t": 4294967296}\n', "VALUE_IS_OUT_OF_RANGE", "Row 1: '2106-02-07T06:28:16Z' in column 't'"),
-        ("[" * 100_000, "CANNOT_PARSE_TEXT", "Row 1 is not a JSON object"),
+        ("[" * 100_000, "CANNOT_PARSE_TEXT", "Row 1 is nested too deeply"),
     ],
 )
 def test_bad_jsonl_is_refused_with_its_row_and_column(tmp_path: Path, content: str, name: str, part: str) -> None:
