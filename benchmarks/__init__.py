@@ -1,1 +1,1 @@
-"""Speed as ratios: what is compared runs in turns, in one run, on one machine. The command is `scripts/bench`."""
+"""Benchmarks that alternate between the model and a baseline on one machine. Run them with `scripts/bench`."""

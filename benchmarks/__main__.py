@@ -1,4 +1,4 @@
-"""`scripts/bench [NAMES]`: run benches and show what they found as one table."""
+"""`scripts/bench [NAMES]`: run benchmarks and print one table of results."""
 
 from __future__ import annotations
 

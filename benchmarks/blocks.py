@@ -1,4 +1,4 @@
-"""The table that all pairs get, and the rows that go into it: the same for everybody, each key once."""
+"""The table definition and rows used for every system. Keys are unique."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A replica that was away for many one-row inserts, started again: how long until it has every row?
+"""Time a replica that missed many one-row inserts, from process start until it has every row.
 
-Nothing merges meanwhile, so every part is fetched by itself. The seconds count from the start of its process.
+Merges are off, so each part is fetched separately.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Two servers of the real ClickHouse, as Debian installs it, on loopback, with folders of their own.
+"""Two servers from Debian's ClickHouse package, on loopback with separate directories.
 
-Nothing merges, as that is not what is compared, and the servers do not slow inserts down for having many parts.
+Merges and the insert delay for too many parts are disabled.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The identity gateway: events a second in memory, lines a second as a filter, claims a second on disk."""
+"""Throughput of the identity gateway: in memory, as a filter, and with a ledger on disk."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""The 128-bit block hash, of bytes and of columns, beside siphash24's 64-bit digest and ClickHouse's own `sipHash128`
-of the same bytes."""
+"""Compare the block hash of bytes and columns with siphash24 and ClickHouse's `sipHash128`."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""Inserts through one of two replicas, beside real ClickHouse on the same ZooKeeper.
+"""Insert through one of two replicas, and compare with ClickHouse on the same ZooKeeper.
 
-A rate is blocks acknowledged in the time from the first request to the last answer. Coordinator requests are the
-packets that the service received from before the first request until a second after the other replica had all
-rows, less what it receives in that time when nothing happens (pings among it).
+The rate is acknowledged blocks divided by the time from the first request to the last response. Coordinator requests
+are the packets received until one second after the other replica has all rows, minus idle traffic.
 """
 
 from __future__ import annotations

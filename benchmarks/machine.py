@@ -1,4 +1,4 @@
-"""Which machine a table was measured on, and with which versions."""
+"""Describe the hardware and software versions of a run."""
 
 from __future__ import annotations
 

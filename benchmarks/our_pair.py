@@ -1,4 +1,4 @@
-"""Two replicas of ours as processes of their own, on a ZooKeeper or on our coordinator."""
+"""Two chsim replica processes, on ZooKeeper or the built-in coordinator."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the benches ask of two replicas of one table, whosever they are."""
+"""The interface that benchmarks use for two replicas of one table."""
 
 from __future__ import annotations
 

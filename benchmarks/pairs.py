@@ -1,4 +1,4 @@
-"""The pairs that can be compared here: real ClickHouse, ours on the same ZooKeeper, ours on our coordinator."""
+"""The available systems: ClickHouse, chsim on the same ZooKeeper, and chsim on its built-in coordinator."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The partition log: fused pushes a second on each database, with deduplication and without; memory per hash."""
+"""Partition log throughput on each database, with and without deduplication, and memory per hash."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A PostgreSQL server of one's own, from the programs of this machine: for benchmarks and tests."""
+"""A temporary PostgreSQL server for benchmarks and tests, run from the installed binaries."""
 
 from __future__ import annotations
 

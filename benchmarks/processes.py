@@ -1,4 +1,4 @@
-"""Processes that a bench starts, and that are gone when it is over."""
+"""Start processes for a benchmark and stop them when it ends."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a bench has to say: rows of one table, each a figure of ours beside a figure of something else."""
+"""Timing helpers and the result table, which compares each measurement with a baseline."""
 
 from __future__ import annotations
 

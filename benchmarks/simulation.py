@@ -1,7 +1,7 @@
-"""Histories of the standard workload: how many a second, and simulated beside real time.
+"""Simulations per second on one core, and the ratio of simulated to real time.
 
-Three replicas, 60 operations (52 blocks, 4 OPTIMIZE, 4 interventions of an operator), faults, and about ten simulated
-minutes. On one core; real time is told beside the processor's, for a machine that others use as well takes longer.
+The standard plan has three replicas, 60 operations (52 blocks, 4 OPTIMIZE, 4 operator actions), faults and about ten
+simulated minutes. CPU time is reported too, because real time depends on the machine's load.
 """
 
 from __future__ import annotations

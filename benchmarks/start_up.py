@@ -1,4 +1,4 @@
-"""How long the command takes to say what it can do."""
+"""Startup time of `chsim --help`."""
 
 from __future__ import annotations
 

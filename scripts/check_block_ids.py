@@ -1,12 +1,13 @@
-"""Vectors of block ids, run through the product: each makes its table and its block, and the ids are compared.
+"""Compare computed block ids with ids that ClickHouse logged.
 
     scripts/check-block-ids FILE.jsonl
 
-Each line of the file is an INSERT that ClickHouse ran and the ids that it logged. `columns` and `rows` (or
-`rows_formula`, a Python list) are the block; `blocks` cuts it; `views`, `source_id` and the token in `settings` go
-into the ids; `partition_by` is over the block, or, where there are `views`, over what these make of it, of which
-`partition_key` has the values. Each mismatch is printed; exit status 1 unless all match, 2 for a file that
-is not of this form.
+Each line is a test vector: an INSERT and its `ids`. `columns` and `rows` (or `rows_formula`, a Python list
+expression) give the data, and `blocks` splits it. `views`, `source_id` and the token in `settings` are hashed into
+the ids. `partition_by` applies to the block; with `views`, `partition_key` gives the key values of their output. A
+float can be given as {"bits": HEX}, and a Variant value as {"type": NAME, "value": VALUE}.
+
+Prints each mismatch. Exits with 1 if there is one, or 2 if the file is invalid.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""The reference of the command line, made of the commands themselves.
+"""Generate the command reference from the click declarations.
 
-`docs/cli.md` is written by hand above its mark, and from here below it. `chsim --help` prints a page that lies ready
-in a file, so that it need not import what makes it.
+Writes `docs/cli.md` below its marker, and the file that `chsim --help` prints without importing click.
 """
 
 from __future__ import annotations

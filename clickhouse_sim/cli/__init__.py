@@ -1,5 +1,5 @@
-"""`chsim`: one thin module per family of commands, one renderer for all output.
+"""The `chsim` command line.
 
-The modules with commands import nothing heavy, so that `--help` is quick; what a command does stands in a module of
-its own, imported when the command runs.
+Modules in `commands` import nothing heavy, so `--help` is fast. Command bodies are in `actions` and are imported
+when a command runs.
 """

@@ -1,7 +1,7 @@
-"""The entry of `chsim`.
+"""The entry point of `chsim`.
 
-`chsim --help` is what people type first and most, and importing click takes longer than Python takes to start. So
-that one page lies ready in a file, which `scripts/cli-reference` writes and a test compares with the commands.
+Importing click takes longer than starting Python, so `chsim --help` prints a pregenerated file.
+`scripts/cli-reference` writes it, and a test checks that it is current.
 """
 
 from __future__ import annotations

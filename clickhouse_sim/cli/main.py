@@ -1,4 +1,4 @@
-"""All commands of `chsim`, each imported when it is asked for."""
+"""The top-level command group, which imports each command on first use."""
 
 from __future__ import annotations
 

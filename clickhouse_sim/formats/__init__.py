@@ -1,1 +1,1 @@
-"""Files in, typed blocks out: CSV and Parquet, cut into blocks of a given number of rows."""
+"""Read CSV, JSON lines, Parquet and Arrow into typed blocks of a given number of rows."""

@@ -1,4 +1,4 @@
-"""Arrow IPC, as a file (also called Feather) or as a stream, whatever Arrow types it holds."""
+"""Read Arrow IPC files (Feather) and streams."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A stream of rows cut into blocks of a given number of rows, however the source was chunked."""
+"""Split a stream of rows into fixed-size blocks, regardless of how the source is chunked."""
 
 from __future__ import annotations
 

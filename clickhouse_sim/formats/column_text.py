@@ -1,8 +1,7 @@
-"""Columns of text to columns of a table's types.
+"""Convert text columns to a table's types.
 
-Text that stands for no value: `\\N` in every column; in a Nullable column that is not a String also the empty
-text, unless that is ruled out. Times may be written `2013-01-01 10:00:00` (in the column's time zone) or
-`2013-01-01T10:00:00Z` (UTC).
+`\\N` is NULL in every column. By default, so is empty text in a Nullable column other than String. Times can be
+written `2013-01-01 10:00:00` (the column's time zone) or `2013-01-01T10:00:00Z` (UTC).
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The quotes of a CSV file, checked before Arrow reads it.
+"""Validate CSV quoting before Arrow parses the file.
 
-Arrow takes a quote that is never closed for closed by the end of the file, and what stands after a closing quote for
-a part of the field; ClickHouse refuses both. A quote within a field that does not begin with one is a plain
-character to all of them. Blanks around a field are taken away, as ClickHouse does and Arrow does not.
+Arrow accepts an unclosed quote at the end of the file and text after a closing quote; ClickHouse rejects both. Both
+treat a quote inside an unquoted field as an ordinary character. This module also trims blanks around fields, which
+ClickHouse does and Arrow does not.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Files and standard input into blocks: which format it is, and what all formats share."""
+"""Choose the reader for a file or stdin, and fill in missing columns."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""JSON values to what spells a value of a type, in the type's `text_shape`.
+"""Convert JSON values to a type's `text_shape`.
 
-An array of ClickHouse is an array; a tuple is an array, or an object where its elements have names; a map is an
-object. Inside them null is the default of a type that is not Nullable, and so is an element that an object lacks.
+An Array is a JSON array and a Map is an object. A Tuple is an array, or an object if its elements are named. Inside
+these, a missing element or a null for a non-Nullable type gives the type's default.
 """
 
 from __future__ import annotations

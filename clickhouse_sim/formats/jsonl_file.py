@@ -1,10 +1,9 @@
-"""JSON lines: one object a line, its keys the names of columns, as ClickHouse's JSONEachRow.
+"""Read JSON lines like ClickHouse's JSONEachRow: one object per line, keyed by column name.
 
-A key that is missing stands for the column's default, and so does null in a column that is not Nullable
-(`input_format_null_as_default`). Numbers may be written as strings and strings as numbers; true and false are 1 and 0
-in a column of numbers; a number in a DateTime column counts seconds since 1970. Arrays, tuples and maps are arrays
-and objects (`json_values`). Refused, where ClickHouse has a setting or takes what it can: unknown keys, keys given
-twice, numbers out of range.
+A missing key gives the column's default, as does null in a non-Nullable column (`input_format_null_as_default`).
+Numbers and strings convert to each other, true and false are 1 and 0 in numeric columns, and a number in a DateTime
+column is Unix time. See `json_values` for nested types. Unlike ClickHouse, the reader always rejects unknown keys,
+repeated keys and out-of-range numbers.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Parquet files, whatever Arrow types they hold."""
+"""Read Parquet files."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The deduplication ids that an inserted block has, found without inserting it."""
+"""Compute a block's deduplication ids without inserting it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Inserts that wait for their quorum, as the znodes tell of them: which part, since when, and who lacks it why."""
+"""Read pending quorum inserts from znodes: the part, the start time, and why each replica lacks the part."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""What the znodes tell by themselves: the tables there are, their shared logs, and the queues of their replicas.
+"""Read tables, replication logs and queues from znodes.
 
-This is all there is to know of a replica that does not run; how often it tried an entry, and why it waited, was in
-its memory only.
+This also works for a stopped replica. Attempt counts and postpone reasons exist only in a replica's memory.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Ctrl-C at a moment of one's own choice."""
+"""Defer Ctrl-C until a critical section ends."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The standard streams, which whoever started the command may have closed."""
+"""Access to the standard streams, which the parent process may have closed."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Insert deduplication: what makes two inserted blocks the same block (ClickHouse 26.9's unified hash)."""
+"""Insert deduplication, based on ClickHouse 26.9's unified hash."""

@@ -1,7 +1,7 @@
-"""Block ids: what an inserted block is known by in `deduplication_hashes`, one id for each partition it touches.
+"""Block ids: a block's names in `deduplication_hashes`, one for each partition that it touches.
 
-All partitions of a block share the hash, which is over the columns that the INSERT carried, in its order: call
-this before DEFAULTs are filled in. Neither the table nor the columns' names and types go into it.
+All partitions share one hash, computed over the INSERT's columns in their given order, so call this before filling
+in DEFAULTs. The table and the column names and types are not hashed.
 """
 
 from __future__ import annotations

@@ -1,5 +1,7 @@
-"""The bytes of a column: what block ids and the checksums of parts are made of. They are the column's values as
-ClickHouse holds them in memory, whatever their Arrow representation and wherever it is cut into chunks."""
+"""The bytes of a column that are hashed for block ids and part checksums.
+
+They follow ClickHouse's memory layout and do not depend on the Arrow representation or chunking.
+"""
 
 from __future__ import annotations
 

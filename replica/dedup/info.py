@@ -1,7 +1,7 @@
-"""What an inserted block consists of: its tokens, each with a range of rows, and the ids that follow from them.
+"""An inserted block's tokens, the row range of each, and the ids derived from them.
 
-A block of an ordinary INSERT has one token. Blocks that were put together from several inserts have one each, so
-that a retry of one of them removes its rows only. ClickHouse: InsertDeduplication.cpp, `DeduplicationInfo`.
+An ordinary INSERT has one token per block. A batch has one per insert, so a duplicate insert removes only its own
+rows. ClickHouse: InsertDeduplication.cpp, `DeduplicationInfo`.
 """
 
 from __future__ import annotations

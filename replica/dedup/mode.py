@@ -1,7 +1,7 @@
-"""Whether an insert is deduplicated: what its settings say together.
+"""Decide from an insert's settings whether it is deduplicated.
 
-ClickHouse 26.9: DeduplicateInsert.cpp. `deduplicate_insert` rules over the two older switches, and for the rows of a
-SELECT `deduplicate_insert_select` is asked first.
+ClickHouse 26.9: DeduplicateInsert.cpp. `deduplicate_insert` overrides the two older settings. For INSERT … SELECT,
+`deduplicate_insert_select` is checked first.
 """
 
 from __future__ import annotations

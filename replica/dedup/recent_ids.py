@@ -1,6 +1,6 @@
-"""Deduplication ids that were seen lately: a hint where to look first, never an answer.
+"""A cache of recently seen deduplication ids. It is only a hint; the coordinator decides.
 
-ClickHouse mirrors the whole directory (`deduplication_hashes` cache); the hint saves the same round trips.
+ClickHouse mirrors the whole `deduplication_hashes` directory. This cache saves the same round trips.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Tokens: what the rows of an inserted block are known by, and the texts whose hashes are their ids.
+"""Tokens identify the rows of an inserted block. An id is the hash of this text:
 
     <X>_<Y> | user-token-<token>   :source-id-<S>:source-number-<N>   [:view-id-<V>:view-block-<M>]...
 
-ClickHouse 26.9, the unified scheme. A token stands verbatim, whatever it contains.
+This is ClickHouse 26.9's unified scheme. A user token is included without escaping.
 """
 
 from __future__ import annotations

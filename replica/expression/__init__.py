@@ -1,7 +1,7 @@
-"""ClickHouse expressions over blocks: a closed list of functions with ClickHouse's types and values.
+"""Evaluate expressions over blocks with ClickHouse's result types and values.
 
-They serve ORDER BY, PRIMARY KEY and PARTITION BY (`key`) and DEFAULT (`defaults`). Whatever is not on the list is
-refused by name.
+Used for ORDER BY, PRIMARY KEY and PARTITION BY (`key`) and for DEFAULT (`defaults`). Only a fixed list of functions
+is supported.
 """
 
 from replica.expression.compile import Expression, compile_expression

@@ -1,7 +1,7 @@
-"""Arithmetic: ClickHouse's result types (`NumberTraits.h`) and values.
+"""Arithmetic with ClickHouse's result types (`NumberTraits.h`) and values.
 
-Integers wrap around at the width of the result. `/` is on Float64, by zero infinite or NaN. `%` keeps the sign of
-its left side, and of integers is refused by zero and where the smallest signed one meets -1.
+Integers wrap at the width of the result. `/` uses Float64, so division by zero gives infinity or NaN. `%` keeps the
+sign of its left operand. Integer `%` fails for a zero divisor and for the minimum signed value modulo -1.
 """
 
 from __future__ import annotations

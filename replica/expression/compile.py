@@ -1,4 +1,4 @@
-"""From an expression's syntax and a table's columns to something that has a type and can be evaluated."""
+"""Compile a syntax tree against a table's columns into a typed expression that can be evaluated."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The columns that a block leaves out: from their DEFAULT expressions, or the default of their type."""
+"""Fill in a block's missing columns from their DEFAULT expressions or their types' defaults."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The functions that expressions may use: a closed list. Names count their case, as in ClickHouse."""
+"""The functions that expressions can use. Names are case-sensitive, as in ClickHouse."""
 
 from __future__ import annotations
 

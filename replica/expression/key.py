@@ -1,4 +1,4 @@
-"""Keys: the lists of expressions behind ORDER BY, PRIMARY KEY and PARTITION BY, and the order of rows by one."""
+"""The expression lists of ORDER BY, PRIMARY KEY and PARTITION BY, and sorting rows by them."""
 
 from __future__ import annotations
 

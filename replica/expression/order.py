@@ -1,4 +1,4 @@
-"""The order of values, as Arrow can sort by it: ClickHouse's, for every type that a key may have."""
+"""Map values of any key type to columns that Arrow sorts in ClickHouse's order."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""The syntax of expressions: from ClickHouse text, parsed by sqlglot, to a few kinds of nodes, and back to the text
-under which ClickHouse stores an expression (`k % 4`, `toYYYYMM(ts)`, `(a + b) * c`)."""
+"""Parse expressions with sqlglot, and format them as ClickHouse stores them: `k % 4`, `(a + b) * c`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The values of one expression over the rows of a table, as the functions compute with them."""
+"""The column of values that expression functions take and return."""
 
 from __future__ import annotations
 

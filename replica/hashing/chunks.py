@@ -1,7 +1,7 @@
-"""The pieces of a column stream: bytes as Arrow has them, described rather than copied.
+"""Chunks of a column stream, which refer to Arrow's buffers without copying them.
 
-A piece is an array of numpy, whose numbers may have gaps between them or be big-endian, or one of the two classes
-here. In the stream its numbers stand little-endian without gaps; `gathered` has them so.
+A chunk is a numpy array, possibly strided or big-endian, or one of the two classes here. The stream itself is
+contiguous and little-endian; `gathered` returns that form.
 """
 
 from __future__ import annotations

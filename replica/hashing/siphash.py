@@ -1,7 +1,7 @@
-"""The 128-bit hash behind block ids (`SipHash.h`; SQL's `sipHash128`).
+"""The 128-bit hash used for block ids (`SipHash.h`; `sipHash128` in SQL).
 
-SipHash-2-4 with key 0 as it is for 64 bits, but with both halves of the last state given out: first = v0 ^ v1,
-second = v2 ^ v3. It is not the 128-bit variant of SipHash's authors. The two halves XOR to the 64-bit SipHash-2-4.
+This is 64-bit SipHash-2-4 with a zero key, returning both halves of the final state: v0 ^ v1 and v2 ^ v3. Their XOR
+is the 64-bit digest. It differs from the reference 128-bit variant.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""SipHash-2-4 over words that are put together on the way, compiled by numba as `siphash_kernel` is.
+"""SipHash-2-4 that converts Arrow's layout to ClickHouse's while hashing, compiled with numba.
 
-Arrow holds many columns otherwise than ClickHouse: seconds in 64 bits that are 32 there, decimals in 128, a Bool and
-what is NULL as bits. Each step of the hash waits for the one before, so a processor has its vector units free: they
-make the next 64 bytes while these go in. numba has no words for vectors, so what they do is said in LLVM's.
+Arrow uses 64 bits for seconds where ClickHouse uses 32, 128 bits for small decimals, and bitmaps for Bool and NULL.
+Each hash step depends on the previous one, which leaves the vector units free to prepare the next 64 bytes. numba
+has no vector types, so those operations are written in LLVM IR.
 """
 
 from __future__ import annotations

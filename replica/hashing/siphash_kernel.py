@@ -1,15 +1,12 @@
-"""The inner loop of SipHash-2-4, compiled by numba.
+"""The inner loop of SipHash-2-4, compiled with numba.
 
-numba and not an extension module: it comes as a wheel, so that the package installs where there is no compiler,
-and runs as fast. Importing this module costs the import of numba and, the first time, a second of compiling;
-`replica.hashing.siphash` does so only when there is enough to hash.
+numba is as fast as a C extension and installs without a compiler. Importing it is slow, and the first compilation
+takes a second, so `replica.hashing.siphash` imports this module only for large inputs.
 
-Each step of the hash waits for the one before. A processor can do more than that in the time, but only with what is
-at hand: so eight words are there before the first of them goes in.
+Each hash step depends on the previous one. Eight words are loaded in advance so that loads overlap with hashing.
 
-The machine code is kept where numba finds a place to write: beside this file, else in the user's cache folder.
-Where there is neither, each process compiles for itself. A shared temporary folder is no place for it: whoever
-can write there could slip in code of their own.
+Machine code is cached next to this file or in the user's cache directory. If neither is writable, each process
+compiles its own. A shared temporary directory would let other users inject code.
 """
 
 from __future__ import annotations

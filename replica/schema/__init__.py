@@ -1,7 +1,6 @@
-"""What a table's rows look like: types (`types`, one small class each), columns and their text in the coordination
-service (`table`), the check that an incoming block fits (`conform`), and what people see of a block (`readable`).
+"""Table schemas: types (`types`), columns (`table`), validation (`conform`) and display (`readable`).
 
-The DEFAULT of a column that a block leaves out is computed in `replica.expression.defaults`, one storey up.
+DEFAULT values are computed one layer up, in `replica.expression.defaults`.
 """
 
 from replica.schema.conform import conform

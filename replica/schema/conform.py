@@ -1,5 +1,7 @@
-"""The check that an incoming block fits a table: every value arrives as the table's own Arrow type, unchanged in
-meaning, or the block is refused whole with the row, the column and the value that do not fit."""
+"""Convert an incoming block to a table's Arrow types without changing the meaning of any value.
+
+If a value does not fit, the whole block is rejected, and the error gives the row, column and value.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Columns of numbers as ClickHouse holds them in memory: fixed-width and little-endian, a byte map of NULLs beside.
+"""Numeric columns in ClickHouse's memory layout: fixed-width little-endian values and a NULL byte map.
 
-Arithmetic is defined on these values. (What all columns are in memory, `DataType.stream` says.)
+Arithmetic operates on this form. `DataType.stream` gives the layout of every type.
 """
 
 from __future__ import annotations

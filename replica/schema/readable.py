@@ -1,4 +1,4 @@
-"""Blocks as people and SELECT see them."""
+"""Convert blocks to the form used for display and SELECT."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""How far local time is from UTC.
+"""UTC offsets of time zones.
 
-Asked of Python's zoneinfo and not of Arrow, which knows no daylight saving time after 2037.
+Uses Python's zoneinfo because Arrow has no daylight saving rules after 2037.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What `chsim block-id` does."""
+"""Implementation of `chsim block-id`."""
 
 from __future__ import annotations
 

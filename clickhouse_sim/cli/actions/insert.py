@@ -1,4 +1,4 @@
-"""What `chsim insert` does."""
+"""Implementation of `chsim insert`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `chsim queue`, `log` and `parts` tell."""
+"""Implementation of `chsim queue`, `log` and `parts`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `chsim znodes` and its subcommands do."""
+"""Implementation of `chsim znodes` and its subcommands."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `chsim logs` does."""
+"""Implementation of `chsim logs`."""
 
 from __future__ import annotations
 

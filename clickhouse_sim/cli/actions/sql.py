@@ -1,4 +1,4 @@
-"""What `chsim sql` does."""
+"""Implementation of `chsim sql`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `chsim status` tells, in bounded time: nobody is asked for longer than a few seconds, and all at once."""
+"""Implementation of `chsim status`. Members are queried concurrently, with a timeout of a few seconds."""
 
 from __future__ import annotations
 

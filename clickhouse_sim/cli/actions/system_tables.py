@@ -1,4 +1,4 @@
-"""What a living replica says of itself in its system tables."""
+"""Read the system tables of a running replica."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a read-only replica waits for: after `chsim start`, and under an INSERT that is not answered or fails."""
+"""Report why a replica is read-only, after `chsim start` or when an INSERT is slow or fails."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`block-id`: which deduplication ids a file has, and whether a cluster knows them."""
+"""The `block-id` command."""
 
 from __future__ import annotations
 

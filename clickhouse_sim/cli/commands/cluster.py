@@ -1,4 +1,4 @@
-"""`up`, `down`, `status`, `kill`, `start`, `pause`, `resume`, `partition`, `heal`, `logs`: a cluster as a whole."""
+"""Cluster commands: `up`, `down`, `status`, `kill`, `start`, `pause`, `resume`, `partition`, `heal`, `logs`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a shell can complete: names of members and tables, found in the cluster's folder and nowhere else."""
+"""Shell completion of member and table names, read from the cluster directory without contacting a server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`completion`: the script that teaches a shell the commands."""
+"""The `completion` command."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`sql` and `insert`: data in and out."""
+"""The `sql` and `insert` commands."""
 
 from __future__ import annotations
 

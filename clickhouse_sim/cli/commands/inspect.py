@@ -1,4 +1,4 @@
-"""`queue`, `log`, `parts`: what a cluster is doing."""
+"""The `queue`, `log` and `parts` commands."""
 
 from __future__ import annotations
 

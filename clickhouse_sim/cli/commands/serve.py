@@ -1,4 +1,4 @@
-"""`coordinator serve` and `replica serve`: the processes that a cluster is made of, in the foreground."""
+"""`coordinator serve` and `replica serve`, which run one member in the foreground."""
 
 from __future__ import annotations
 

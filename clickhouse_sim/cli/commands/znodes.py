@@ -1,4 +1,4 @@
-"""`znodes`: the tree of the coordination service."""
+"""The `znodes` commands."""
 
 from __future__ import annotations
 

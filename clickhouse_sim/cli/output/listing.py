@@ -1,4 +1,4 @@
-"""What a command has to show: rows under named columns, and what to say beside them."""
+"""A command's result: column names, rows and notes for stderr."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people are told on stderr; never data."""
+"""Status and error messages, printed to stderr."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What became of inserted blocks, as `sql` and `insert` tell it."""
+"""Report the outcome of each inserted block for `sql` and `insert`."""
 
 from __future__ import annotations
 

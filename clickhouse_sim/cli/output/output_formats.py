@@ -1,4 +1,4 @@
-"""The formats that answers are printed in, by the names that `--format` takes."""
+"""The format names that `--format` accepts."""
 
 PRETTY = "pretty"
 JSONL = "jsonl"

@@ -1,4 +1,4 @@
-"""Listings for people: a table where it fits the terminal, else one value a line; znodes as a tree."""
+"""Human-readable output: a table if it fits the terminal, otherwise one value per line; a tree for znodes."""
 
 from __future__ import annotations
 

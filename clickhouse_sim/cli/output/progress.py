@@ -1,4 +1,4 @@
-"""How far an insert is, on stderr, where that is a terminal on which things may move."""
+"""The insert progress bar, shown on stderr if it is a terminal that supports redrawing."""
 
 from __future__ import annotations
 

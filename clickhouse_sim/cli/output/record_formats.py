@@ -1,7 +1,6 @@
-"""The formats for programs, row by row: JSON, JSON lines, CSV, TSV, and ClickHouse's Vertical for eyes.
+"""Row-by-row output formats, following ClickHouse's JSONEachRow, CSVWithNames, TSVWithNames and Vertical.
 
-Each class writes rows under columns that stay the same: `begin` once, `row` for each, `end`. What they return is
-printed as it is. The spelling is that of ClickHouse's JSONEachRow, CSVWithNames, TSVWithNames and Vertical.
+Call `begin` once with the column names, `row` for each row, then `end`. Each returns the text to print.
 """
 
 from __future__ import annotations

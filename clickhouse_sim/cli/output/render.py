@@ -1,4 +1,4 @@
-"""All output of data: to stdout, as tables for people or in a format for programs."""
+"""Write results to stdout in the selected format."""
 
 from __future__ import annotations
 

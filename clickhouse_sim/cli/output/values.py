@@ -1,7 +1,7 @@
-"""Single values as output has them: for JSON, and as ClickHouse's text.
+"""Format single values as JSON or as ClickHouse text.
 
-Bytes that are no UTF-8 are lone surrogates here, as Python's `surrogateescape` has them. JSON can spell others, too,
-which are no text in any encoding: they go out spelled as JSON has them.
+Invalid UTF-8 bytes are held as lone surrogates (`surrogateescape`). JSON input can contain other lone surrogates,
+which cannot be encoded and are printed as JSON escapes.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Look again and again, until Ctrl-C: `--watch`.
+"""`--watch`: refresh a listing until Ctrl-C.
 
-On a terminal the listing is redrawn in its place. In a pipe, or where nothing may move, only what changed is printed:
-for programs a record for each row that is new, changed or gone, for people the whole listing.
+On a terminal the listing is redrawn in place. Otherwise output appears only after a change: one record per new,
+changed or removed row, or the whole listing in the pretty format.
 """
 
 from __future__ import annotations

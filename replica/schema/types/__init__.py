@@ -1,4 +1,4 @@
-"""ClickHouse's data types. `data_type` says what each of them tells about itself, `families` reads their names."""
+"""ClickHouse's data types. `data_type` defines their interface, and `families` parses their names."""
 
 from replica.schema.types.containers import converted
 from replica.schema.types.conversions import plain

@@ -1,4 +1,4 @@
-"""Types that are made of others: arrays, tuples, maps."""
+"""Composite types: Array, Tuple and Map."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the conversions of several types share: which Arrow types are text or numbers, and how they are read."""
+"""Shared helpers that classify Arrow types and read them as text or numbers."""
 
 from __future__ import annotations
 

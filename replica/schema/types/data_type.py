@@ -1,8 +1,8 @@
-"""What every data type says about itself.
+"""The interface of a data type.
 
-One small class a type, in the module of its family: how ClickHouse writes it (`base`), which Arrow type carries its
-columns (`arrow`), which bytes its columns are in ClickHouse's memory (`contents`), how foreign values become its own
-(`conversion`), and how people see them (`readable`). `replica.schema.types.families` reads the names.
+Each type is a class that defines its ClickHouse name (`base`), Arrow type (`arrow`), bytes in ClickHouse's memory
+(`contents`), conversion from other types (`conversion`) and display form (`readable`).
+`replica.schema.types.families` parses type names.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""From the name of a type to the type: ClickHouse's families of types (`system.data_type_families`), one entry each.
+"""Build a type from its name, with one entry per family in ClickHouse's `system.data_type_families`.
 
-A type that is not here is refused by name.
+Other names are rejected.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The grammar of type names: `Map(String, Array(UInt8))` to a tree, nothing known of what types there are."""
+"""Parse a type name such as `Map(String, Array(UInt8))` into a tree, without checking that the types exist."""
 
 from __future__ import annotations
 

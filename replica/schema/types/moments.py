@@ -1,4 +1,4 @@
-"""Days and times. In Arrow they are dates and timestamps of UTC, whatever the zone of the column."""
+"""Date and time types. Arrow holds them in UTC, regardless of the column's time zone."""
 
 from __future__ import annotations
 

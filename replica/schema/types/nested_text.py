@@ -1,6 +1,6 @@
-"""The text of arrays, tuples and maps, as ClickHouse writes them: `[1,2]`, `(1,'a')`, `{'k':[NULL]}`.
+"""Tokenize ClickHouse's text for arrays, tuples and maps: `[1,2]`, `(1,'a')`, `{'k':[NULL]}`.
 
-It is cut into the texts of its leaves; what those spell is the business of their types.
+The element types parse the resulting scalar values.
 """
 
 from __future__ import annotations

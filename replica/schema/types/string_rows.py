@@ -1,8 +1,8 @@
-"""The rows of a column of strings, each by itself, one after another: compiled by numba, as `siphash_kernel` is.
+"""Serialize a string column row by row, compiled with numba.
 
-A row is its length with the zero byte that ends it, in eight bytes, then its characters and that zero byte. Most
-strings are short, so eight characters are moved at once, whatever the length. All numbers are unsigned: an index that
-could be negative is looked at by itself, and then no eight bytes are moved as one word.
+Each row is an 8-byte length that includes the terminator, the characters, and a zero byte. Most strings are short,
+so the loop always copies eight bytes at a time. Indexes are unsigned because numba checks signed ones for
+wraparound, which prevents word-sized copies.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""String, FixedString, and the types that are written as text and kept as a few bytes: enums, UUIDs, addresses.
+"""String, FixedString, and types written as text but stored compactly: enums, UUIDs and IP addresses.
 
-A String is bytes, whatever they spell, so it travels as `large_binary`: arbitrary bytes survive, Parquet keeps
-the type, DuckDB reads it as BLOB, no chunk is bounded by 2 GiB, and its 64-bit offsets are the ones that the
-block hash wants.
+A String is held as `large_binary`: it can contain any bytes, Parquet preserves the type, DuckDB reads it as BLOB,
+chunks can exceed 2 GiB, and the block hash needs 64-bit offsets.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Types that are another one under a name of their own, or held in another way."""
+"""Types that wrap another type: aliases, SimpleAggregateFunction and LowCardinality."""
 
 from __future__ import annotations
 
