@@ -156,6 +156,7 @@ class Cluster:
 
     async def create_table(self, **changes: object) -> None:
         for name in sorted(self.replicas):
+            await self.replicas[name].server._share.sessions.live()
             await self.replicas[name].server.execute(definition(**changes))
         await self.writable()
 

@@ -133,8 +133,8 @@ async def test_a_broken_part_and_what_it_covers_are_put_away_and_fetched_in_one_
     assert [each for each in sent[-1] if not isinstance(each, Check) or each.path != guard.path] == [
         Create(f"{MINE}/queue/queue-", entry.to_text().encode(), sequential=True),
         Set(f"{MINE}/is_lost", b"0", 0),
-        Delete(f"{MINE}/parts/0_0_0_0"),
         Delete(f"{MINE}/parts/0_0_1_1"),
+        Delete(f"{MINE}/parts/0_0_0_0"),
         Delete(f"{MINE}/queue/queue-0000000000"),
         Delete(f"{MINE}/queue/queue-0000000001"),
         Check(f"{ROOT}/log", log_version),

@@ -325,7 +325,7 @@ async def test_nothing_of_the_earlier_life_goes_on(cluster: Cluster) -> None:
         return sorted(name for name in names if name in lasting)
 
     await eventually(lambda: running() == sorted(2 * lasting))
-    assert len(r1.server._share.pools.fetches._wake_ups) == wake_ups  # type: ignore[union-attr]
+    await eventually(lambda: len(r1.server._share.pools.fetches._wake_ups) == wake_ups)
 
 
 async def test_inserts_during_restarts_are_stored_once_or_not(cluster: Cluster) -> None:
