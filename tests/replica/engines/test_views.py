@@ -283,7 +283,7 @@ async def test_an_insert_is_refused_whole_while_a_target_is_missing(cluster: Clu
     assert await keys(r1, "t") == []
     await run(r1, "CREATE TABLE big ENGINE = Alias(last)")
     with pytest.raises(
-        UnknownTable, match=r"Target table default\.last of alias default\.big, and so of view default\.mv"
+        UnknownTable, match=r"Target table default\.last of alias default\.big, used by view default\.mv"
     ):
         await insert(r1, rows(1))
 

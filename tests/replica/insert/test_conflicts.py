@@ -127,7 +127,7 @@ async def test_a_high_block_number_is_warned_of(table: IdleTable, monkeypatch: p
     monkeypatch.setattr(block_number, "HIGH_BLOCK_NUMBER", 1)
     (part,) = (await table.insert(4)).parts
     assert part.status is STORED
-    assert f"block number 1 is near the last one, {LAST_BLOCK_NUMBER}" in part.warning
+    assert f"block number 1 is near the maximum, {LAST_BLOCK_NUMBER}" in part.warning
 
 
 async def test_the_highest_number_that_was_taken_is_a_metric(table: IdleTable) -> None:

@@ -46,7 +46,7 @@ async def test_why_there_is_no_session_is_logged_again_and_again(
         lines = [record.getMessage() for record in caplog.records]
         assert len(lines) >= least
         assert len(lines) == 1 or again == 0.0
-        assert "no session" in lines[0]
+        assert "cannot connect to the coordinator" in lines[0]
         assert "nobody is there" in lines[0]
         coordinator.problem = "somebody else is there"
         await tries_of(coordinator, 2)

@@ -340,7 +340,9 @@ async def test_an_active_replica_stays(cluster: Cluster) -> None:
     assert await session.exists(f"{ROOT}/replicas/r2/host") is not None
 
 
-@pytest.mark.parametrize(("name", "complaint"), [("r1", "DROP TABLE"), ("r9", "has no replica 'r9', but r1, r2")])
+@pytest.mark.parametrize(
+    ("name", "complaint"), [("r1", "DROP TABLE"), ("r9", "has no replica 'r9'; its replicas are r1, r2")]
+)
 async def test_the_own_replica_and_one_that_is_none_are_refused(cluster: Cluster, name: str, complaint: str) -> None:
     await filled(cluster, "r1", "r2")
     with pytest.raises(BadArguments, match=complaint):

@@ -122,7 +122,7 @@ async def test_a_late_quorum_and_the_same_block_again(cluster: Cluster) -> None:
     (part,) = (await sequential(r1, 1, insert_quorum_timeout=300)).parts
     assert part.status is InsertStatus.UNKNOWN
     assert "Timeout while waiting for quorum: only r1 of 2 replicas have part all_0_0_0" in part.error
-    with pytest.raises(UnsatisfiedQuorumForPreviousWrite, match="part all_0_0_0 still waits"):
+    with pytest.raises(UnsatisfiedQuorumForPreviousWrite, match="part all_0_0_0 is still waiting"):
         await sequential(r1, 2)
     assert only(await r1.insert(rows(3))) == (InsertStatus.STORED, "all_1_1_0")
     assert await r1.count() == 2

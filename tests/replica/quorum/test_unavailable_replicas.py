@@ -75,7 +75,7 @@ async def test_a_second_sequential_insert_is_told_what_it_waits_for_and_can_come
     await fetches(r2, stop=True)
     options = {"insert_quorum": "2", "insert_quorum_parallel": False}
     await r1.insert(rows(1), insert_quorum_timeout=200, **options)
-    with pytest.raises(UnsatisfiedQuorumForPreviousWrite, match=r"part all_0_0_0 still waits .*insert again"):
+    with pytest.raises(UnsatisfiedQuorumForPreviousWrite, match=r"part all_0_0_0 is still waiting.*insert again"):
         await r1.insert(rows(2), **options)
     await fetches(r2, stop=False)
     assert (await until_known(r1, 2, **options)).status is InsertStatus.STORED

@@ -1,0 +1,34 @@
+"""Links between documentation pages and the paths in docs/architecture.md point to things that exist."""
+
+import re
+
+import pytest
+
+from tests.support.paths import ROOT
+
+DOCS = sorted((ROOT / "docs").glob("*.md"))
+
+
+def anchors(page):
+    headings = re.findall(r"^#+ (.+)$", page.read_text(), re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+@pytest.mark.parametrize("page", [*sorted(ROOT.glob("*.md")), *DOCS], ids=lambda page: page.name)
+def test_links_resolve(page):
+    for path, anchor in re.findall(r"\]\(([\w./-]*)(?:#([\w-]+))?\)", page.read_text()):
+        target = page.parent / path if path else page
+        assert target.exists()
+        assert not anchor or anchor in anchors(target)
+
+
+def test_the_readme_lists_every_page():
+    readme = (ROOT / "README.md").read_text()
+    assert [page.name for page in DOCS if f"(docs/{page.name})" not in readme] == []
+
+
+def test_architecture_paths_exist():
+    for section in (ROOT / "docs" / "architecture.md").read_text().split("\n## ")[1:]:
+        package = ROOT / section.partition("\n")[0]
+        for path in re.findall(r"`([\w/]+(?:/|\.py))`", section):
+            assert (package / path).exists() or (ROOT / path).exists()
