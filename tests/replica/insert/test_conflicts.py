@@ -154,7 +154,7 @@ async def test_past_the_end_of_the_counter_no_number_is_taken(table: IdleTable, 
     session.multi = at_the_end  # type: ignore[method-assign]
     (part,) = (await table.insert(4)).parts
     assert part.status is InsertStatus.NOT_STORED
-    assert "past 2147483647" in part.error
+    assert "maximum block number, 2147483647" in part.error
     assert await session.children(f"{ROOT}/block_numbers/0") == []
 
 
