@@ -1,1 +1,1 @@
-"""What stands in front of a table: deduplication of events before they become blocks."""
+"""Deduplicate events before they are batched into blocks."""

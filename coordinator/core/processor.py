@@ -1,10 +1,9 @@
 """The request processor: tree, sessions and watches as one pure state machine.
 
-Requests in; replies, events and transactions (what a journal must keep) out. The TCP server and the in-process
-service both run it, so the simulation exercises what the processes run. Two clocks come in as arguments:
-`now_ms`, which only goes forward and measures sessions, and `time_ms` since 1970, which stands in stats.
+It turns requests into replies, events and transactions for the journal. Both the TCP server and the simulator run it.
+`now_ms` is monotonic and times sessions; `time_ms` is Unix time and is stored in stats.
 
-Failed writes take no zxid: no client can tell, and nothing needs to be logged.
+Failed writes consume no zxid and are not logged.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ class SessionClosed:
 
 @dataclass(frozen=True, slots=True)
 class Transaction:
-    """Everything one zxid did, in order: enough to do it again after a crash."""
+    """The changes of one zxid, in replay order."""
 
     zxid: int
     time_ms: int
@@ -121,9 +120,9 @@ class Processor:
     def reattach(
         self, session_id: int, password: bytes, timeout_ms: int, address: str, now_ms: int
     ) -> Attached | None:
-        """A living session goes on over a new connection, with a timeout newly negotiated; None is a refusal.
+        """Resume a session on a new connection. Return None if it has ended or the password is wrong.
 
-        Watches and authentication of the old connection are gone.
+        The timeout is renegotiated. The old connection's watches and authentication are dropped.
         """
         session = self.sessions.get(session_id)
         if session is None or session.password != password:
@@ -160,7 +159,7 @@ class Processor:
         )
 
     def expire(self, now_ms: int, time_ms: int) -> list[Ended]:
-        """End all sessions that were not heard of for too long."""
+        """End all sessions that have timed out."""
         return [self.end_session(session_id, time_ms) for session_id in self.sessions.overdue(now_ms)]
 
     def delete_empty_containers(self, time_ms: int) -> Step:
@@ -183,7 +182,7 @@ class Processor:
     # --- requests -----------------------------------------------------------------------------------------------
 
     def handle(self, peer: Peer, request: ask.Request, now_ms: int, time_ms: int) -> Step:
-        """Serve one request of a connection. Anything sent proves that its client lives."""
+        """Serve one request. Every request renews the session."""
         if self.sessions.get(peer.session_id) is None:
             return Step(Reply(self.zxid, ErrorCode.SESSION_EXPIRED), ends_connection=True)
         self.sessions.touch(peer.session_id, now_ms)
@@ -362,14 +361,14 @@ class Processor:
         return State(self.zxid, sessions, self.tree.nodes())
 
     def restore(self, state: State, now_ms: int) -> None:
-        """Become what `state()` described. Sessions have their whole timeout before them."""
+        """Load a snapshot. Session timeouts start again."""
         self.zxid = state.zxid
         self.tree = Tree.from_nodes(state.nodes)
         for opened in state.sessions:
             self._reopen(opened, now_ms)
 
     def replay(self, transaction: Transaction, now_ms: int) -> None:
-        """Do again what a transaction did that came after the restored state."""
+        """Apply a transaction from the journal."""
         self.zxid = transaction.zxid
         for change in transaction.changes:
             match change:

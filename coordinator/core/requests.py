@@ -1,8 +1,4 @@
-"""What clients can ask of the service and what it answers, as frozen values.
-
-`protocol.py` turns them into bytes and back, `processor.py` serves them; nothing here does anything. Error and
-event numbers are ZooKeeper's.
-"""
+"""Immutable request and response types. Error and event numbers are ZooKeeper's."""
 
 from __future__ import annotations
 
@@ -33,7 +29,7 @@ class ErrorCode(IntEnum):
 
 
 class Refused(Exception):
-    """The service says no to one operation; nothing of it was done."""
+    """An operation failed and had no effect."""
 
     def __init__(self, code: ErrorCode, path: str) -> None:
         super().__init__(f"{code.name}: {path}")

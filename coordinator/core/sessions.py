@@ -1,7 +1,6 @@
-"""Sessions: who is known to the service, and until when.
+"""The session table. Times are monotonic milliseconds passed in by the caller.
 
-Times are milliseconds on any clock that only goes forward; the table never asks for the time. A session that was
-last heard of at t expires at the first multiple of the tick after t + timeout, as in ZooKeeper.
+As in ZooKeeper, a session last active at t expires at the first multiple of the tick after t + timeout.
 """
 
 from __future__ import annotations
@@ -59,7 +58,7 @@ class SessionTable:
         return [session_id for expiry, session_id in due if expiry <= now_ms]
 
     def next_expiry_ms(self) -> int | None:
-        """When the next session would expire if nobody were heard of again."""
+        """Return the earliest expiry time, assuming no further requests."""
         return min(map(self.expiry_ms, self._sessions.values()), default=None)
 
     def all(self) -> list[ServiceSession]:

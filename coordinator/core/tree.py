@@ -143,7 +143,7 @@ class Tree:
         return results, changes
 
     def apply(self, change: Change, zxid: int, time_ms: int) -> None:
-        """Do what was decided, now or before a crash. The change must fit the tree."""
+        """Apply a validated or replayed change."""
         match change:
             case NodeCreated(path, data, acl, owner):
                 parent = self._nodes[parent_path(path)]
@@ -162,7 +162,7 @@ class Tree:
                 self._nodes[path] = node._replace(acl=acl, aversion=_int32(node.aversion + 1))
 
     def deletions_at_end(self, session_id: int) -> list[Change]:
-        """What the end of a session does to the tree: its ephemerals go."""
+        """Return the deletions of a session's ephemeral nodes."""
         return [NodeDeleted(path, self.stored_acl(path)) for path in self._ephemerals.get(session_id, ())]
 
     def container_deletions(self) -> list[Change]:
@@ -230,7 +230,7 @@ class Tree:
 
     @classmethod
     def from_nodes(cls, nodes: Mapping[str, Node]) -> Tree:
-        """The tree that `nodes()` described; what the service says of itself is always this build's."""
+        """Rebuild a tree from `nodes()`. The `/keeper` nodes always come from this release."""
         tree = cls()
         for path in sorted(nodes):
             if path not in KEEPER_NODES:

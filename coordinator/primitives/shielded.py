@@ -1,4 +1,4 @@
-"""Waiting for what goes on without the one who waits."""
+"""Await a future without cancelling it when the waiter is cancelled."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ T = TypeVar("T")
 
 
 async def shielded(work: asyncio.Future[T]) -> T:
-    """The result of the work, or what it raises. A cancellation ends the waiting at once, and not the work.
+    """Return the future's result or raise its exception. Cancellation ends only the wait.
 
-    A failure that comes after that is nobody's. `asyncio.shield` reports it as unheard since Python 3.14, and takes
-    other steps there than before, so that a simulated history would not be the same on every Python.
+    A later failure is discarded. `asyncio.shield` logs it and schedules differently since Python 3.14, which would
+    make simulations depend on the Python version.
     """
     try:
         if not work.done():

@@ -1,4 +1,4 @@
-"""One client's socket: cuts what arrives into requests, sends what the server lets go, and holds back floods."""
+"""One client connection: request framing, buffered output and backpressure."""
 
 from __future__ import annotations
 
@@ -35,13 +35,13 @@ class Server(Protocol):
         ...
 
     def serve(self, connection: Connection, peer: Peer, arrival: NumberedRequest) -> bool:
-        """Run one request and send what comes of it. False: it was the connection's last."""
+        """Execute a request and queue its reply and events. Return False if the connection must close."""
         ...
 
     def answer_word(self, connection: Connection, word: str) -> None: ...
 
     def flush(self) -> None:
-        """Hand all that may leave to the sockets, one write per connection."""
+        """Send all released frames, with one write per connection."""
         ...
 
 
@@ -61,7 +61,7 @@ class Connection(asyncio.Protocol):
         self._ready_bytes = 0
         self._has_more = False  # requests that have arrived and wait for their turn
         self._ending = False
-        self._deaf = False  # what still arrives is not listened to
+        self._deaf = False  # ignore further input
         self._slow_reader = False
         self._received = self._sent = 0
         self._established_ms = 0
@@ -96,7 +96,7 @@ class Connection(asyncio.Protocol):
     # --- serving what has arrived -------------------------------------------------------------------------------
 
     def _work(self) -> None:
-        """Serve requests until too much waits to go out; the others have their turn when it has gone."""
+        """Serve buffered requests until backpressure applies."""
         if self._transport is None:
             return
         try:
@@ -107,7 +107,7 @@ class Connection(asyncio.Protocol):
                 if self._deaf or self._has_more:
                     break
         except ProtocolViolation as violation:
-            _log.info("%s: %s; hanging up", self._address, violation)
+            _log.info("%s: %s; closing the connection", self._address, violation)
             self._deaf = True
             self.abort()
         self._server.flush()
@@ -147,7 +147,7 @@ class Connection(asyncio.Protocol):
     # --- called by the server -----------------------------------------------------------------------------------
 
     def write(self, frame: bytes | None) -> None:
-        """Have a frame sent at the next flush; None: hang up then."""
+        """Queue a frame for the next flush. None closes the connection then."""
         if frame is None:
             self._ending = True
         elif not self._ending:
@@ -170,7 +170,7 @@ class Connection(asyncio.Protocol):
             self._throttle()
 
     def abort(self) -> None:
-        """Hang up now, whatever is on its way."""
+        """Close the connection and discard unsent data."""
         if self._transport is not None:
             self._transport.abort()
 

@@ -41,10 +41,10 @@ class _Record(NamedTuple):
 
 
 class Journal:
-    """The writing end. Records are numbered from 1; `durable` counts those that a crash cannot take away."""
+    """Appends transactions. `appended` counts the queued records and `durable` the synced ones."""
 
     def __init__(self, folder: Path, on_durable: Callable[[], None], on_failure: Callable[[OSError], None]) -> None:
-        """Takes the folder for itself. The callbacks run on the event loop. Raises JournalInUse."""
+        """Lock the directory. The callbacks run on the event loop. Raises JournalInUse."""
         folder.mkdir(parents=True, exist_ok=True)
         sync_directory(folder.parent)
         self.appended = 0
@@ -82,11 +82,11 @@ class Journal:
         return len(data)
 
     def snapshot(self, state: State) -> None:
-        """Have the state written, as it is after all transactions so far, and what came before it removed."""
+        """Queue a snapshot. `state` must reflect exactly the transactions appended so far."""
         self._hand_over(state)
 
     async def close(self) -> None:
-        """Write what has gathered, stop the thread and leave the folder to others."""
+        """Write the pending records, stop the thread and unlock the directory."""
         with self._change:
             self._closing = True
             self._change.notify()
@@ -103,7 +103,7 @@ class Journal:
     # --- called by the writer thread ----------------------------------------------------------------------------
 
     def take(self, *, wait: bool) -> list[_Record | State] | None:
-        """All that has gathered; None when the journal is closing and nothing is left."""
+        """Take the pending items. Return None if there are none and the journal is closing."""
         with self._change:
             while wait and not self._gathered and not self._closing:
                 self._change.wait()
@@ -113,16 +113,16 @@ class Journal:
             return taken
 
     def report_durable(self, count: int) -> None:
-        """On the loop: so many more records are durable."""
+        """Record that `count` more records are durable. Runs on the event loop."""
         self.durable += count
         self._on_durable()
 
     def report_failure(self, error: OSError) -> None:
-        """On the loop: nothing can be made durable any more."""
+        """Report a fatal write error. Runs on the event loop."""
         self._on_failure(error)
 
     def report_end(self) -> None:
-        """On the loop: the thread does nothing any more."""
+        """Report that the writer thread has finished. Runs on the event loop."""
         self._ended.set()
 
 

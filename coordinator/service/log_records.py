@@ -1,7 +1,6 @@
-"""Transactions and states as the journal's bytes, and records that know whether they are whole.
+"""The journal's encoding of transactions and snapshots.
 
-A record is a payload with its length and CRC-32 before it. An empty payload is never written, so a run of zero
-bytes is no record.
+A record is a length, a CRC-32 and a payload. Payloads are never empty, so a run of zeros is not a valid record.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ class _Kind(IntEnum):
 
 
 class Unreadable(ValueError):
-    """A record that is whole does not say what it must."""
+    """A record has a valid checksum but invalid contents."""
 
 
 # --- whole records ---------------------------------------------------------------------------------------------
@@ -41,7 +40,7 @@ def record(payload: bytes) -> bytes:
 
 
 def whole_records(data: bytes, offset: int) -> tuple[list[bytes], int]:
-    """The payloads from `offset` up to the first record that is not whole, and where that one starts."""
+    """Return the payloads from `offset` up to the first invalid record, and that record's offset."""
     payloads: list[bytes] = []
     while offset + RECORD_HEADER.size <= len(data):
         length, checksum = RECORD_HEADER.unpack_from(data, offset)

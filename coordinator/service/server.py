@@ -1,8 +1,7 @@
-"""The coordination service as a server: sockets, the protocol, the processor and the journal, tied together.
+"""The coordinator's TCP server, which connects the protocol, the processor and the journal.
 
-Nothing leaves before it is durable: while the journal owes a sync, every reply, event and hang-up waits in one
-queue, in the order in which the processor made them. That covers failures and reads which saw a write that a
-crash could still take away.
+While a sync is pending, all replies, events and disconnects wait in one ordered queue. This includes reads and
+errors, which could otherwise reveal a write that a crash would lose.
 """
 
 from __future__ import annotations
@@ -101,7 +100,7 @@ class CoordinatorServer:
         self._schedule_tick(loop.time())
 
     async def stop(self) -> None:
-        """Hang up on everybody and close the journal; sessions live on in it. Harmless when not started."""
+        """Close all connections and the journal. Sessions are kept. Does nothing if not started."""
         if self._listener is None:
             return
         self._listener.close()
@@ -184,7 +183,7 @@ class CoordinatorServer:
         )
 
     def serve(self, connection: Connection, peer: Peer, arrival: NumberedRequest) -> bool:
-        """Run one request and send what comes of it. False: it was the connection's last."""
+        """Execute a request and queue its reply and events. Return False if the connection must close."""
         self._received += 1
         step = self._processor.handle(peer, arrival.request, self._now_ms(), _time_ms())
         self._keep(step.transaction)
@@ -203,7 +202,7 @@ class CoordinatorServer:
         self._unflushed[connection] = None
 
     def flush(self) -> None:
-        """Hand all that may leave to the sockets, one write per connection."""
+        """Send all released frames, with one write per connection."""
         for connection in self._unflushed:
             connection.flush()
         self._unflushed.clear()
@@ -257,7 +256,7 @@ class CoordinatorServer:
             self._send(connection, None)
 
     def _fail(self, error: OSError) -> None:
-        """Without a journal nothing may be acknowledged: hang up on everybody and serve no more."""
+        """Stop serving, because no write can be acknowledged without the journal."""
         _log.error("the journal in %s cannot be written: %s", self._folder, error)
         if self._listener is not None:
             self._listener.close()
@@ -275,7 +274,7 @@ class CoordinatorServer:
         self._next_tick = planned + self._tick_ms / 1000
 
     def _tick(self) -> None:
-        """Expire the overdue, unless the loop was stalled: then what clients sent meanwhile is read first."""
+        """Expire sessions and containers. Skipped after a stall, so that pending heartbeats are read first."""
         now = asyncio.get_running_loop().time()
         stalled = now - self._next_tick > self._tick_ms / 1000
         if not stalled:

@@ -1,4 +1,4 @@
-"""The four-letter words: short questions about a server that anybody may ask without a session."""
+"""ZooKeeper's four-letter monitoring commands, which need no session."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class ServerStatus:
 
 
 def answer(word: str, status: ServerStatus) -> str | None:
-    """The text that answers the word; None for a word that means nothing here."""
+    """Return the response to a command, or None if it is unknown."""
     match word:
         case "ruok":
             return "imok"

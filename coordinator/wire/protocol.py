@@ -1,7 +1,7 @@
-"""ZooKeeper's client protocol, the server's side, without any I/O: bytes in, requests out; replies in, bytes out.
+"""The server side of ZooKeeper's client protocol, without I/O.
 
-A connection starts with a four-letter word or with a ConnectRequest; after that come frames of header and body.
-Bad bytes never raise anything but `ProtocolViolation`, which means: hang up.
+A connection starts with a four-letter command or a ConnectRequest, followed by request frames. Invalid input raises
+only `ProtocolViolation`, after which the connection must be closed.
 """
 
 from __future__ import annotations
@@ -57,21 +57,18 @@ Arrival = FourLetterWord | ConnectRequest | NumberedRequest
 
 
 class Inbound:
-    """What arrives on one connection."""
+    """The incremental parser of one connection."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
         self._opened = False
 
     def feed(self, data: bytes) -> None:
-        """Some more bytes."""
+        """Append received bytes."""
         self._buffer += data
 
     def arrivals(self) -> Iterator[Arrival]:
-        """Take out what is complete, one by one; what is not taken stays for the next time.
-
-        Raises ProtocolViolation when its turn comes.
-        """
+        """Yield and consume complete messages. Raises ProtocolViolation on reaching an invalid one."""
         offset = 0
         try:
             while len(self._buffer) - offset >= _LENGTH.size:

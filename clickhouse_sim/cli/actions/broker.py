@@ -1,4 +1,4 @@
-"""What the commands of `chsim broker` do."""
+"""Implement the `chsim broker` client commands."""
 
 from __future__ import annotations
 
@@ -33,17 +33,22 @@ _BYTES_AT_ONCE = 8 << 20
 _LARGEST_MESSAGE = LARGEST_BODY - len('{"items": []}')
 _FIELDS = ("transactionId", "payload", "partition")
 _NOTHING_TO_POP = (
-    "Nothing to pop now from {}: nothing is left for the group, or another consumer of it leases the partition, or"
-    " nobody has pushed to a queue of this name."
+    "No messages available in {}: the group has read them all, another consumer has leased the partition, or"
+    " the queue does not exist."
 )
 
 
 def push(url: str, queue: str, partition: str, source: Path, renderer: Renderer) -> None:
+<<<<<<< HEAD
     """Send the lines of a file, and tell what became of each.
 
     Raises CannotParseText, naming the line, before anything is sent.
     """
     content = b"".join(bounded_lines(standard_input() if source == _STDIN else source.open("rb")))
+=======
+    """Push a file's lines and print each receipt. Raises CannotParseText before anything is sent."""
+    content = (standard_input() if source == _STDIN else source.open("rb")).read()
+>>>>>>> a9e30cd (Reword ingest and coordinator messages, help and docstrings)
     lines = content.removeprefix(BOM_UTF8).split(b"\n")
     messages = [_message(queue, partition, line, number) for number, line in enumerate(lines, 1) if line.strip()]
     with BrokerClient(url) as client, renderer.records() as tell:
@@ -78,31 +83,31 @@ def pop(url: str, queue: str, partition: str | None, group: str, batch: int, lea
 
 
 def ack(url: str, queue: str, partition: str, group: str, transaction_ids: Sequence[str], renderer: Renderer) -> bool:
-    """Show what became of each; whether the group is done with them all."""
+    """Print each status and return whether all messages are acknowledged."""
     items = [AckItem(queue, id, partition, group) for id in transaction_ids]
     with BrokerClient(url) as client, renderer.records() as tell:
         statuses = client.ack(items)
         for id, status in zip(transaction_ids, statuses, strict=True):
             tell({"transactionId": id, "status": status.value}, f"{shown(id)}  {status.value}")
     if AckStatus.UNKNOWN in statuses:
-        narrate(f"Unknown is what partition {shown(partition)} of {shown(queue)} does not hold: see --partition.")
+        narrate(f"Some ids were not found in partition {shown(partition)} of {shown(queue)}. Check --partition.")
     if AckStatus.NOT_DELIVERED in statuses:
-        narrate(f"What was not delivered to group {shown(group)} cannot be acknowledged: see chsim broker pop.")
+        narrate(f"Some messages were not delivered to group {shown(group)}. Run `chsim broker pop` first.")
     return all(status.is_done for status in statuses)
 
 
 def configure(url: str, queue: str, dedup_window: int, retention: int, renderer: Renderer) -> None:
-    """Replace the options, and tell what they are now."""
+    """Replace the options and print the result."""
     with BrokerClient(url) as client:
         options = client.configure(queue, dedupWindowSeconds=dedup_window, retentionSeconds=retention)
     window, kept = options.dedup_window_seconds, options.retention_seconds
     values = {"queue": queue, "dedupWindowSeconds": window, "retentionSeconds": kept}
     deduplication = f"deduplicates for {window} s" if window else "does not deduplicate"
-    renderer.record(values, f"{queue} {deduplication}, keeps messages {f'for {kept} s' if kept else 'for ever'}.")
+    renderer.record(values, f"{queue} {deduplication}, keeps messages {f'for {kept} s' if kept else 'forever'}.")
 
 
 def stats(url: str, renderer: Renderer) -> None:
-    """One row a count; those of the cache begin with `cache.`."""
+    """Print one row per counter. Cache counters have the prefix `cache.`."""
     with BrokerClient(url) as client:
         counts = client.stats()
     cache = counts.pop("cache") or {}
@@ -112,11 +117,11 @@ def stats(url: str, renderer: Renderer) -> None:
 
 
 def _message(queue: str, partition: str, line: bytes, number: int) -> tuple[PushItem, int]:
-    """A line's message, and the bytes that it takes of a request."""
+    """Parse a line. Return the message and its size in a request."""
     try:
         document = json.loads(line.decode("utf-8", "surrogateescape"), parse_float=kept_float)
         if not isinstance(document, dict):
-            raise ValueError("it is no object")
+            raise ValueError("it is not a JSON object")
         check_fields("items[0]", document, _FIELDS)
         (item,) = push_items({"items": [{"queue": queue, "partition": partition, **document}]})
         check_items([item])
@@ -124,17 +129,16 @@ def _message(queue: str, partition: str, line: bytes, number: int) -> tuple[Push
         size = push_size(item)
     except (ValueError, RecursionError) as problem:
         why = why_no_json(problem).replace("items[0]", "it").replace("it.", "")
-        raise CannotParseText(f"Line {number} is no message: {why}") from None
+        raise CannotParseText(f"Line {number} is not a valid message: {why}") from None
     if size > _LARGEST_MESSAGE:
         raise CannotParseText(
-            f"Line {number} takes {size:,} bytes of a request, of which the broker takes {LARGEST_BODY:,}. "
-            "Nothing was sent."
+            f"Line {number} takes {size:,} bytes, but the request limit is {LARGEST_BODY:,}. Nothing was sent."
         )
     return item, size
 
 
 def _batches(messages: Sequence[tuple[PushItem, int]]) -> Iterator[Sequence[PushItem]]:
-    """In requests of a size that is answered soon; a larger message goes alone."""
+    """Split messages into moderately sized requests. A larger message is sent alone."""
     batch: list[PushItem] = []
     bytes_of_batch = 0
     for item, size in messages:

@@ -1,4 +1,4 @@
-"""What `chsim dedupe` does."""
+"""Implement `chsim dedupe`."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def _opened(source: Path) -> AbstractContextManager[BinaryIO]:
 
 
 def _arriving_lines(stream: BinaryIO) -> Iterator[Sequence[bytes]]:
-    """The complete lines that have arrived, each time that some have, without their ends; in the end the last one."""
+    """Yield batches of lines as they arrive, without line feeds, including an unterminated last line."""
     begun: list[bytes] = []
     number, length = 1, 0  # of the unfinished line
     while chunk := cast(Any, stream).read1(_CHUNK_BYTES):
@@ -117,12 +117,12 @@ _DECODER = json.JSONDecoder(parse_constant=_refuse_constant, strict=False)
 
 
 def _event(text: bytes, number: int) -> dict[str, object]:
-    """The object on a line. What of it is no UTF-8 stays what it is, as in all of `chsim`."""
+    """Parse one line. Bytes that are not UTF-8 are preserved."""
     try:
         decoded = text.decode("utf-8", "surrogateescape")
         event, end = _DECODER.raw_decode(decoded)
         if end != len(decoded):
-            raise ValueError(f"there is more after column {end}")
+            raise ValueError(f"unexpected data after column {end}")
     except (ValueError, RecursionError) as problem:
         raise CannotParseText(f"Line {number} is not a JSON object on one line: {why_no_json(problem)}") from None
     if not isinstance(event, dict):

@@ -1,4 +1,4 @@
-"""`broker`: the partition log as a process, and what can be asked of it."""
+"""The `chsim broker` commands."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ if TYPE_CHECKING:
     from clickhouse_sim.cli.output.render import Renderer
 
 _url = click.option(
-    "--url", default=DEFAULT_URL, envvar="CHSIM_BROKER", show_default=True, help="Of the broker (or CHSIM_BROKER)."
+    "--url", default=DEFAULT_URL, envvar="CHSIM_BROKER", show_default=True, help="Broker URL (or CHSIM_BROKER)."
 )
 _group = click.option("--group", default=DEFAULT_GROUP, show_default=True, help="The consumer group.")
-_ENDINGS = "Exit codes: 0 done, 1 refused, 2 wrong usage, 69 the broker or its database cannot be reached."
+_ENDINGS = "Exit codes: 0 success, 1 request rejected, 2 usage error, 69 broker or database unreachable."
 
 
 @click.group()
 def broker() -> None:
-    """The partition log: a queue that stores each transaction id of a partition once within its window.
+    """Run and use the partition log, a queue that deduplicates by transaction id.
 
     \b
     chsim broker serve --database log.sqlite
@@ -46,25 +46,27 @@ def broker() -> None:
     "--database",
     required=True,
     envvar="CHSIM_BROKER_DATABASE",
-    help="An SQLite file, or postgresql://… (or CHSIM_BROKER_DATABASE, which no list of processes shows).",
+    help="An SQLite file, or postgresql://… (or CHSIM_BROKER_DATABASE, to hide it from process listings).",
 )
-@click.option("--listen", type=Address(), default="127.0.0.1:6632", show_default=True, help="Port 0: any free one.")
+@click.option(
+    "--listen", type=Address(), default="127.0.0.1:6632", show_default=True, help="Port 0 picks a free port."
+)
 @click.option(
     "--retention-interval",
     type=FiniteRange(0.1, 86_400),
     default=60.0,
     show_default=True,
-    help="Seconds between deletions of what is past its retention.",
+    help="Seconds between deletions of expired messages.",
 )
 def serve(database: str, listen: tuple[str, int], retention_interval: float) -> None:
-    """Serve until SIGTERM. Several brokers may serve from one database.
+    """Run a broker until SIGTERM. Several brokers can share one database.
 
     \b
     chsim broker serve --database log.sqlite
     QUEEN_DEDUP_CACHE_MB=64 chsim broker serve --database postgresql://log@/log?host=/run/postgresql
 
-    QUEEN_DEDUP_CACHE=0 turns the deduplication cache off, QUEEN_DEDUP_CACHE_MB (512) bounds it; no verdict depends on
-    either. The interface is described at /openapi.json.
+    QUEEN_DEDUP_CACHE=0 disables the deduplication cache and QUEEN_DEDUP_CACHE_MB (default 512) limits its size.
+    Neither changes results. Set CHSIM_SECRET to require a shared secret. The API is described at /openapi.json.
     """
     from clickhouse_sim.daemons.process_log import log_to_stderr
     from clickhouse_sim.ingest.partition_log.broker_process import BrokerOptions
@@ -79,16 +81,19 @@ def serve(database: str, listen: tuple[str, int], retention_interval: float) -> 
 @broker.command(epilog=_ENDINGS)
 @click.argument("queue")
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True, path_type=Path))
-@click.option("--partition", default=DEFAULT_PARTITION, show_default=True, help="Of messages that name none.")
+@click.option(
+    "--partition", default=DEFAULT_PARTITION, show_default=True, help="Partition for messages that specify none."
+)
 @_url
 @output_format
 def push(queue: str, file: Path, partition: str, url: str, renderer: Renderer) -> None:
-    """Store messages: one JSON object a line, with transactionId, payload and, if it has one, partition.
+    """Push JSON lines with the fields transactionId, payload and, optionally, partition.
 
     \b
     echo '{"transactionId": "order-1", "payload": {"amount": 3}}' | chsim broker push orders -
 
-    Each line is answered: queued, or duplicate with the id and offset of the original. To push a file again is safe.
+    Prints queued for each new message, or duplicate with the original's id and offset. It is safe to push a file
+    again within the deduplication window.
     """
     from clickhouse_sim.cli.actions import broker as run_broker
 
@@ -97,15 +102,17 @@ def push(queue: str, file: Path, partition: str, url: str, renderer: Renderer) -
 
 @broker.command(epilog=_ENDINGS)
 @click.argument("queue")
-@click.option("--partition", help="Default: any that has messages.")
+@click.option("--partition", help="Partition to read. Default: any with messages.")
 @_group
-@click.option("--batch", type=click.IntRange(1, LARGEST_BATCH), default=1, show_default=True, help="At most so many.")
+@click.option(
+    "--batch", type=click.IntRange(1, LARGEST_BATCH), default=1, show_default=True, help="Maximum number of messages."
+)
 @click.option(
     "--lease",
     type=click.IntRange(1, LONGEST_SECONDS),
     default=DEFAULT_LEASE_SECONDS,
     show_default=True,
-    help="Seconds until what is not acknowledged is delivered again.",
+    help="Seconds until unacknowledged messages are delivered again.",
 )
 @_url
 @output_format
@@ -115,8 +122,8 @@ def pop(queue: str, partition: str | None, group: str, batch: int, lease: int, u
     \b
     chsim broker pop orders --batch 10
 
-    A lease is on the whole partition: until it ends, or all that it delivered is acknowledged, no consumer
-    of the group gets more of that partition.
+    The group gets no more messages from that partition until the lease expires or all leased messages are
+    acknowledged.
     """
     from clickhouse_sim.cli.actions import broker as run_broker
 
@@ -126,19 +133,19 @@ def pop(queue: str, partition: str | None, group: str, batch: int, lease: int, u
 @broker.command(epilog=_ENDINGS)
 @click.argument("queue")
 @click.argument("transaction_ids", nargs=-1, required=True, metavar="TRANSACTION_ID...")
-@click.option("--partition", default=DEFAULT_PARTITION, show_default=True, help="Where the messages are.")
+@click.option("--partition", default=DEFAULT_PARTITION, show_default=True, help="Partition of the messages.")
 @_group
 @_url
 @output_format
 def ack(
     queue: str, transaction_ids: tuple[str, ...], partition: str, group: str, url: str, renderer: Renderer
 ) -> None:
-    """Say by transaction id which messages the group is done with.
+    """Acknowledge messages by transaction id.
 
     \b
     chsim broker ack orders order-1 order-2
 
-    Ends with 1 when the partition does not hold one of them, or has not delivered it; the others are marked.
+    Exits with 1 if an id is unknown or was not delivered to the group. The others are still acknowledged.
     """
     from clickhouse_sim.cli.actions import broker as run_broker
 
@@ -154,7 +161,7 @@ def ack(
     metavar="S",
     default=DEFAULT_WINDOW_SECONDS,
     show_default=True,
-    help="Seconds; 0 turns deduplication off.",
+    help="Window in seconds; 0 turns deduplication off.",
 )
 @click.option(
     "--retention",
@@ -162,12 +169,12 @@ def ack(
     metavar="S",
     default=0,
     show_default=True,
-    help="Seconds after which messages are deleted; 0: never.",
+    help="Seconds after which messages are deleted; 0 keeps them forever.",
 )
 @_url
 @output_format
 def configure(queue: str, dedup_window: int, retention: int, url: str, renderer: Renderer) -> None:
-    """Replace all options of a queue: one that is left out goes back to its default.
+    """Replace all options of a queue. Omitted options are reset to their defaults.
 
     \b
     chsim broker configure orders --dedup-window 600 --retention 86400
@@ -181,7 +188,7 @@ def configure(queue: str, dedup_window: int, retention: int, url: str, renderer:
 @_url
 @output_format
 def stats(url: str, renderer: Renderer) -> None:
-    """What the database holds, and how the broker's cache does.
+    """Show database and cache statistics.
 
     \b
     chsim broker stats

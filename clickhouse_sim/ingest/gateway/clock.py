@@ -1,4 +1,4 @@
-"""The clock of a gateway that is given none."""
+"""The gateway's default clock."""
 
 from __future__ import annotations
 
@@ -7,10 +7,7 @@ from collections.abc import Callable
 
 
 def steady_clock() -> Callable[[], float]:
-    """Milliseconds since 1970 as they were at first, and from then on by a clock that nobody can set.
-
-    So no correction of the wall clock makes identities old before their time.
-    """
+    """Return a monotonic clock in Unix milliseconds, so that clock adjustments cannot expire identities."""
     ahead = time.time() - time.monotonic()
     monotonic = time.monotonic
     return lambda: (monotonic() + ahead) * 1000

@@ -33,14 +33,13 @@ _FIELDS: Mapping[str, tuple[str, str, Callable[[object], bool]]] = {
     ),
     "maxDurableIdentities": ("max_durable_identities", "a positive integer", _is_positive_integer),
 }
-"""The fields of a file: the option that each is, and what it must hold."""
+"""For each field: its option name, a description of valid values, and a validator."""
 
 
 def load_dedupe_gateway_config_file(path: str | Path) -> FileOptions:
-    """The options that a JSON file chooses, checked; no gateway is made.
+    """Read and validate a configuration file without creating a gateway.
 
-    The file has either `preset` or both `slidingWindowSeconds` and `maxSlidingWindowSeconds`. The path of a ledger in
-    it is relative to the file's folder. Raises DedupeConfigError for everything else, naming the file and the field.
+    A ledger path is relative to the file's directory. Raises DedupeConfigError with the file and field name.
     """
     try:
         text = Path(path).read_text(encoding="utf-8")
@@ -51,18 +50,17 @@ def load_dedupe_gateway_config_file(path: str | Path) -> FileOptions:
     except DedupeConfigError as problem:
         raise DedupeConfigError(f"{path}: {problem}") from None
     except (ValueError, RecursionError) as problem:
-        raise DedupeConfigError(f"{path} is no JSON: {why_no_json(problem)}.") from None
+        raise DedupeConfigError(f"{path} is not valid JSON: {why_no_json(problem)}.") from None
     if (ledger := options.get("durable_identity_ledger_path")) is not None:
         options["durable_identity_ledger_path"] = Path(path).absolute().parent / ledger
     return options
 
 
 def create_dedupe_gateway_from_config_file(path: str | Path, **overrides: Unpack[Options]) -> DedupeGateway:
-    """A gateway as a file says, except for the overrides.
+    """Create a gateway from a file and overrides. Raises as the loader and `DedupeGateway` do.
 
-    An overriding preset takes the place of the file's windows, overriding windows the place of its preset, and a
-    ledger of the caller's the place of the file's; None overrides nothing. Raises as
-    `load_dedupe_gateway_config_file` and `DedupeGateway`.
+    A preset replaces the file's windows, windows replace its preset, and `identity_ledger` replaces its ledger.
+    Overrides that are None are ignored.
     """
     options = cast(Options, load_dedupe_gateway_config_file(path))
     overrides = cast(Options, {name: value for name, value in overrides.items() if value is not None})
@@ -82,17 +80,17 @@ def _once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     names = [name for name, _ in pairs]
     for name in names:
         if names.count(name) > 1:
-            raise DedupeConfigError(f'the field "{name}" is there twice.')
+            raise DedupeConfigError(f'the field "{name}" appears twice.')
     return dict(pairs)
 
 
 def _options(content: object) -> FileOptions:
     if not isinstance(content, dict):
-        raise DedupeConfigError("it must hold one JSON object.")
+        raise DedupeConfigError("it must contain one JSON object.")
     options: dict[str, Any] = {}
     for field, value in content.items():
         if field not in _FIELDS:
-            raise DedupeConfigError(f'unknown field "{field}"; there are {", ".join(_FIELDS)}.')
+            raise DedupeConfigError(f'unknown field "{field}"; valid fields are {", ".join(_FIELDS)}.')
         option, kind, fits = _FIELDS[field]
         if not fits(value):
             raise DedupeConfigError(f'the field "{field}" must be {kind}.')
@@ -106,5 +104,5 @@ def _options(content: object) -> FileOptions:
         raise DedupeConfigError('choose "preset", or both "slidingWindowSeconds" and "maxSlidingWindowSeconds".')
     chosen_windows(preset, *windows)
     if ("durable_identity_ledger_path" in options) != ("max_durable_identities" in options):
-        raise DedupeConfigError('"durableIdentityLedgerPath" and "maxDurableIdentities" go together: give both.')
+        raise DedupeConfigError('"durableIdentityLedgerPath" and "maxDurableIdentities" must be set together.')
     return cast(FileOptions, options)

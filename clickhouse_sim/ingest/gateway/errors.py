@@ -1,4 +1,4 @@
-"""What a gateway refuses; `code` is for programs, the message says what to do."""
+"""Gateway errors. Each has a stable `code` for programs."""
 
 from __future__ import annotations
 
@@ -6,25 +6,25 @@ from typing import ClassVar
 
 
 class DedupeError(Exception):
-    """Base of all of them."""
+    """Base class of gateway errors."""
 
     code: ClassVar[str] = "ERR_DEDUPE"
 
 
 class DedupeConfigError(DedupeError, ValueError):
-    """An option of a gateway, a field of its file, or a route, that it cannot work with."""
+    """An option, configuration field or route is invalid."""
 
     code = "ERR_DEDUPE_CONFIG"
 
 
 class DedupeGatewayDestroyedError(DedupeError):
-    """The gateway was destroyed: it remembers nothing and decides nothing any more."""
+    """The gateway was used after `destroy()`."""
 
     code = "ERR_DEDUPE_GATEWAY_DESTROYED"
 
 
 class DedupeIdentityLedgerError(DedupeError):
-    """The ledger cannot be opened or did not take the claim. Whoever asked may ask again."""
+    """The ledger could not be opened or written. The caller may retry."""
 
     code = "ERR_DEDUPE_IDENTITY_LEDGER"
 
@@ -36,8 +36,8 @@ class DedupeIdentityLedgerCapacityError(DedupeIdentityLedgerError):
 
     def __init__(self, stored_identities: int, max_identities: int) -> None:
         super().__init__(
-            f"The identity ledger is full ({stored_identities:,} of {max_identities:,}) and refuses a new identity; "
-            "known ones are still recognised. Hold events back until the ledger is archived or replaced."
+            f"The identity ledger is full ({stored_identities:,} of {max_identities:,}) and rejects new identities. "
+            "Known identities are still detected. Pause the producer, then archive or replace the ledger."
         )
         self.stored_identities = stored_identities
         self.max_identities = max_identities

@@ -1,4 +1,4 @@
-"""The gateway itself: one decision for each event, made of what it remembers and what a ledger knows."""
+"""Accept or drop each event, using an in-memory window and an optional ledger."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from clickhouse_sim.ingest.gateway.windows import chosen_windows, is_duration, r
 
 
 class FilterReason(StrEnum):
-    """Why an event goes on or not."""
+    """Why an event was accepted or dropped."""
 
     ACCEPTED = "accepted"
     DUPLICATE = "duplicate"
@@ -30,10 +30,7 @@ class FilterReason(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class DedupeFilterResult:
-    """A decision, without the identity and without anything of the event.
-
-    A duplicate was delivered well: it is downstream already, and nobody need send it again.
-    """
+    """A decision, without any data from the event. A duplicate counts as delivered and needs no retry."""
 
     accepted: bool
     reason: FilterReason
@@ -50,21 +47,18 @@ _WITHOUT_IDENTITY = DedupeFilterResult(True, FilterReason.ACCEPTED_WITHOUT_IDENT
 
 
 class DedupeGateway:
-    """Accepts each identity once within its window, and with a durable ledger once for ever.
+    """Accepts each identity once per window, or once ever with a durable ledger. Thread-safe.
 
-    Make one for the life of a process, and ask it once for each delivery: every `filter` and `filter_with_result` is
-    an operation of its own. Threads may share it: they take turns.
+    Create one per process and call either `filter` or `filter_with_result` once per delivery.
 
-    `preset` is `standard`, `heavy-duplicates`, `high-latency` or `cross-node-busy`; instead of it both windows may be
-    given, in seconds. `now_provider` is a clock in milliseconds; without it a steady one. Identities leave only in
-    a clean-up: `cleanup()`, or with `auto_cleanup` while filtering, `auto_cleanup_interval_seconds` after the one
-    before at the earliest. So an identity may be remembered for up to an interval longer than its window, and without
-    any clean-up for ever.
+    Pass a `preset` (`standard`, `heavy-duplicates`, `high-latency`, `cross-node-busy`) or both windows.
+    `now_provider` returns milliseconds and defaults to a monotonic clock. Identities expire only in `cleanup()`,
+    which `auto_cleanup` runs during filtering at most every `auto_cleanup_interval_seconds`.
 
-    `durable_identity_ledger_path` is an SQLite file that keeps at most `max_durable_identities` for ever and may be
-    shared by gateways and processes; `identity_ledger` is a ledger of the caller's instead.
+    `durable_identity_ledger_path` names an SQLite file for up to `max_durable_identities`, which gateways and
+    processes can share. Alternatively, pass your own `identity_ledger`.
 
-    Raises DedupeConfigError for options that do not fit, DedupeIdentityLedgerError for a file that cannot be used.
+    Raises DedupeConfigError for invalid options and DedupeIdentityLedgerError for an unusable file.
     """
 
     def __init__(
@@ -82,12 +76,12 @@ class DedupeGateway:
     ) -> None:
         self._windows = chosen_windows(preset, sliding_window_seconds, max_sliding_window_seconds)
         if not isinstance(auto_cleanup, bool):
-            raise DedupeConfigError(f"auto_cleanup is True or False, not {auto_cleanup!r}.")
+            raise DedupeConfigError(f"auto_cleanup must be True or False, not {auto_cleanup!r}.")
         require_duration("auto_cleanup_interval_seconds", auto_cleanup_interval_seconds)
         self._now = steady_clock() if now_provider is None else now_provider
         self._window_seconds = self._windows.sliding_seconds
         self._cleanup_interval_ms = _milliseconds(auto_cleanup_interval_seconds)
-        # Between these readings of the clock no automatic clean-up is due: at first nowhere, without them everywhere.
+        # No automatic cleanup is due in this time range. It starts empty, or unbounded if cleanup is manual.
         self._tidy_from, self._tidy_until = (math.inf, math.inf) if auto_cleanup else (-math.inf, math.inf)
         self._memory = WindowMemory()
         self._accepted = 0
@@ -101,17 +95,17 @@ class DedupeGateway:
         self._transactional = identity_ledger if isinstance(identity_ledger, TransactionalLedger) else None
 
     def filter(self, event: Event | None) -> bool:
-        """Whether the event goes on. Raises as `filter_with_result`."""
+        """Return whether the event is accepted. Raises as `filter_with_result` does."""
         return self.filter_with_result(event).accepted
 
     def filter_with_result(self, event: Event | None) -> DedupeFilterResult:
-        """Decide on one delivery, and why.
+        """Accept or drop one delivery and return the reason.
 
-        Raises DedupeGatewayDestroyedError, and what the ledger raises: then nothing is remembered or counted.
+        Raises DedupeGatewayDestroyedError or the ledger's error, in which case nothing is recorded or counted.
         """
         with self._one_at_a_time:
             if self._destroyed:
-                raise DedupeGatewayDestroyedError("This gateway was destroyed; make a new one.")
+                raise DedupeGatewayDestroyedError("This gateway was destroyed. Create a new one.")
             identity, source = identity_of(event)
             if identity is None:
                 self._accepted += 1
@@ -129,12 +123,12 @@ class DedupeGateway:
             return _ACCEPTED[source]
 
     def update_window(self, seconds: float) -> None:
-        """Change the window, as far as its bounds allow. What is no positive, finite number is ignored."""
+        """Set the window, clamped to its bounds. Values that are not positive and finite are ignored."""
         if is_duration(seconds):
             self._window_seconds = min(max(seconds, self._windows.sliding_seconds), self._windows.max_seconds)
 
     def get_stats(self) -> DedupeGatewayStats:
-        """Counts since the beginning, and the state now."""
+        """Return the counters and current state."""
         with self._one_at_a_time:
             stats = self._ledger.get_stats() if isinstance(self._ledger, CountingLedger) else None
             return DedupeGatewayStats(self._accepted, self._dropped, len(self._memory), self._window_seconds, stats)
@@ -145,9 +139,9 @@ class DedupeGateway:
             self._forget_older(self._now())
 
     def destroy(self) -> None:
-        """Forget everything, reset the counts, and close the ledger if the gateway opened it. Its rows stay.
+        """Clear memory and counters, and close the ledger if the gateway opened it. Idempotent.
 
-        A caller's ledger stays open. To destroy twice is fine; to filter afterwards is not.
+        The ledger's rows are kept. The gateway cannot filter afterwards.
         """
         with self._one_at_a_time:
             self._destroyed = True
@@ -168,7 +162,7 @@ class DedupeGateway:
         return self._ledger is None or self._ledger.claim(identity, int(now))
 
     def _clean_up(self, now: float) -> None:
-        """The first event begins the cadence; a clock that was set back begins it anew."""
+        """Expire identities and schedule the next cleanup. Also runs after the clock jumps backward."""
         self._forget_older(now)
         self._tidy_from, self._tidy_until = now, now + self._cleanup_interval_ms
 
@@ -179,14 +173,14 @@ class DedupeGateway:
 
 
 def _milliseconds(seconds: float) -> float:
-    """To a microsecond, so that 1.005 s are the 1005 ms that a clock can show."""
+    """Convert and round to a microsecond, so that 1.005 s is exactly 1005 ms."""
     return round(min(seconds, 1e300) * 1000, 3)  # a larger integer would overflow in float arithmetic
 
 
 def _opened(
     path: str | Path | None, max_identities: int | None, identity_ledger: DedupeIdentityLedger | None
 ) -> SqliteIdentityLedger | None:
-    """The gateway's own ledger, if it is to have one. Raises DedupeConfigError for a choice that is none."""
+    """Open the gateway's own ledger, if configured. Raises DedupeConfigError for conflicting options."""
     if path is not None and identity_ledger is not None:
         raise DedupeConfigError("Choose durable_identity_ledger_path or identity_ledger, not both.")
     if identity_ledger is not None and not callable(getattr(identity_ledger, "claim", None)):
@@ -194,5 +188,5 @@ def _opened(
     if path is None and max_identities is None:
         return None
     if path is None or max_identities is None:
-        raise DedupeConfigError("durable_identity_ledger_path and max_durable_identities go together: give both.")
+        raise DedupeConfigError("durable_identity_ledger_path and max_durable_identities must be set together.")
     return SqliteIdentityLedger(path, max_identities)

@@ -1,4 +1,4 @@
-"""What makes two events the same one: their identity, never their payload."""
+"""Extract the identity by which events are compared."""
 
 from __future__ import annotations
 
@@ -24,11 +24,10 @@ _ID, _NODE_SEQUENCE, _NO_IDENTITY = IdentitySource.ID, IdentitySource.NODE_SEQUE
 
 
 def identity_of(event: Event | None) -> tuple[str | None, IdentitySource]:
-    """The identity of an event and where it stands; None if it has none.
+    """Return an event's identity, or None, and its source.
 
-    First `id`, if that is a non-empty string; else `nodeId::sequence`, if both are there: non-empty strings or
-    numbers, of which 7, 7.0 and "7" are the same. Of null, true or an object no identity is made, since all events
-    that have it would be taken for one.
+    Use `id` if it is a non-empty string, otherwise `nodeId::sequence` if both are non-empty strings or numbers. 7,
+    7.0 and "7" are equal. Null, booleans and objects are excluded, because unrelated events would share them.
     """
     if event is None:
         return _NO_IDENTITY
@@ -39,7 +38,7 @@ def identity_of(event: Event | None) -> tuple[str | None, IdentitySource]:
     if node is None:
         node = event.get("node_id")
     sequence = event.get("sequence")
-    if type(sequence) is not int or type(node) is not str or not node:  # what they nearly always are
+    if type(sequence) is not int or type(node) is not str or not node:  # skip for the usual types
         node, sequence = _spelled(node), _spelled(sequence)
         if node is None or sequence is None:
             return _NO_IDENTITY

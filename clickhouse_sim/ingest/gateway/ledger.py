@@ -1,4 +1,4 @@
-"""What a gateway needs of a ledger that outlives it."""
+"""The interfaces between a gateway and a durable ledger."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ from clickhouse_sim.ingest.gateway.statistics import DedupeIdentityLedgerStats
 
 
 class DedupeIdentityLedger(Protocol):
-    """Who may accept an identity, decided in one place for every gateway that shares it."""
+    """Decides which of the gateways that share it accepts an identity."""
 
     def claim(self, identity_key: str, accepted_at_ms: int) -> bool:
-        """Take the identity for ever: True for exactly one caller, False for every other and later one.
+        """Claim an identity permanently and durably. Return True to exactly one caller.
 
-        Durable when it returns. Raises DedupeIdentityLedgerCapacityError when the identity is new and there is no
-        room. After any other error the claim may have been taken or not.
+        Raises DedupeIdentityLedgerCapacityError for a new identity in a full ledger. After any other error, the
+        outcome is unknown.
         """
         ...
 
 
 @runtime_checkable
 class CountingLedger(Protocol):
-    """A ledger that also says how full it is."""
+    """A ledger that reports its usage."""
 
     def get_stats(self) -> DedupeIdentityLedgerStats: ...
 

@@ -1,7 +1,6 @@
-"""What each route of the monitor in front of the gateway means for a delivery.
+"""Apply the routes of an upstream monitor that buffers and replays events.
 
-The monitor watches health, buffers and replays; the gateway filters just before ordering. So an event that is
-buffered is not filtered yet, and one that is sent around the gateway is not filtered at all.
+The gateway filters just before ordering. Buffered events are filtered on replay, and bypassed events never.
 """
 
 from __future__ import annotations
@@ -49,12 +48,10 @@ class Routed:
 
 
 def deliver(event: Event | None, route: MonitorRoute, gateway: DedupeGateway) -> Routed:
-    """Send one delivery along a route.
+    """Route one delivery. Raises DedupeConfigError for an unknown route, and the gateway's errors.
 
-    The gateway filters on `normal` and `replay_through_dedupe`. On the two buffering routes it is not asked, so the
-    replay is the first that it hears of the event. On `dedupe_bypass_throttled` it is neither asked nor told:
-    duplicates reach ordering, and what passes there is not remembered. Who cannot bear that must not take that route.
-    Raises DedupeConfigError for another route, and as `DedupeGateway.filter_with_result`.
+    Only `normal` and `replay_through_dedupe` call the gateway. With `dedupe_bypass_throttled`, duplicates reach
+    ordering and identities are not recorded.
     """
     match route:
         case MonitorRoute.ORDER_BUFFER_ONLY | MonitorRoute.FULL_OUTAGE_BUFFER:
@@ -64,4 +61,4 @@ def deliver(event: Event | None, route: MonitorRoute, gateway: DedupeGateway) ->
         case MonitorRoute.NORMAL | MonitorRoute.REPLAY_THROUGH_DEDUPE:
             result = gateway.filter_with_result(event)
             return Routed(Fate.ORDER if result.accepted else Fate.DROP, result)
-    raise DedupeConfigError(f"The monitor has no route {route!r}; it has {', '.join(MonitorRoute)}.")
+    raise DedupeConfigError(f"Unknown monitor route {route!r}. Choose one of {', '.join(MonitorRoute)}.")

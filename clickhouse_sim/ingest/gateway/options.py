@@ -1,4 +1,4 @@
-"""The options of a gateway by name, for those that pass them on."""
+"""Typed keyword arguments of `DedupeGateway`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from clickhouse_sim.ingest.gateway.ledger import DedupeIdentityLedger
 
 
 class FileOptions(TypedDict, total=False):
-    """What a configuration file can say; see `DedupeGateway`."""
+    """The options available in a configuration file."""
 
     preset: str
     sliding_window_seconds: float
@@ -22,7 +22,7 @@ class FileOptions(TypedDict, total=False):
 
 
 class Options(FileOptions, total=False):
-    """What a program can say."""
+    """All options, including those that only code can pass."""
 
     now_provider: Callable[[], float]
     identity_ledger: DedupeIdentityLedger

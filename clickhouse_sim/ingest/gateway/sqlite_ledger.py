@@ -28,7 +28,7 @@ FORMAT_VERSION = 1
 _APPLICATION_ID = 0x64647570  # "ddup"
 _LARGEST_INTEGER = 2**63 - 1
 _WAIT_SECONDS = 30.0
-"""For another process that is writing."""
+"""How long to wait for another process's write lock."""
 
 _SCHEMA = (
     """CREATE TABLE ledger (
@@ -47,18 +47,17 @@ _SCHEMA = (
 
 
 class SqliteIdentityLedger:
-    """A `DedupeIdentityLedger` in a file, which is made where it is missing; its folder must be there.
+    """A thread-safe `DedupeIdentityLedger` in an SQLite file, created if missing. Its directory must exist.
 
-    The capacity is the file's: a file opened with another one than it was made with is refused, since gateways that
-    share it must agree. Threads may share it, too. Raises DedupeConfigError for a path or a capacity that is
-    none, DedupeIdentityLedgerError for a file that cannot be opened or is something else.
+    The capacity must match the one that the file was created with. Raises DedupeConfigError for an invalid path or
+    capacity, and DedupeIdentityLedgerError for an unusable, foreign or newer file.
     """
 
     def __init__(self, database_path: str | Path, max_identities: int) -> None:
         if not isinstance(max_identities, int) or isinstance(max_identities, bool) or max_identities < 1:
             raise DedupeConfigError(f"max_durable_identities must be a positive integer, not {max_identities!r}.")
         if max_identities > _LARGEST_INTEGER:
-            raise DedupeConfigError(f"max_durable_identities is more than SQLite counts to: {max_identities}.")
+            raise DedupeConfigError(f"max_durable_identities exceeds SQLite's largest integer: {max_identities}.")
         text = str(database_path)
         if not text or text == ":memory:" or "\0" in text:
             raise DedupeConfigError(f"durable_identity_ledger_path must name a file, not {text!r}.")
@@ -67,26 +66,26 @@ class SqliteIdentityLedger:
         self._one_claim_at_a_time = threading.Lock()
         self._undo: list[Callable[[], None]] | None = None  # a list while inside together()
         self._connection: sqlite3.Connection | None = None
-        with self._told("open"):
+        with self._translated_errors("open"):
             self._connection = sqlite3.connect(
                 self.database_path, timeout=_WAIT_SECONDS, isolation_level=None, check_same_thread=False
             )
         try:
-            with self._told("open"):
+            with self._translated_errors("open"):
                 self._prepare(self._connection)
         except DedupeIdentityLedgerError:
             self.close()
             raise
 
     def claim(self, identity_key: str, accepted_at_ms: int) -> bool:
-        """True for the one caller, of all on this file and for all time, who claims the identity first.
+        """Return True if this is the first claim of the identity in this file.
 
-        Raises DedupeIdentityLedgerCapacityError for a new one in a full file, DedupeIdentityLedgerError when the file
-        does not take it: the disk is full, or another process has held the file for half a minute.
+        Raises DedupeIdentityLedgerCapacityError for a new identity in a full ledger, and DedupeIdentityLedgerError if
+        the write fails or the file stays locked for 30 seconds.
         """
-        # Half a surrogate pair, which JSON can spell, has no UTF-8; any text has this form, and no two the same.
+        # JSON allows lone surrogates, which strict UTF-8 cannot encode.
         key = identity_key.encode("utf-8", "surrogatepass")
-        with self._one_claim_at_a_time, self._told("write to"):
+        with self._one_claim_at_a_time, self._translated_errors("write to"):
             if self._undo is not None and not self._open().in_transaction:
                 # The claim would commit by itself, although the block is going to fail.
                 raise DedupeIdentityLedgerError("An earlier error rolled back this together() block. Retry it.")
@@ -110,7 +109,7 @@ class SqliteIdentityLedger:
             raise DedupeIdentityLedgerError("together() blocks cannot be nested. End the open block first.")
         self._undo = []
         try:
-            with self._told("write to"), _transaction(self._open()):
+            with self._translated_errors("write to"), _transaction(self._open()):
                 yield
         except BaseException:
             for undo in self._undo:
@@ -125,13 +124,13 @@ class SqliteIdentityLedger:
             self._undo.append(undo)
 
     def get_stats(self) -> DedupeIdentityLedgerStats:
-        """How full the file is, whoever filled it."""
-        with self._told("read"):
+        """Return the file's usage, including other processes' claims."""
+        with self._translated_errors("read"):
             (stored,) = self._open().execute("SELECT stored_identities FROM ledger").fetchone()
         return DedupeIdentityLedgerStats(stored, self.max_identities, self.database_path)
 
     def close(self) -> None:
-        """Let go of the file; what is in it stays. To close twice is fine."""
+        """Close the file. Idempotent."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
@@ -142,9 +141,9 @@ class SqliteIdentityLedger:
         return self._connection
 
     def _prepare(self, connection: sqlite3.Connection) -> None:
-        """Make the tables of a new file; know those of one that is there."""
+        """Create the tables of a new file, or validate an existing one."""
         if connection.execute("SELECT count(*) FROM sqlite_master").fetchone() != (0,):
-            self._check(connection)  # before anything of another program's file is changed
+            self._check(connection)  # leave a foreign or newer file unchanged
         use_write_ahead_log(connection, _WAIT_SECONDS)
         connection.execute("PRAGMA synchronous = FULL")
         connection.execute("PRAGMA fullfsync = ON")  # on macOS, fsync does not flush the drive's cache
@@ -164,13 +163,13 @@ class SqliteIdentityLedger:
         (made_for,) = connection.execute("SELECT max_identities FROM ledger").fetchone()
         if made_for != self.max_identities:
             raise DedupeIdentityLedgerError(
-                f"{self.database_path} was made for {made_for:,} identities, not {self.max_identities:,}: "
-                "give its own capacity, or another file."
+                f"{self.database_path} was created for {made_for:,} identities, not {self.max_identities:,}: "
+                "use that capacity or another file."
             )
 
     @contextmanager
-    def _told(self, doing: str) -> Iterator[None]:
-        """SQLite's errors under our name."""
+    def _translated_errors(self, doing: str) -> Iterator[None]:
+        """Translate SQLite errors."""
         try:
             yield
         except sqlite3.Error as problem:

@@ -1,4 +1,4 @@
-"""What a gateway tells about itself. It is the evidence of one process, not a verdict on a whole pipeline."""
+"""Statistics of one gateway. They do not describe the whole pipeline."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class DedupeIdentityLedgerStats:
-    """How full a durable ledger is, and where it lies."""
+    """The usage and location of a durable ledger."""
 
     stored_identities: int
     max_identities: int

@@ -1,4 +1,4 @@
-"""The identities that a gateway remembers, and since when."""
+"""The in-memory set of accepted identities."""
 
 from __future__ import annotations
 
@@ -7,11 +7,7 @@ from operator import itemgetter
 
 
 class WindowMemory:
-    """Identities with the reading of the clock at which each was accepted, in milliseconds.
-
-    Nothing leaves by itself: an identity is held until `forget_before` finds it too old. Asking for it does not make
-    it younger.
-    """
+    """Identities and their acceptance times in milliseconds. Lookups neither expire nor refresh them."""
 
     def __init__(self) -> None:
         self._accepted_at: OrderedDict[str, float] = OrderedDict()
@@ -36,7 +32,7 @@ class WindowMemory:
         self._accepted_at.pop(identity, None)
 
     def forget_before(self, at_ms: float) -> None:
-        """Let go of all that was accepted at an earlier reading than this one."""
+        """Remove the identities accepted before `at_ms`."""
         if not self._in_order:
             self._accepted_at = OrderedDict(sorted(self._accepted_at.items(), key=itemgetter(1)))
             self._latest = next(reversed(self._accepted_at.values()), None)

@@ -1,4 +1,4 @@
-"""For how long identities are remembered: the named presets, and windows of one's own."""
+"""Window presets and validation of custom windows."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ DEFAULT_PRESET = "standard"
 
 @dataclass(frozen=True, slots=True)
 class Windows:
-    """The window at first, which is also the shortest, and the longest, in seconds."""
+    """The initial (and minimum) window and the maximum window, in seconds."""
 
     sliding_seconds: float
     max_seconds: float
@@ -45,7 +45,7 @@ def chosen_windows(
             "Choose a preset, or sliding_window_seconds and max_sliding_window_seconds, but not both."
         )
     if sliding_window_seconds is None or max_sliding_window_seconds is None:
-        raise DedupeConfigError("sliding_window_seconds and max_sliding_window_seconds go together: give both.")
+        raise DedupeConfigError("sliding_window_seconds and max_sliding_window_seconds must be set together.")
     require_duration("sliding_window_seconds", sliding_window_seconds)
     require_duration("max_sliding_window_seconds", max_sliding_window_seconds)
     if sliding_window_seconds > max_sliding_window_seconds:
@@ -62,12 +62,12 @@ def is_duration(value: object) -> bool:
 
 
 def require_duration(name: str, value: object) -> None:
-    """Raises DedupeConfigError for what is no positive, finite number."""
+    """Raise DedupeConfigError unless the value is a positive, finite number."""
     if not is_duration(value):
         raise DedupeConfigError(f"{name} must be a positive, finite number of seconds, not {value!r}.")
 
 
 def _preset(name: str) -> Windows:
     if not isinstance(name, str) or name not in PRESETS:
-        raise DedupeConfigError(f"There is no preset {name!r}; there are {', '.join(PRESETS)}.")
+        raise DedupeConfigError(f"Unknown preset {name!r}. Choose one of {', '.join(PRESETS)}.")
     return PRESETS[name]

@@ -1,4 +1,4 @@
-"""The broker: requests that arrive while the database is busy are fused into the next flush."""
+"""The broker batches pushes that arrive while the database is busy into one flush."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from clickhouse_sim.ingest.partition_log.messages import AckItem, AckStatus, Pop
 LARGEST_FLUSH = 10_000
 """Items of one flush; a request is never split."""
 LARGEST_FLUSH_BYTES = 64 << 20
-"""Of their payloads: databases have an end to what a row holds."""
+"""Maximum payload bytes per flush, because databases limit the size of a row."""
 
 T = TypeVar("T")
 _BatchKey = frozenset[tuple[str, str]]
@@ -27,7 +27,7 @@ class Worker(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class _Waiting:
-    """The leaders of one request, and whom to tell."""
+    """The distinct items of one request and the future for their receipts."""
 
     items: Sequence[PushItem]
     size: int
@@ -48,7 +48,7 @@ class Broker:
         self._waiting: dict[_BatchKey, list[_Waiting]] = {}
         self._flushing: dict[_BatchKey, asyncio.Task[None]] = {}
         self.flushes = 0
-        """How many there were; of requests there may be more."""
+        """The number of flushes so far."""
 
     async def push(self, items: Sequence[PushItem]) -> list[Receipt]:
         fused, size = fused_request(items)
@@ -82,7 +82,7 @@ class Broker:
         return await self._worker(self._log.stats)
 
     async def close(self) -> None:
-        """When what was asked is done, let go of the database."""
+        """Wait for pending flushes, then close the database."""
         for flushing in list(self._flushing.values()):
             await flushing
         await self._worker(self._log.close)
@@ -100,7 +100,7 @@ class Broker:
         self.flushes += 1
         try:
             receipts = await self._worker(lambda: self._log.flush(items))
-        except Exception as problem:  # told to whoever waits, as it is
+        except Exception as problem:  # re-raised in every waiting request
             for waiting in batch:
                 if not waiting.receipts.done():
                     waiting.receipts.set_exception(problem)

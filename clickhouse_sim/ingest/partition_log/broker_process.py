@@ -1,4 +1,4 @@
-"""The process of a broker: the real adapters of every port."""
+"""Run a broker process: database, HTTP server and periodic retention."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _POSTGRES_THREADS = 1024
 
 @dataclass(frozen=True, slots=True)
 class BrokerOptions:
-    """What `chsim broker serve` is given: a database as of `open_storage`, host and port, seconds of the interval."""
+    """The options of `chsim broker serve`. `retention_interval` is in seconds."""
 
     database: str
     listen: tuple[str, int]
@@ -65,7 +65,7 @@ def _listening(broker: Broker, host: str, port: int) -> BrokerServer:
     try:
         return BrokerServer(broker, host, port)
     except OSError as problem:
-        why = f"Cannot listen on {host}:{port}: {problem.strerror or problem}; give another address with --listen"
+        why = f"Cannot listen on {host}:{port}: {problem.strerror or problem}; choose another address with --listen"
         raise OSError(problem.errno, why) from None
 
 
@@ -75,4 +75,4 @@ async def _retain(broker: Broker, interval: float, tell: logging.Logger) -> None
         try:
             await broker.retain()
         except PartitionLogError as problem:
-            tell.warning("Retention will be tried again: %s", problem)
+            tell.warning("Retention failed and will be retried: %s", problem)

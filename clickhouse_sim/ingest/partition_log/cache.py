@@ -1,10 +1,9 @@
-"""The broker's cache, whose one output is a `Vouch`: how far back the probe need not look.
+"""The broker's hash cache. Its only output is a `Vouch`, the offset up to which the probe can skip.
 
-It can make a probe narrower and never change a verdict, since the verdict is the database's. It vouches only while
-it knows every hash in `(hydrated_from, verified_upto]`, with `hydrated_from` at or before the start of the window.
-Whoever fails that answers "cannot vouch: probe the whole window", which is always sound.
+The database makes every decision. An entry vouches only while it has every hash in `(hydrated_from, verified_upto]`
+and that range covers the start of the window. Otherwise the whole window is probed, which is always correct.
 
-Times of hashes are the database's, in microseconds; `now` is the broker's own, in seconds, and only for waiting.
+Hash times are database microseconds. `now` is the broker's clock in seconds, used only for eviction and warnings.
 """
 
 from __future__ import annotations
@@ -21,13 +20,13 @@ from clickhouse_sim.ingest.partition_log.soft_map import SoftMap
 from clickhouse_sim.ingest.partition_log.storage import Hydration, TxnsRow
 
 SLACK_SECONDS = 5
-"""How much more than the window is hydrated: old rows more only widen what is known."""
+"""Extra history loaded before the window. Older rows cannot make a vouch wrong."""
 COOLDOWN_SECONDS = 30
 RECENT_USE_SECONDS = 5
 WARNING_SECONDS = 60
 ADMISSION_PERCENT = 90
 ENTRY_BYTES = 256
-"""What an entry takes beside its hashes, roughly."""
+"""Approximate overhead of an entry."""
 
 _NO_VOUCH = Vouch()
 
@@ -61,13 +60,13 @@ class _Entry:
 
 @dataclass(frozen=True, slots=True)
 class _Footprint:
-    """What a window took when it was last seen whole."""
+    """The size of a window when it was last fully loaded."""
 
     bytes: int
     window_seconds: int
 
     def under(self, window_seconds: int) -> int:
-        """What another window is likely to take."""
+        """Estimate the size for another window length."""
         return self.bytes * window_seconds // self.window_seconds
 
 
@@ -119,7 +118,7 @@ class VerificationCache:
         return Step.HYDRATE if self._admits(partition_id, entry, window_seconds, now) else Step.PROBE_ALL
 
     def hydrate(self, partition_id: int, hydration: Hydration, now: float) -> None:
-        """Take a whole window in, which is how an entry is born and how it is rebuilt."""
+        """Create or rebuild an entry from a complete window."""
         self._hydrations += 1
         self._drop(partition_id)
         if not hydration.window_seconds:
@@ -185,7 +184,7 @@ class VerificationCache:
             self._make_room_for(pushed.partition_id, now)
 
     def take_warning(self) -> str | None:
-        """What an operator should be told, at most once a minute."""
+        """Return the pending warning, if any. At most one is produced per minute."""
         warning, self._warning = self._warning, None
         return warning
 
@@ -204,9 +203,9 @@ class VerificationCache:
     # --- what an entry knows ----------------------------------------------------------------------------------
 
     def _follow(self, entry: _Entry, rows: Sequence[TxnsRow], last_offset: int) -> None:
-        """Take in what the log has up to an offset, and let go of what no later probe can ask for.
+        """Add rows up to `last_offset` and expire old hashes.
 
-        The time of a partition never goes back behind a write, so what is past the window of one is past it for good.
+        A partition's time never falls behind its last write, so an expired hash is never needed again.
         """
         before = entry.bytes
         for row in rows:
@@ -229,10 +228,7 @@ class VerificationCache:
     # --- memory pressure --------------------------------------------------------------------------------------
 
     def _admits(self, partition_id: int, entry: _Entry | None, window_seconds: int, now: float) -> bool:
-        """Whether a whole window may be fetched: not in the cool-down, and not if it would crowd out the others.
-
-        Who was never seen is taken for empty, and fits.
-        """
+        """Check that a window is not in cooldown and fits in the cache. An unknown partition counts as empty."""
         if self._cooldown_until.get(partition_id, now) > now:
             return False
         own = 0 if entry is None else entry.bytes
@@ -245,8 +241,7 @@ class VerificationCache:
         return True
 
     def _make_room_for(self, partition_id: int, now: float) -> None:
-        """Evict, least recently used first, who was not used just now; if that would not be enough, nobody but who
-        wants the room. An empty window stays in any case."""
+        """Evict idle entries in LRU order. If that cannot free enough, drop this entry unless it is empty."""
         excess = self._bytes - self.cap_bytes
         idle: list[tuple[int, _Entry]] = []
         for other, entry in self._entries.items():
@@ -271,7 +266,7 @@ class VerificationCache:
             self._warn_from = now + WARNING_SECONDS
             self._warning = (
                 f"The deduplication cache is full ({self._bytes:,} of {self.cap_bytes:,} bytes): "
-                f"{self._suppressed(now)} partitions probe their whole window. Verdicts are the same; "
+                f"{self._suppressed(now)} partitions probe their whole window. Results are unaffected; "
                 "raise QUEEN_DEDUP_CACHE_MB if pushes are slow."
             )
 

@@ -1,4 +1,4 @@
-"""A client of a broker, for programs."""
+"""The Python client of the broker's HTTP API."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from clickhouse_sim.ingest.partition_log.validation import LARGEST_BODY, check_d
 
 PATIENCE_SECONDS = 30.0
 _IDLE_SECONDS = 30.0
-"""After which a connection is not used again: the broker closes it at twice that."""
+"""Reconnect after this idle time. The broker closes a connection after twice as long."""
 
 
 class BrokerClient:
@@ -53,9 +53,9 @@ class BrokerClient:
             parts = urlsplit(url)
             host, port = parts.hostname, parts.port
         except ValueError as problem:
-            raise BadSetting(f"{url!r} is no address of a broker: {problem}.") from None
+            raise BadSetting(f"{url!r} is not a valid broker URL: {problem}.") from None
         if parts.scheme != "http" or not host or parts.path.strip("/") or parts.query:
-            raise BadSetting(f"{url!r} is no address of a broker; write http://host:port.")
+            raise BadSetting(f"{url!r} is not a valid broker URL. Use http://host:port.")
         self.url = url
         self._connection = http.client.HTTPConnection(host, port or 80, timeout=patience_seconds)
         self._used_at = time.monotonic()
@@ -69,7 +69,7 @@ class BrokerClient:
         self.close()
 
     def push(self, items: Sequence[PushItem]) -> list[Receipt]:
-        unsure = "It may have been done; to push again with the same ids is safe."
+        unsure = "The messages may have been stored. It is safe to retry with the same ids."
         return wire.receipts_of(self._ask("POST", "/api/v1/push", {"items": wire.push_json(items)}, unsure))
 
     def pop(
@@ -92,35 +92,37 @@ class BrokerClient:
         return wire.popped_of(self._ask("POST", "/api/v1/pop", asked, unsure))
 
     def ack(self, items: Sequence[AckItem]) -> list[AckStatus]:
-        unsure = "It may have been done; acknowledged again, a message is already_acked."
+        unsure = "The ack may have been applied. If so, a retry returns already_acked."
         return wire.acks_of(self._ask("POST", "/api/v1/ack", {"items": wire.ack_json(items)}, unsure))
 
     def transaction(self, items: Sequence[PushItem], acks: Sequence[AckItem] = ()) -> list[Receipt]:
         asked = {"push": wire.push_json(items), "ack": wire.ack_json(acks)}
-        unsure = "All of it may have been done; then its messages are refused as duplicates when they come again."
+        unsure = "The transaction may have committed. If so, a retry of its messages fails as a duplicate."
         return wire.receipts_of(self._ask("POST", "/api/v1/transaction", asked, unsure))
 
     def configure(self, queue: str, **options: int) -> QueueOptions:
         """Replace all options: `dedupWindowSeconds` and `retentionSeconds`; what is left out has its default."""
-        unsure = "It may have been done; to configure again is safe."
+        unsure = "The options may have been changed. It is safe to retry."
         answer = self._ask("POST", "/api/v1/configure", {"queue": queue, "options": options}, unsure)
         chosen = answer["options"]
         return QueueOptions(chosen["dedupWindowSeconds"], chosen["retentionSeconds"])
 
     def stats(self) -> dict[str, Any]:
-        """What the broker counts, as /api/v1/stats spells it."""
-        counts: dict[str, Any] = self._ask("GET", "/api/v1/stats", None, "Ask again: that changes nothing.")
+        """Return the response of /api/v1/stats."""
+        counts: dict[str, Any] = self._ask(
+            "GET", "/api/v1/stats", None, "The request changes nothing, so it is safe to retry."
+        )
         return counts
 
     def close(self) -> None:
         self._connection.close()
 
     def _ask(self, method: str, path: str, document: Any, unsure: str) -> Any:
-        """The answer's document; `unsure` tells what it means that none came."""
+        """Send a request and return its JSON response. `unsure` is the advice for a lost response."""
         body = None if document is None else wire.body_of(document)
         if body is not None and len(body) > LARGEST_BODY:
             raise BadRequest(
-                f"The request has {len(body):,} bytes; at most {LARGEST_BODY:,} are taken. Nothing was sent."
+                f"The request has {len(body):,} bytes; at most {LARGEST_BODY:,} are allowed. Nothing was sent."
             )
         self._connect()
         try:
@@ -131,7 +133,7 @@ class BrokerClient:
         except (OSError, http.client.HTTPException) as problem:
             self._connection.close()
             raise BrokerUnreachable(
-                f"No answer from the broker at {self.url}: {str(problem) or type(problem).__name__}. {unsure}"
+                f"No response from the broker at {self.url}: {str(problem) or type(problem).__name__}. {unsure}"
             ) from None
         if answer.status >= 300:
             raise wire.refusal_of(answer.status, content)
@@ -141,7 +143,7 @@ class BrokerClient:
             raise wire.refusal_of(answer.status, content) from None
 
     def _connect(self) -> None:
-        """Make the connection where there is none, or none to rely on."""
+        """Connect if there is no connection or it has been idle too long."""
         if time.monotonic() - self._used_at > _IDLE_SECONDS:
             self._connection.close()
         if self._connection.sock is not None:
@@ -152,6 +154,6 @@ class BrokerClient:
             self._connection.close()
             raise BrokerUnreachable(
                 f"No connection to the broker at {self.url}: {str(problem) or type(problem).__name__}. "
-                "Nothing was done; is the broker running? See --url / CHSIM_BROKER."
+                "Nothing was sent. Is the broker running? See --url / CHSIM_BROKER."
             ) from None
         self._used_at = time.monotonic()

@@ -1,4 +1,4 @@
-"""The clocks of a log that is given none."""
+"""The partition log's default clocks."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ import time
 
 
 def wall_microseconds() -> int:
-    """Since 1970: the clock of an SQLite file, which has none of its own."""
+    """Return Unix time in microseconds, the database clock for SQLite."""
     return time.time_ns() // 1000
 
 
 def steady_seconds() -> float:
-    """By a clock that nobody can set, for what a broker's memory waits for."""
+    """Return monotonic seconds."""
     return time.monotonic()

@@ -1,4 +1,4 @@
-"""Pop and acknowledge: a consumer group leases the oldest messages of a partition, and says what it has done."""
+"""Lease messages to a consumer group and record its acknowledgements."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from clickhouse_sim.ingest.partition_log.storage import ConsumerState, LockedPar
 
 _SEGMENTS_AT_ONCE = 8
 _BYTES_AT_ONCE = 64 << 20
-"""Of segments, after which a pop is content with fewer messages than it may have."""
+"""A pop returns a partial batch after reading this many bytes of segments."""
 
 
 def pop(
@@ -46,10 +46,10 @@ def acknowledge(
     hashes: Sequence[bytes],
     offsets_of: Mapping[bytes, Sequence[int]],
 ) -> list[AckStatus]:
-    """Mark messages as done for the group, each by the sidecar's offsets of its hash.
+    """Acknowledge messages for a group, given the offsets of each hash.
 
-    Of several with one id, the oldest that was delivered and is not acknowledged yet. So neither to acknowledge again
-    what was acknowledged, nor what retention has deleted meanwhile, takes a later one away that nobody has seen.
+    Among messages with one id, mark the oldest delivered and unacknowledged one. A repeated or late ack therefore
+    never removes an undelivered message.
     """
     before = _clamped(transaction.consumer(partition.id, group), partition)
     done = set(before.acked_above)
@@ -70,7 +70,7 @@ def acknowledge(
 
 
 def _clamped(consumer: ConsumerState, partition: LockedPartition) -> ConsumerState:
-    """What retention has deleted, nobody waits for."""
+    """Advance the consumer past messages deleted by retention."""
     if consumer.acked_upto >= partition.log_start - 1:
         return consumer
     return _advanced(replace(consumer, acked_upto=partition.log_start - 1))
@@ -81,7 +81,7 @@ def _with(consumer: ConsumerState, acked_above: Sequence[int]) -> ConsumerState:
 
 
 def _advanced(consumer: ConsumerState) -> ConsumerState:
-    """The single offsets that follow on the rest become part of it; a lease on nothing ends."""
+    """Merge contiguous acks into `acked_upto`, and end a fully acknowledged lease."""
     upto = consumer.acked_upto
     above = []
     for offset in consumer.acked_above:

@@ -1,4 +1,4 @@
-"""What holds where nothing is said."""
+"""Default names, durations and broker URL."""
 
 from __future__ import annotations
 

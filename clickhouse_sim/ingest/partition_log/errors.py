@@ -1,4 +1,4 @@
-"""What a partition log refuses; `code` is for programs, the message says what to do."""
+"""Partition log errors. Each has a stable `code` for programs."""
 
 from __future__ import annotations
 
@@ -6,28 +6,28 @@ from typing import ClassVar
 
 
 class PartitionLogError(Exception):
-    """Base of all of them. `status` is what HTTP answers."""
+    """Base class of partition log errors. `status` is the HTTP status."""
 
     code: ClassVar[str] = "ERR_PARTITION_LOG"
     status: ClassVar[int] = 500
 
 
 class BadRequest(PartitionLogError, ValueError):
-    """A field of a request that cannot be what it is; the whole request is refused, nothing of it is done."""
+    """A request field is invalid. Nothing was changed."""
 
     code = "ERR_BAD_REQUEST"
     status = 400
 
 
 class BadSetting(PartitionLogError, ValueError):
-    """A setting of a broker that is none."""
+    """An environment variable, address or duration is invalid."""
 
     code = "ERR_BAD_SETTING"
     status = 400
 
 
 class DuplicateInTransaction(PartitionLogError):
-    """A message of a transaction is stored already: all of the transaction was rolled back (a `unique_violation`)."""
+    """A transaction contained a duplicate and was rolled back (`unique_violation`)."""
 
     code = "ERR_UNIQUE_VIOLATION"
     status = 409
@@ -35,22 +35,21 @@ class DuplicateInTransaction(PartitionLogError):
 
 
 class UnknownTransactionId(PartitionLogError):
-    """An acknowledgement in a transaction names what the partition does not hold, or what the group has not got yet:
-    all of it was rolled back."""
+    """A transaction acknowledged an unknown or undelivered message and was rolled back."""
 
     code = "ERR_UNKNOWN_TRANSACTION_ID"
     status = 409
 
 
 class StorageUnavailable(PartitionLogError):
-    """The database did not do it, or did not say whether it did. To push again with the same ids is safe."""
+    """The database failed or did not confirm the request. It is safe to push the same ids again."""
 
     code = "ERR_STORAGE_UNAVAILABLE"
     status = 503
 
 
 class StorageUnsuitable(PartitionLogError):
-    """What is at the address is no database of a partition log."""
+    """The database is another program's, or has a newer format or an unsupported encoding."""
 
     code = "ERR_STORAGE_UNSUITABLE"
 
@@ -62,7 +61,7 @@ class BrokerUnreachable(PartitionLogError):
 
 
 class BrokerRefused(PartitionLogError):
-    """A broker answered with an error, whose code and message these are."""
+    """The broker returned an error response."""
 
     def __init__(self, message: str, code: str, status: int) -> None:
         super().__init__(message)

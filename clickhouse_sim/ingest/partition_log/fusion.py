@@ -1,4 +1,4 @@
-"""The first two layers: of equals on their way to the database, the first leads and the others share its fate."""
+"""Collapse equal items in a request or flush. Only the first, the leader, is sent to the database."""
 
 from __future__ import annotations
 
@@ -16,10 +16,7 @@ class Fused:
     leader_of: tuple[int, ...]
 
     def shared(self, of_leaders: Sequence[Receipt]) -> list[Receipt]:
-        """The receipts of all, from those of the leaders.
-
-        Whoever follows is a duplicate of what its leader turned out to be: the new message, or one that was there.
-        """
+        """Expand the leaders' receipts to all items. A follower is a duplicate with its leader's id and offset."""
         return [
             of_leaders[place] if self.leaders[place] == position else _following(of_leaders[place])
             for position, place in enumerate(self.leader_of)
@@ -27,7 +24,7 @@ class Fused:
 
 
 def fuse(keys: Iterable[Hashable]) -> Fused:
-    """First come, first to lead."""
+    """Make the first occurrence of each key its leader."""
     place_of: dict[Hashable, int] = {}
     leaders: list[int] = []
     leader_of: list[int] = []
@@ -40,7 +37,7 @@ def fuse(keys: Iterable[Hashable]) -> Fused:
 
 
 def fuse_nothing(count: int) -> Fused:
-    """Everybody leads: deduplication is off."""
+    """Make every item a leader, for queues without deduplication."""
     every = tuple(range(count))
     return Fused(every, every)
 

@@ -53,7 +53,7 @@ class HashBlocks:
 
     @property
     def size(self) -> int:
-        """What they take: blocks by their size, the hot buffer by what doubling has given it."""
+        """Return the allocated bytes, rounding the hot buffer up to a power of two."""
         return len(self._sealed) * BLOCK_BYTES + (_doubled(len(self._hot)) if self._hot else 0)
 
     def append(self, base_offset: int, created_at: int, hashes: bytes) -> None:
@@ -74,10 +74,7 @@ class HashBlocks:
         return any(map(self._is_hot, hashes)) or any(block.has_any(firsts, seconds) for block in self._sealed)
 
     def expire(self, before: int) -> int | None:
-        """Drop the blocks in front that are older than that, to their last hash; the last offset that went with them.
-
-        None when nothing was dropped.
-        """
+        """Drop leading blocks whose hashes are all older than `before`. Return the last dropped offset or None."""
         dropped = None
         while self._sealed and self._sealed[0].newest < before:
             dropped = self._sealed.popleft().last_offset
@@ -87,7 +84,7 @@ class HashBlocks:
         return dropped
 
     def _is_hot(self, hash: bytes) -> bool:
-        """By linear scan; a find that begins inside a hash is none."""
+        """Scan the hot buffer, ignoring unaligned matches."""
         place = self._hot.find(hash)
         while place != -1 and place % HASH_BYTES:
             place = self._hot.find(hash, place + 1)

@@ -1,4 +1,4 @@
-"""Where hashes occur in rows of hashes, found by the halves of each as numbers."""
+"""Vectorized search for 128-bit hashes in sidecar rows."""
 
 from __future__ import annotations
 

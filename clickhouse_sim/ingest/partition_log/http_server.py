@@ -1,5 +1,4 @@
-"""The broker's door: HTTP and JSON. The threads are those of `http.server`, one a connection; the broker's work is
-done on the event loop, where they hand it over at once, and on the one thread of its database."""
+"""The broker's HTTP endpoint. Each connection has a thread that passes its requests to the event loop."""
 
 from __future__ import annotations
 
@@ -25,7 +24,7 @@ from clickhouse_sim.ingest.partition_log.validation import LARGEST_BODY
 _log = logging.getLogger(__name__)
 
 IDLE_SECONDS = 60
-"""After which a connection that says nothing is closed."""
+"""Idle connections are closed after this time."""
 
 T = TypeVar("T")
 Route = Callable[[bytes], Awaitable[tuple[int, Any]]]
@@ -76,7 +75,7 @@ class BrokerServer:
         return int(self._server.server_address[1])
 
     async def close(self) -> None:
-        """Take no more connections, and answer what was asked."""
+        """Stop accepting connections."""
         loop = asyncio.get_running_loop()
         await loop.run_in_executor(None, self._server.shutdown)
         await loop.run_in_executor(None, self._thread.join)
@@ -89,12 +88,12 @@ class _Server(ThreadingHTTPServer):
     request_queue_size = 128
 
     def handle_error(self, request: object, client_address: object) -> None:
-        """Whoever asked is gone."""
-        _log.debug("a connection ended in the middle", exc_info=True)
+        """Log a client disconnect without printing a traceback."""
+        _log.debug("the client disconnected during a request", exc_info=True)
 
 
 class _Routes:
-    """What each path does: the status and the document to answer with."""
+    """The handler of each path. Handlers return a status and a JSON document."""
 
     def __init__(self, broker: Broker) -> None:
         self._broker = broker
@@ -154,16 +153,16 @@ class _Handler(BaseHTTPRequestHandler):
         raise NotImplementedError
 
     def __getattr__(self, name: str) -> Callable[[], None]:
-        """Whatever the method is: `do_GET`, `do_PUT`, and those that nobody knows."""
+        """Route every HTTP method, including unknown ones, to one handler."""
         if name.startswith("do_"):
             return self._answer
         raise AttributeError(name)
 
     def send_error(self, code: int, message: str | None = None, explain: str | None = None) -> None:
-        """What cannot even be read as a request, told as every other refusal."""
+        """Report malformed HTTP in the same JSON format as other errors."""
         self.close_connection = True
         why = message or HTTPStatus(code).phrase
-        self._send(code, _refused(f"That is no request that can be read: {why}.", "ERR_HTTP"))
+        self._send(code, _refused(f"Malformed HTTP request: {why}.", "ERR_HTTP"))
 
     def log_message(self, format: str, *args: object) -> None:
         """Requests are counted, not logged."""
@@ -176,7 +175,7 @@ class _Handler(BaseHTTPRequestHandler):
             status, document = self._result()
         except PartitionLogError as problem:
             status, document = problem.status, wire.error_json(problem)
-        except Exception as problem:  # the edge of the process: a bug is told, and logged whole
+        except Exception as problem:  # report a bug to the client and log its traceback
             _log.exception("%s %s failed", self.command, self.path)
             status, document = 500, {"code": "ERR_INTERNAL", "error": f"{type(problem).__name__}: {problem}"}
         self._send(status, document)
@@ -208,10 +207,10 @@ class _Handler(BaseHTTPRequestHandler):
     def _result(self) -> tuple[int, Any]:
         body = self.rfile.read(self._body_length())
         if self.path not in self.routes:
-            return 404, _refused(f"There is no {self.path}; /openapi.json says what there is.", "ERR_NOT_FOUND")
+            return 404, _refused(f"Unknown path {self.path}. See /openapi.json.", "ERR_NOT_FOUND")
         allowed, route = self.routes[self.path]
         if self.command != allowed:
-            return 405, _refused(f"{self.path} takes {allowed}, not {self.command}.", "ERR_METHOD")
+            return 405, _refused(f"{self.path} requires {allowed}, not {self.command}.", "ERR_METHOD")
         return self.answer_to(route, body)
 
     def _body_length(self) -> int:
@@ -219,10 +218,10 @@ class _Handler(BaseHTTPRequestHandler):
         length = self.headers.get("Content-Length", "0")
         if "Transfer-Encoding" in self.headers or not (length.isascii() and length.isdecimal()):
             self.close_connection = True
-            raise BadRequest("Send the body in one piece, with its Content-Length.")
+            raise BadRequest("Send a valid Content-Length. Transfer-Encoding is not supported.")
         if len(length) > 12 or int(length) > LARGEST_BODY:
             self.close_connection = True
-            raise BadRequest(f"The body has more than {LARGEST_BODY >> 20} MB.")
+            raise BadRequest(f"The body exceeds {LARGEST_BODY >> 20} MiB. Split the request.")
         return int(length)
 
 

@@ -1,4 +1,4 @@
-"""The partition log itself: what a broker does, one operation after the other."""
+"""The operations of the partition log: push, pop, ack, transaction, configure and retention."""
 
 from __future__ import annotations
 
@@ -96,12 +96,12 @@ class PartitionLog:
     # --- push -------------------------------------------------------------------------------------------------
 
     def push(self, items: Sequence[PushItem]) -> list[Receipt]:
-        """Store what is new, each item once, and say what became of each."""
+        """Store the items that are not duplicates and return one receipt per item."""
         fused, _ = fused_request(items)
         return fused.shared(self.flush([items[place] for place in fused.leaders]))
 
     def flush(self, items: Sequence[PushItem]) -> list[Receipt]:
-        """The same for items that were checked and fused by request, of one request or of many."""
+        """Push items that `fused_request` has already validated, from one or more requests."""
         if not items:
             return []
         places_of = _places(items)
@@ -113,7 +113,7 @@ class PartitionLog:
         return _in_order(pushed, places_of.values())
 
     def _bundle(self, items: Sequence[PushItem], places_of: Mapping[Name, Sequence[int]]) -> list[Segment]:
-        """A segment for each partition, with the cache's word."""
+        """Build one segment per partition, with the cache's watermark."""
         bundle = []
         for name, places in places_of.items():
             state = self._state(name)
@@ -214,15 +214,14 @@ class PartitionLog:
             wait = True
 
     def ack(self, items: Sequence[AckItem]) -> list[AckStatus]:
-        """Mark messages as done. Those that the partition does not hold are `unknown`, those that the group has not
-        got yet `not_delivered`; the others are marked."""
+        """Acknowledge messages and return each status. Unknown or undelivered ones do not affect the others."""
         check_items(items)
         ids = self._ids_of(items)
         with self._storage.transaction() as transaction:
             return _acknowledge(transaction, items, ids)
 
     def _ids_of(self, items: Sequence[AckItem]) -> dict[Name, int | None]:
-        """Acknowledging makes no partition."""
+        """Look up partition ids without creating partitions."""
         names = dict.fromkeys(_name(item) for item in items)
         return {name: next(iter(self._storage.partitions(*name)), None) for name in names}
 
@@ -285,7 +284,7 @@ class PartitionLog:
         return LogStats(self._storage.counts(), cache)
 
     def close(self) -> None:
-        """Let go of the database."""
+        """Close the database."""
         self._storage.close()
 
 
@@ -304,7 +303,7 @@ def _name(item: PushItem | AckItem) -> Name:
 
 
 def _places(items: Sequence[PushItem]) -> dict[Name, list[int]]:
-    """Where the messages of each partition stand among the items."""
+    """Group the items' indexes by partition."""
     places_of: dict[Name, list[int]] = {}
     for place, item in enumerate(items):
         places_of.setdefault(_name(item), []).append(place)
@@ -312,7 +311,7 @@ def _places(items: Sequence[PushItem]) -> dict[Name, list[int]]:
 
 
 def _in_order(pushed: Sequence[Pushed], places: Iterable[Sequence[int]]) -> list[Receipt]:
-    """The receipts of all segments, as the items stood."""
+    """Return the receipts of all segments in request order."""
     receipts = {
         place: receipt
         for segment, of_segment in zip(pushed, places, strict=True)

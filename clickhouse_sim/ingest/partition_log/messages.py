@@ -1,4 +1,4 @@
-"""Messages on their way in and out, and the form in which a segment keeps them."""
+"""Request and result types, and the encoding of a segment's body."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class PushStatus(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class PushItem:
-    """One message to be stored; `payload` is anything that JSON has."""
+    """A message to store. `payload` is any JSON value."""
 
     queue: str
     transaction_id: str
@@ -77,7 +77,7 @@ class AckStatus(StrEnum):
 
     @property
     def is_done(self) -> bool:
-        """Whether the group need not care for it any more."""
+        """Whether the message is now acknowledged."""
         return self in (AckStatus.ACKED, AckStatus.ALREADY_ACKED)
 
 
@@ -93,7 +93,7 @@ class AckItem:
 
 @dataclass(frozen=True, slots=True)
 class QueueOptions:
-    """All of how a queue is configured, in seconds. Window 0 is no deduplication, retention 0 no deletion."""
+    """A queue's options in seconds. 0 disables deduplication or deletion."""
 
     dedup_window_seconds: int = DEFAULT_WINDOW_SECONDS
     retention_seconds: int = 0

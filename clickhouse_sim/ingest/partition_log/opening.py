@@ -1,4 +1,4 @@
-"""A log with the real adapters of every port."""
+"""Open a partition log from a database address."""
 
 from __future__ import annotations
 
@@ -24,16 +24,16 @@ def is_postgres(database: str) -> bool:
 
 
 def open_storage(database: str) -> LogStorage:
-    """The database at a `postgresql://` address, or in the SQLite file of that path, which is made if it is missing.
+    """Open a `postgresql://` address or an SQLite file, which is created if missing.
 
-    Raises BadSetting for what is neither, StorageUnavailable, StorageUnsuitable.
+    Raises BadSetting, StorageUnavailable or StorageUnsuitable.
     """
     if is_postgres(database):
         from clickhouse_sim.ingest.partition_log.postgres_storage import PostgresStorage
 
         return PostgresStorage(database)
     if not database or "\0" in database or _OTHER_ADDRESS.search(database):
-        raise BadSetting(f"{database!r} is no database: give the path of an SQLite file, or postgresql://…")
+        raise BadSetting(f"{database!r} is not a valid database. Use the path of an SQLite file or postgresql://…")
     return SqliteStorage(database)
 
 

@@ -1,7 +1,6 @@
-"""What runs inside PostgreSQL: the clock of all brokers, and the push of one segment.
+"""The stored functions in PostgreSQL: the shared clock and the push of one segment.
 
-`log_push_one_v1` is the third layer and the authority, whole in the database as in the model: under the row lock it
-probes first and allocates afterwards. What it answers is a `PushVerdict`.
+As in Queen MQ, `log_push_one_v1` probes for duplicates and then allocates offsets, both under the row lock.
 """
 
 from __future__ import annotations
@@ -12,13 +11,13 @@ LOG_NOW = """CREATE FUNCTION log_now() RETURNS BIGINT LANGUAGE sql VOLATILE AS
 LOG_UNNEST_HASHES = """CREATE FUNCTION log_unnest_hashes(hashes BYTEA) RETURNS TABLE (idx INT, h BYTEA)
     LANGUAGE sql IMMUTABLE STRICT AS
     $$ SELECT i, substring(whole.hashes FROM i * 16 + 1 FOR 16)
-        -- Fetched once: every substring of a long value that is stored would look it up anew.
+        -- Fetched once: every substring of a long value that is stored would read it again.
         FROM (SELECT $1 || ''::BYTEA AS hashes OFFSET 0) whole, generate_series(0, length($1) / 16 - 1) AS i $$"""
 
 LOG_PUSH_ONE = """CREATE FUNCTION log_push_one_v1(
     p_partition BIGINT,  -- its id
     p_hashes BYTEA,  -- 16 bytes a message
-    p_verified BIGINT,  -- up to here the broker vouches; -1: it does not
+    p_verified BIGINT,  -- the broker has ruled out duplicates up to this offset; -1 if unknown
     p_window BIGINT,  -- in seconds; 0: no probe
     p_body BYTEA,
     OUT status TEXT,  -- queued or duplicate
@@ -34,14 +33,14 @@ DECLARE
     v_from BIGINT;
 BEGIN
     IF v_count = 0 OR octet_length(p_hashes) % 16 <> 0 THEN
-        RAISE EXCEPTION 'a segment has 16 bytes a message, and at least one: % bytes', octet_length(p_hashes);
+        RAISE EXCEPTION 'p_hashes must be a positive multiple of 16 bytes, not % bytes', octet_length(p_hashes);
     END IF;
-    -- The partition's write serializer; whoever holds it already takes it again for nothing.
+    -- The partition's write serializer; a no-op if the caller already holds the lock.
     SELECT p.last_offset, p.txns_start, p.written_at INTO v_last, v_txns_start, v_written_at
     FROM log_partitions p WHERE p.id = p_partition
     FOR UPDATE;
     IF NOT FOUND THEN
-        RAISE EXCEPTION 'there is no partition %', p_partition;
+        RAISE EXCEPTION 'partition % does not exist', p_partition;
     END IF;
 
     created_at := greatest(log_now(), v_written_at);

@@ -1,4 +1,4 @@
-"""The third layer and the only authority: under the partition's lock, probe first and allocate afterwards."""
+"""The authoritative duplicate check: lock the partition, probe for the hashes, then allocate offsets."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ CANNOT_VOUCH = -1
 
 @dataclass(frozen=True, slots=True)
 class Vouch:
-    """A broker's word that none of a segment's hashes occurs at or below an offset within a window of this length.
+    """The cache's guarantee that none of a segment's hashes is in the window at or below `verified`.
 
-    It counts for nothing where the window is another one by now.
+    It is ignored if the queue's window is no longer `window_seconds`.
     """
 
     verified: int = CANNOT_VOUCH
@@ -89,7 +89,7 @@ def _push_segment(transaction: LogTransaction, partition: LockedPartition, segme
     fresh = [place for place in range(len(hashes)) if place not in original_of]
     stored = [hashes[place] for place in fresh]
     if original_of and fresh:
-        # Nobody has written since the probe, which knows none of these.
+        # The lock has been held since the probe, which found none of these.
         body = encoded([messages[place] for place in fresh])
         verdict = transaction.push_one(partition, stored, partition.last_offset, body)
     receipts: list[Receipt] = []

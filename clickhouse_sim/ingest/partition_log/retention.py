@@ -1,4 +1,4 @@
-"""What leaves the log: messages past their retention, and their hashes once the window is past as well."""
+"""Delete messages past their retention, and their hashes once these have also left the window."""
 
 from __future__ import annotations
 

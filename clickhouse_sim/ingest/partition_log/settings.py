@@ -23,11 +23,11 @@ class BrokerSettings:
 
 
 def settings_from(environment: Mapping[str, str]) -> BrokerSettings:
-    """What the variables say; what is not set has its default. Raises BadSetting, naming the variable."""
+    """Read the settings from environment variables. Raises BadSetting with the variable's name."""
     switch = environment.get(CACHE, "1")
     if switch not in _SWITCH:
-        raise BadSetting(f"{CACHE} is 0 or 1, not {switch!r}.")
+        raise BadSetting(f"{CACHE} must be 0 or 1, not {switch!r}.")
     megabytes = environment.get(CACHE_MB, str(DEFAULT_CACHE_MB))
     if not (megabytes.isascii() and megabytes.isdecimal() and 1 <= int(megabytes[:9]) <= _LARGEST_MB):
-        raise BadSetting(f"{CACHE_MB} is a number of megabytes from 1 to {_LARGEST_MB:,}, not {megabytes!r}.")
+        raise BadSetting(f"{CACHE_MB} must be a number of megabytes from 1 to {_LARGEST_MB:,}, not {megabytes!r}.")
     return BrokerSettings(_SWITCH[switch], int(megabytes) << 20)

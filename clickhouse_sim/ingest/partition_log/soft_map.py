@@ -1,4 +1,4 @@
-"""A map that may forget: for what can be found out again."""
+"""A bounded map for values that can be recomputed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The statements that both databases understand, and the tables that both have."""
+"""The tables and SQL statements shared by SQLite and PostgreSQL."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ Rows = Callable[[str, Sequence[object]], list[tuple[Any, ...]]]
 
 
 def tables(identity: str, bytes_type: str) -> list[str]:
-    """The statements that make them, where `identity` is the type of a key that the database gives itself."""
+    """Return the CREATE TABLE statements. `identity` is the type of a generated key."""
     return [
         f"""CREATE TABLE queues (
             name TEXT PRIMARY KEY,
@@ -76,7 +76,7 @@ class SqlTransaction:
         self._rows = rows
 
     def locked(self, partition_ids: Sequence[int]) -> list[LockedPartition]:
-        """The partitions as they are now, by id, for whoever holds their locks."""
+        """Read the partitions in id order. The caller holds their locks."""
         if not partition_ids:
             return []
         found = self._rows(

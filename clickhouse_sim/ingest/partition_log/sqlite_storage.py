@@ -35,7 +35,7 @@ FORMAT_VERSION = 1
 """Stored as `PRAGMA user_version`."""
 _APPLICATION_ID = 0x706C6F67  # "plog"
 _WAIT_SECONDS = 30.0
-"""For another process that is writing."""
+"""How long to wait for another process's write lock."""
 
 
 class SqliteTransaction(SqlTransaction):
@@ -98,7 +98,7 @@ class SqliteStorage:
         self.address = str(path)
         self._now = now
         self._connection: sqlite3.Connection | None = None
-        with self._told():
+        with self._translated_errors():
             self._connection = sqlite3.connect(
                 self.address, timeout=_WAIT_SECONDS, isolation_level=None, check_same_thread=False
             )
@@ -111,11 +111,11 @@ class SqliteStorage:
 
     @contextmanager
     def transaction(self) -> Iterator[LogTransaction]:
-        with self._told(), self._begun() as connection:
+        with self._translated_errors(), self._begun() as connection:
             yield SqliteTransaction(connection, self._now)
 
     def partition(self, queue: str, partition: str) -> PartitionState:
-        with self._told():
+        with self._translated_errors():
             found = self._questions.partition(queue, partition)
             if found is None:
                 with self._begun():
@@ -125,27 +125,27 @@ class SqliteStorage:
         return found
 
     def hydration(self, partition_id: int, slack_seconds: int, after: int = -1) -> Hydration:
-        with self._told():
+        with self._translated_errors():
             return self._questions.hydration(partition_id, slack_seconds, after)
 
     def configure(self, queue: str, options: QueueOptions) -> None:
-        with self._told(), self._begun():
+        with self._translated_errors(), self._begun():
             self._questions.configure(queue, options)
 
     def partitions(self, queue: str | None = None, partition: str | None = None) -> list[int]:
-        with self._told():
+        with self._translated_errors():
             return self._questions.partitions(queue, partition)
 
     def waiting(self, queue: str, partition: str | None, group: str) -> list[int]:
-        with self._told():
+        with self._translated_errors():
             return self._questions.waiting(queue, partition, group, self._now())
 
     def counts(self) -> StorageCounts:
-        with self._told():
+        with self._translated_errors():
             return self._questions.counts()
 
     def close(self) -> None:
-        """Let go of the file. To close twice is fine."""
+        """Close the file. Idempotent."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
@@ -159,10 +159,10 @@ class SqliteStorage:
         return self._open().execute(statement, parameters).fetchall()
 
     def _prepare(self) -> None:
-        """Make the tables of a new file; know those of one that is there."""
-        with self._told():
+        """Create the tables of a new file, or validate an existing one."""
+        with self._translated_errors():
             if self._rows("SELECT count(*) FROM sqlite_master", ()) != [(0,)]:
-                self._check()  # before anything of another program's file is changed
+                self._check()  # leave a foreign or newer file unchanged
             use_write_ahead_log(self._open(), _WAIT_SECONDS)
             self._rows("PRAGMA synchronous = FULL", ())
             self._rows("PRAGMA fullfsync = ON", ())  # on macOS, fsync does not flush the drive's cache
@@ -194,8 +194,8 @@ class SqliteStorage:
             raise
 
     @contextmanager
-    def _told(self) -> Iterator[None]:
-        """SQLite's errors under our name."""
+    def _translated_errors(self) -> Iterator[None]:
+        """Translate SQLite errors."""
         try:
             yield
         except sqlite3.DatabaseError as problem:

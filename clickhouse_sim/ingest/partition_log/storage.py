@@ -104,7 +104,7 @@ class StorageCounts:
 
 
 class LogTransaction(Protocol):
-    """What can be done inside a transaction. Everything of a partition wants its lock."""
+    """The operations inside a transaction. Lock a partition before using it."""
 
     def lock(self, partition_ids: Sequence[int]) -> list[LockedPartition]:
         """Take the row locks, in ascending order of id, until the end of the transaction."""
@@ -158,7 +158,7 @@ class LogTransaction(Protocol):
 
 
 class LogStorage(Protocol):
-    """A database. Every method raises StorageUnavailable when it cannot be asked."""
+    """A database. Every method raises StorageUnavailable if it fails."""
 
     def transaction(self) -> AbstractContextManager[LogTransaction]:
         """Committed and durable at its end; rolled back by an error inside."""
@@ -182,8 +182,10 @@ class LogStorage(Protocol):
         ...
 
     def waiting(self, queue: str, partition: str | None, group: str) -> list[int]:
-        """Ids of partitions, or of the one, that may have messages for a group and are not leased to it; whose last
-        lease ended first comes first. A hint: whoever takes the lock looks again."""
+        """Return the unleased partitions that may have messages for a group, oldest lease first.
+
+        This is a hint. The caller checks again under the lock.
+        """
         ...
 
     def counts(self) -> StorageCounts: ...

@@ -1,4 +1,4 @@
-"""What requests may say. Every refusal names the field, and what it may be."""
+"""Request validation. Each error names the field and its allowed values."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ LONGEST_NAME = 255
 LONGEST_TRANSACTION_ID = 65_535
 """Bytes of UTF-8, as in Queen."""
 DEEPEST_PAYLOAD = 500
-"""Lists and objects inside of each other: what every Python reads again, wherever it stands."""
+"""Maximum nesting, safely below Python's recursion limit."""
 LARGEST_BATCH = 10_000
 LARGEST_BODY = 64 << 20
 """Bytes of one request."""
@@ -33,14 +33,14 @@ def check_items(items: Sequence[PushItem | AckItem]) -> None:
 
 
 def check_options(options: QueueOptions) -> None:
-    """Raises BadRequest for what is no time span."""
+    """Raise BadRequest for an invalid duration."""
     check_number("dedupWindowSeconds", options.dedup_window_seconds, range(LONGEST_SECONDS + 1))
     check_number("retentionSeconds", options.retention_seconds, range(LONGEST_SECONDS + 1))
 
 
 def check_count(field: str, count: int) -> None:
     if count > LARGEST_BATCH:
-        raise BadRequest(f"{field} holds {count:,}; send at most {LARGEST_BATCH:,} at once.")
+        raise BadRequest(f"{field} has {count:,} entries; send at most {LARGEST_BATCH:,} at once.")
 
 
 def check_name(field: str, name: object) -> None:
@@ -50,34 +50,34 @@ def check_name(field: str, name: object) -> None:
     if not name.isprintable():
         raise BadRequest(f"{field} must be printable, without control characters: {_shown(name)}.")
     if len(name) > LONGEST_NAME:
-        raise BadRequest(f"{field} has {len(name):,} characters; at most {LONGEST_NAME} are taken.")
+        raise BadRequest(f"{field} has {len(name):,} characters; at most {LONGEST_NAME} are allowed.")
 
 
 def check_transaction_id(field: str, transaction_id: object) -> None:
     if not isinstance(transaction_id, str) or not transaction_id:
         raise BadRequest(f"{field} must be a non-empty string, not {_shown(transaction_id)}.")
     if (size := len(transaction_id.encode("utf-8", "surrogatepass"))) > LONGEST_TRANSACTION_ID:
-        raise BadRequest(f"{field} has {size:,} bytes; at most {LONGEST_TRANSACTION_ID:,} are taken.")
+        raise BadRequest(f"{field} has {size:,} bytes; at most {LONGEST_TRANSACTION_ID:,} are allowed.")
 
 
 def check_payload(field: str, payload: object) -> int:
-    """The bytes that it takes as JSON. Raises BadRequest for what JSON has not, or only just."""
+    """Return the payload's size as JSON. Raises BadRequest if it is not JSON or is nested too deeply."""
     try:
         text = json.dumps(payload, allow_nan=False)
     except (TypeError, ValueError, RecursionError) as problem:
-        raise BadRequest(f"{field} is nothing that JSON has: {problem}") from None
+        raise BadRequest(f"{field} cannot be encoded as JSON: {problem}") from None
     if text.count("[") + text.count("{") > DEEPEST_PAYLOAD and _is_deeper(payload, DEEPEST_PAYLOAD):
         raise BadRequest(f"{field} is nested more than {DEEPEST_PAYLOAD} deep.")
     return len(text)
 
 
 def kept_float(text: str) -> float:
-    """A number of JSON that is not whole. Raises BadRequest for one that would come back as another."""
+    """Parse a fractional JSON number. Raises BadRequest if it would lose precision."""
     number = float(text)
     digits = text.lower().partition("e")[0].replace(".", "").strip("-0")
     spellings = map(Decimal, (repr(number), f"{number:.{len(digits)}g}"))
     if digits and math.isfinite(number) and not (number and Decimal(text) in spellings):
-        raise BadRequest(f"The number {text[:60]} would be kept as {number!r}: send it as a string.")
+        raise BadRequest(f"The number {text[:60]} would be stored as {number!r}: send it as a string.")
     return number
 
 
@@ -108,10 +108,10 @@ def check_duration(setting: str, seconds: float) -> None:
 
 
 def check_fields(where: str, given: Iterable[str], known: Sequence[str]) -> None:
-    """Raises BadRequest for a field that nobody knows: a misspelt one would be left out silently."""
+    """Raise BadRequest for an unknown field, so that a misspelling is not silently ignored."""
     for field in given:
         if field not in known:
-            raise BadRequest(f"{where} has no field {_shown(field)}; it has {', '.join(known)}.")
+            raise BadRequest(f"{where} has no field {_shown(field)}; valid fields are {', '.join(known)}.")
 
 
 def _shown(value: object) -> str:

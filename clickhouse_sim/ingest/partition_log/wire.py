@@ -1,4 +1,4 @@
-"""JSON in, values out, and back: what crosses between client and broker. openapi.json describes it."""
+"""Encode and decode the JSON requests and responses described in openapi.json."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def loaded(body: bytes) -> dict[str, Json]:
     except BadRequest:
         raise
     except (ValueError, RecursionError) as problem:
-        raise BadRequest(f"The body is no JSON: {why_no_json(problem)}.") from None
+        raise BadRequest(f"The body is not valid JSON: {why_no_json(problem)}.") from None
     if not isinstance(document, dict):
         raise BadRequest("The body must be a JSON object.")
     return document
@@ -64,7 +64,7 @@ def push_items(document: Mapping[str, Json]) -> list[PushItem]:
 
 
 def ack_items(document: Mapping[str, Json]) -> list[AckItem]:
-    """The same of acknowledgements."""
+    """Parse the body of an ack request. Raises BadRequest."""
     check_fields("An ack", document, ("items",))
     return _ack_items(document.get("items"))
 
@@ -142,7 +142,7 @@ def _needed(document: Mapping[str, Json], field: str, where: str) -> Any:
 
 
 def receipts_json(items: Sequence[PushItem], receipts: Sequence[Receipt]) -> list[dict[str, Json]]:
-    """One object an item, in their order."""
+    """Return one object per item, in request order."""
     return [
         {
             "status": receipt.status,
@@ -216,11 +216,11 @@ def push_json(items: Sequence[PushItem]) -> list[dict[str, Json]]:
 
 
 def body_of(document: Json) -> bytes:
-    """A request on its way out. Raises BadRequest for a payload that JSON cannot say."""
+    """Encode a request. Raises BadRequest if a payload is not JSON."""
     try:
         return json.dumps(document, allow_nan=False).encode()
     except (TypeError, ValueError, RecursionError) as problem:
-        raise BadRequest(f"payload is nothing that JSON has: {problem}.") from None
+        raise BadRequest(f"payload cannot be encoded as JSON: {problem}.") from None
 
 
 def push_size(item: PushItem) -> int:
@@ -257,9 +257,9 @@ def acks_of(document: Json) -> list[AckStatus]:
 
 
 def refusal_of(status: int, body: bytes) -> BrokerRefused:
-    """The error that an answer is."""
+    """Convert an error response to an exception."""
     try:
         document = json.loads(body)
         return BrokerRefused(str(document["error"]), str(document["code"]), status)
     except (ValueError, KeyError, TypeError):
-        return BrokerRefused(f"Not the answer of a broker: HTTP {status}.", "ERR_HTTP", status)
+        return BrokerRefused(f"Unexpected response (HTTP {status}). Check the broker URL.", "ERR_HTTP", status)

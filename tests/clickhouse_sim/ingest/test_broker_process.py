@@ -213,7 +213,7 @@ def test_the_client_does_what_a_log_does(broker: str) -> None:
 @pytest.mark.parametrize("payload", [float("inf"), {1, 2}, [object()]])
 def test_a_payload_that_json_has_not_is_refused_before_it_is_sent(payload: object) -> None:
     client = BrokerClient("http://127.0.0.1:1")
-    with pytest.raises(BadRequest, match="payload is nothing that JSON has"):
+    with pytest.raises(BadRequest, match="payload cannot be encoded as JSON"):
         client.push([PushItem("q", "a", payload)])
 
 
@@ -234,8 +234,8 @@ def test_configure_without_a_window_resets_it_to_3600(empty_broker: str) -> None
 @pytest.mark.parametrize(
     ("method", "path", "body", "status", "why"),
     [
-        ("POST", "/api/v1/push", b"{", 400, "The body is no JSON"),
-        ("POST", "/api/v1/push", b"[" * 100_000, 400, "The body is no JSON"),
+        ("POST", "/api/v1/push", b"{", 400, "The body is not valid JSON"),
+        ("POST", "/api/v1/push", b"[" * 100_000, 400, "The body is not valid JSON"),
         ("POST", "/api/v1/push", b'{"items": [{"queue": "q", "transactionId": "a", "payload": NaN}]}', 400, "NaN"),
         ("POST", "/api/v1/push", b"[]", 400, "must be a JSON object"),
         ("POST", "/api/v1/push", b"{}", 400, "items must be a list"),
@@ -257,11 +257,11 @@ def test_configure_without_a_window_resets_it_to_3600(empty_broker: str) -> None
         ("POST", "/api/v1/configure", b'{"queue": "q", "options": {"dedupWindowSeconds": null}}', 400, "Window"),
         ("POST", "/api/v1/transaction", b'{"ack": [{"queue": "q", "transactionId": "a"}]}', 409, "holds no"),
         ("POST", "/api/v1/push", b'{"items": [' + b"1" * 5000 + b"]}", 400, "a number of more than 4,300 digits"),
-        ("GET", "/api/v1/push", None, 405, "takes POST, not GET"),
-        ("PUT", "/api/v1/push", b"{}", 405, "takes POST, not PUT"),
-        ("BREW", "/api/v1/stats", None, 405, "takes GET, not BREW"),
-        ("DELETE", "/", None, 404, "There is no /;"),
-        ("POST", "/api/v2", b"{}", 404, "There is no /api/v2"),
+        ("GET", "/api/v1/push", None, 405, "requires POST, not GET"),
+        ("PUT", "/api/v1/push", b"{}", 405, "requires POST, not PUT"),
+        ("BREW", "/api/v1/stats", None, 405, "requires GET, not BREW"),
+        ("DELETE", "/", None, 404, "Unknown path /"),
+        ("POST", "/api/v2", b"{}", 404, "Unknown path /api/v2"),
     ],
 )
 def test_bad_input_is_refused_by_name(
@@ -367,7 +367,7 @@ def test_push_pop_ack_configure_stats(broker: str) -> None:
     acked = chsim(broker, "ack", "orders", "a", "x")
     assert acked.exit_code == 1
     assert [json.loads(line)["status"] for line in acked.stdout.splitlines()] == ["acked", "unknown"]
-    assert "partition Default of orders does not hold: see --partition" in acked.stderr
+    assert "not found in partition Default of orders. Check --partition" in acked.stderr
     assert "not delivered to group default" in chsim(broker, "ack", "orders", "b", "--partition", "eu").stderr
     (configured,) = rows(chsim(broker, "configure", "orders", "--retention", "9"))
     assert configured == {"queue": "orders", "dedupWindowSeconds": 3600, "retentionSeconds": 9}
@@ -378,17 +378,20 @@ def test_push_pop_ack_configure_stats(broker: str) -> None:
 @pytest.mark.parametrize(
     ("lines", "why"),
     [
-        ('{"transactionId": "a"}\n{}', "Line 2 is no message: it lacks transactionId"),
-        ('{"transactionId": "a"}\n[1]', "Line 2 is no message: it is no object"),
-        ('{"transactionId": 7}', "Line 1 is no message: transactionId must be a non-empty string"),
-        ("what", "Line 1 is no message: "),
+        ('{"transactionId": "a"}\n{}', "Line 2 is not a valid message: it lacks transactionId"),
+        ('{"transactionId": "a"}\n[1]', "Line 2 is not a valid message: it is not a JSON object"),
+        ('{"transactionId": 7}', "Line 1 is not a valid message: transactionId must be a non-empty string"),
+        ("what", "Line 1 is not a valid message: "),
         (
             '{"transactionId": "a"}\n{"transactionId": "b", "payload": [NaN]}',
-            "Line 2 is no message: payload",
+            "Line 2 is not a valid message: payload",
         ),
-        ('{"transactionId": "a", "payload": 1e999}', "Line 1 is no message: payload is nothing that JSON has"),
+        (
+            '{"transactionId": "a", "payload": 1e999}',
+            "Line 1 is not a valid message: payload cannot be encoded as JSON",
+        ),
         ('{"transactionId": "a", "body": 1}', 'has no field "body"'),
-        ('{"transactionId": "b", "queue": "other"}', 'Line 1 is no message: it has no field "queue"'),
+        ('{"transactionId": "b", "queue": "other"}', 'Line 1 is not a valid message: it has no field "queue"'),
     ],
 )
 def test_lines_that_are_no_messages_are_refused_before_anything_is_sent(
@@ -406,7 +409,7 @@ def test_a_broker_that_is_not_there() -> None:
     assert (result.exit_code, result.stdout) == (69, "")
     assert "No connection to the broker at http://127.0.0.1:1" in result.stderr
     for url in ("http://127.0.0.1:1", "http://a..b"):
-        with pytest.raises(BrokerUnreachable, match="Nothing was done; is the broker running") as unreachable:
+        with pytest.raises(BrokerUnreachable, match=r"Nothing was sent\. Is the broker running") as unreachable:
             BrokerClient(url).push([PushItem("q", "a")])
         assert "may have been" not in str(unreachable.value)
 
@@ -414,11 +417,11 @@ def test_a_broker_that_is_not_there() -> None:
 @pytest.mark.parametrize(
     ("ask_of", "told"),
     [
-        (lambda client: client.push([PushItem("q", "a")]), "to push again with the same ids is safe"),
+        (lambda client: client.push([PushItem("q", "a")]), "safe to retry with the same ids"),
         (lambda client: client.pop("q"), "may have been leased; they are delivered again"),
-        (lambda client: client.ack([AckItem("q", "a")]), "acknowledged again, a message is already_acked"),
-        (lambda client: client.transaction([PushItem("q", "a")]), "refused as duplicates when they come again"),
-        (lambda client: client.configure("q"), "to configure again is safe"),
+        (lambda client: client.ack([AckItem("q", "a")]), "a retry returns already_acked"),
+        (lambda client: client.transaction([PushItem("q", "a")]), "fails as a duplicate"),
+        (lambda client: client.configure("q"), "It is safe to retry"),
         (lambda client: client.stats(), "changes nothing"),
     ],
 )
@@ -435,7 +438,7 @@ def test_a_message_larger_than_a_request_is_refused_by_its_line() -> None:
     assert result.exit_code == 1
     assert "Line 2 takes 67,108," in result.stderr
     assert "may have been" not in result.stderr
-    with pytest.raises(BadRequest, match="at most 67,108,864 are taken"):
+    with pytest.raises(BadRequest, match="at most 67,108,864 are allowed"):
         BrokerClient("http://127.0.0.1:1").push([PushItem("q", "a", "x" * LARGEST_BODY)])
 
 
@@ -464,7 +467,7 @@ def test_nothing_to_pop_may_be_a_lease(broker: str) -> None:
     assert len(rows(chsim(broker, "pop", "q"))) == 1
     told = chsim(broker, "pop", "q")
     assert told.exit_code == 0
-    assert "Nothing to pop now from q: nothing is left for the group, or another consumer" in told.output
+    assert "No messages available in q: the group has read them all, another consumer" in told.output
 
 
 @pytest.mark.parametrize(
@@ -534,7 +537,7 @@ def test_the_description_has_the_limits() -> None:
 def test_an_address_that_is_none(url: str) -> None:
     result = chsim(url, "stats")
     assert result.exit_code == 2
-    assert "is no address of a broker" in result.stderr
+    assert "is not a valid broker URL" in result.stderr
 
 
 def test_an_address_that_is_taken_is_named(broker: str, tmp_path: Path) -> None:
@@ -542,12 +545,14 @@ def test_an_address_that_is_taken_is_named(broker: str, tmp_path: Path) -> None:
     arguments = ["broker", "serve", "--database", str(tmp_path / "second"), "--listen", address]
     served = CliRunner().invoke(main, arguments)
     assert served.exit_code == 1
-    assert f"Cannot listen on {address}: Address already in use; give another address with --listen" in served.stderr
+    assert (
+        f"Cannot listen on {address}: Address already in use; choose another address with --listen" in served.stderr
+    )
 
 
 def test_databases_that_cannot_be_used(tmp_path: Path) -> None:
     (tmp_path / "text").write_text("no database, and long enough to be looked at" * 100)
-    with pytest.raises(StorageUnsuitable, match="no SQLite database"):
+    with pytest.raises(StorageUnsuitable, match="not an SQLite database"):
         open_storage(str(tmp_path / "text"))
     with sqlite3.connect(tmp_path / "other") as other:
         other.execute("CREATE TABLE t (n)")
@@ -568,4 +573,4 @@ def test_databases_that_cannot_be_used(tmp_path: Path) -> None:
         main, ["broker", "serve", "--database", str(tmp_path / "new")], env={"QUEEN_DEDUP_CACHE": "maybe"}
     )
     assert listening.exit_code == 2
-    assert "QUEEN_DEDUP_CACHE is 0 or 1" in listening.stderr
+    assert "QUEEN_DEDUP_CACHE must be 0 or 1" in listening.stderr

@@ -114,7 +114,7 @@ def test_a_full_ledger_ends_it_with_the_code_after_what_was_claimed(events: Path
     ("line", "about"),
     [
         (b"nonsense", "not a JSON object on one line"),
-        (b'{"id": "c"} {"id": "d"}', "there is more after column 11"),
+        (b'{"id": "c"} {"id": "d"}', "unexpected data after column 11"),
         (b'{"id": "c"', "not a JSON object on one line"),
         (b'["id", "c"]', "not a JSON object"),
         (b'"c"', "not a JSON object"),
@@ -180,7 +180,7 @@ def test_a_missing_file_is_wrong_usage(tmp_path: Path) -> None:
 def test_a_file_that_is_no_ledger_is_refused(events: Path) -> None:
     result = chsim(events, "--ledger", events, "--capacity", "5")
     assert (result.exit_code, result.stdout) == (1, "")
-    assert "it is no SQLite database" in result.stderr
+    assert "it is not an SQLite database" in result.stderr
 
 
 def test_what_has_arrived_is_passed_on_at_once() -> None:

@@ -90,22 +90,22 @@ def test_a_ledger_from_a_file_lies_beside_it(file: Path) -> None:
         ('{"slidingWindowSeconds": "5", "maxSlidingWindowSeconds": 9}', '"slidingWindowSeconds" must be a positive'),
         ('{"slidingWindowSeconds": 5, "maxSlidingWindowSeconds": NaN}', '"maxSlidingWindowSeconds" must be'),
         ('{"slidingWindowSeconds": 5, "maxSlidingWindowSeconds": Infinity}', '"maxSlidingWindowSeconds" must be'),
-        ('{"preset": "aggressive"}', "no preset 'aggressive'"),
+        ('{"preset": "aggressive"}', "Unknown preset 'aggressive'"),
         ('{"preset": null}', '"preset" must be a string'),
         ('{"preset": "standard", "autoCleanup": 1}', '"autoCleanup" must be true or false'),
         ('{"preset": "standard", "autoCleanup": null}', '"autoCleanup" must be true or false'),
         ('{"preset": "standard", "autoCleanupIntervalSeconds": -1}', '"autoCleanupIntervalSeconds" must be'),
-        ('{"preset": "standard", "durableIdentityLedgerPath": "x"}', "give both"),
-        ('{"preset": "standard", "maxDurableIdentities": 3}', "give both"),
+        ('{"preset": "standard", "durableIdentityLedgerPath": "x"}', "set together"),
+        ('{"preset": "standard", "maxDurableIdentities": 3}', "set together"),
         ('{"preset": "standard", "durableIdentityLedgerPath": "", "maxDurableIdentities": 3}', "non-empty"),
         ('{"preset": "standard", "durableIdentityLedgerPath": "x", "maxDurableIdentities": 0}', "positive integer"),
         ('{"preset": "standard", "durableIdentityLedgerPath": "x", "maxDurableIdentities": 1.5}', "positive integer"),
-        ('{"preset": "standard", "preset": "high-latency"}', '"preset" is there twice'),
+        ('{"preset": "standard", "preset": "high-latency"}', '"preset" appears twice'),
         ("[]", "one JSON object"),
         ("null", "one JSON object"),
-        ("{bad", "no JSON"),
+        ("{bad", "not valid JSON"),
         ("[" * 100_000, "nested too deeply"),
-        ('{"preset": "\\ud800"}', "no preset"),
+        ('{"preset": "\\ud800"}', "Unknown preset"),
     ],
 )
 def test_what_does_not_fit_is_refused_with_its_file(file: Path, text: str, about: str) -> None:
@@ -119,7 +119,7 @@ def test_a_file_that_cannot_be_read_is_refused(file: Path) -> None:
     with pytest.raises(DedupeConfigError, match=r"Cannot read .*dedupe\.json: No such file"):
         load_dedupe_gateway_config_file(file)
     file.write_bytes(b'{"preset": "\xff"}')
-    with pytest.raises(DedupeConfigError, match="no JSON"):
+    with pytest.raises(DedupeConfigError, match="not valid JSON"):
         load_dedupe_gateway_config_file(file)
 
 

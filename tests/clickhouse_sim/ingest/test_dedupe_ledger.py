@@ -196,21 +196,22 @@ def test_a_path_is_never_read_as_an_address(tmp_path: Path, monkeypatch: pytest.
 
 def test_a_missing_folder_is_named(tmp_path: Path) -> None:
     with pytest.raises(
-        DedupeIdentityLedgerError, match=r"identity ledger .*nowhere/x: it cannot be opened; its folder must"
+        DedupeIdentityLedgerError,
+        match=r"identity ledger .*nowhere/x: it cannot be opened; check that its directory exists",
     ):
         SqliteIdentityLedger(tmp_path / "nowhere" / "x", 5)
 
 
 def test_a_file_made_for_another_capacity_is_refused(path: Path) -> None:
     SqliteIdentityLedger(path, 5).close()
-    with pytest.raises(DedupeIdentityLedgerError, match="made for 5 identities, not 6"):
+    with pytest.raises(DedupeIdentityLedgerError, match="created for 5 identities, not 6"):
         SqliteIdentityLedger(path, 6)
     SqliteIdentityLedger(path, 5).close()
 
 
 def test_what_is_no_ledger_is_refused_and_left_as_it_is(path: Path) -> None:
     path.write_text("no database" * 100)
-    with pytest.raises(DedupeIdentityLedgerError, match="it is no SQLite database"):
+    with pytest.raises(DedupeIdentityLedgerError, match="it is not an SQLite database"):
         SqliteIdentityLedger(path, 5)
     assert path.read_text() == "no database" * 100
 
@@ -246,7 +247,7 @@ def test_a_file_that_another_process_holds_is_named_after_a_while(
 ) -> None:
     monkeypatch.setattr(module, "_WAIT_SECONDS", 0.05)
     ledger, other = SqliteIdentityLedger(path, 5), SqliteIdentityLedger(path, 5)
-    with other.together(), pytest.raises(DedupeIdentityLedgerError, match="another process holds it"):
+    with other.together(), pytest.raises(DedupeIdentityLedgerError, match="another process has locked it"):
         ledger.claim("a", 1)
     assert ledger.claim("a", 1)
 

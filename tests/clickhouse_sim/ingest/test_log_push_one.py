@@ -112,9 +112,9 @@ def test_the_probe_waits_for_the_row_lock_so_that_what_was_committed_before_is_s
 @pytest.mark.parametrize("hashes", [b"", b"x" * 15, b"x" * 17])
 def test_a_segment_whose_hashes_do_not_add_up_is_refused(connect: Connect, hashes: bytes) -> None:
     sql = connect()
-    with pytest.raises(psycopg.errors.RaiseException, match="16 bytes a message"):
+    with pytest.raises(psycopg.errors.RaiseException, match="multiple of 16 bytes"):
         sql.execute("SELECT log_push_one_v1(1, %s, -1, 3600, '')", (hashes,))
-    with pytest.raises(psycopg.errors.RaiseException, match="no partition 7"):
+    with pytest.raises(psycopg.errors.RaiseException, match="partition 7 does not exist"):
         sql.execute("SELECT log_push_one_v1(7, %s, -1, 3600, '')", (b"x" * 16,))
     assert rows(sql) == [0, 0, -1]
 

@@ -18,7 +18,7 @@ def gateway() -> DedupeGateway:
 
 def test_a_route_may_be_named_and_another_one_is_refused(gateway: DedupeGateway) -> None:
     assert deliver(EVENT, "normal", gateway).fate is Fate.ORDER  # type: ignore[arg-type]
-    with pytest.raises(DedupeConfigError, match="no route 'bypass'; it has normal, order_buffer_only"):
+    with pytest.raises(DedupeConfigError, match=r"route 'bypass'\. Choose one of normal, order_buffer_only"):
         deliver(EVENT, "bypass", gateway)  # type: ignore[arg-type]
 
 

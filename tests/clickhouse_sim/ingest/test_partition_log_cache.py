@@ -385,5 +385,5 @@ def test_settings_are_environment_variables_with_defaults():
     "setting", [("QUEEN_DEDUP_CACHE", "yes"), ("QUEEN_DEDUP_CACHE_MB", "0"), ("QUEEN_DEDUP_CACHE_MB", "1e3")]
 )
 def test_a_setting_that_is_none_is_refused_by_name(setting):
-    with pytest.raises(ValueError, match=f"{setting[0]} is .*{setting[1]}"):
+    with pytest.raises(ValueError, match=f"{setting[0]} must be .*{setting[1]}"):
         settings_from(dict([setting]))

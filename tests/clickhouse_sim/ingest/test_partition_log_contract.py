@@ -239,7 +239,7 @@ def test_a_repeat_does_not_make_an_original_younger(log, brokers):
 
 @pytest.fixture
 def locked(log, monkeypatch) -> list[list[int]]:
-    """Every list of partitions whose locks are taken."""
+    """Every list of partitions whose locks are allowed."""
     orders: list[list[int]] = []
     begin = log._storage.transaction
 
@@ -445,7 +445,7 @@ def test_payloads_come_back_as_they_were(log, payload):
         (item("a", queue=""), r"items\[1\].queue must be a non-empty string"),
         (item("a", partition="x" * 256), r"items\[1\].partition has 256 characters"),
         (item("a", queue="\ud800"), r"must be printable"),
-        (item("a", float("nan")), r"items\[1\].payload is nothing that JSON has"),
+        (item("a", float("nan")), r"items\[1\].payload cannot be encoded as JSON"),
         (PushItem("q", 7), r"transactionId must be a non-empty string, not 7"),  # type: ignore[arg-type]
     ],
 )

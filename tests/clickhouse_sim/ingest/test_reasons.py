@@ -18,12 +18,12 @@ from clickhouse_sim.ingest.sqlite_reasons import reason
 @pytest.mark.parametrize(
     ("code", "says"),
     [
-        (sqlite3.SQLITE_CANTOPEN, "its folder must be there"),
-        (sqlite3.SQLITE_READONLY_DIRECTORY, "make file and folder writable"),
+        (sqlite3.SQLITE_CANTOPEN, "check that its directory exists"),
+        (sqlite3.SQLITE_READONLY_DIRECTORY, "make the file and its directory writable"),
         (sqlite3.SQLITE_FULL, "the disk is full"),
-        (sqlite3.SQLITE_BUSY, "another process holds it"),
+        (sqlite3.SQLITE_BUSY, "another process has locked it"),
         (sqlite3.SQLITE_CORRUPT, "the file is damaged"),
-        (sqlite3.SQLITE_IOERR_FSYNC, "a disk that works"),
+        (sqlite3.SQLITE_IOERR_FSYNC, "check the disk"),
         (sqlite3.SQLITE_ERROR, "no such table"),
         (None, "no such table"),
     ],
@@ -42,7 +42,7 @@ def test_an_error_of_sqlite_says_what_to_do(code: int | None, says: str) -> None
         (b"\n\n{", "(line 3, column 2)"),
         (b"[" * 100_000, "it is nested too deeply"),
         (b"1" * 10_000, "it has a number of more than 4,300 digits"),
-        (b"\xff", "it is no UTF-8 (byte 1)"),
+        (b"\xff", "it is not valid UTF-8 (byte 1)"),
     ],
 )
 def test_what_is_no_json_is_said_without_python(text: bytes, says: str) -> None:
