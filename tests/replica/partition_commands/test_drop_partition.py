@@ -235,7 +235,7 @@ async def test_a_part_whose_insert_has_not_heard_yet_goes_with_the_others(cluste
     await committed.wait()
     await cluster.replicas["r2"].server.execute(DropPartition("default", "t", partition="0"))
     queue = r1.table().state.queue
-    await eventually(lambda: any("whether part 0_3_3_0 was committed" in each.last_exception for each in queue))
+    await eventually(lambda: any("commit of part 0_3_3_0 is unresolved" in each.last_exception for each in queue))
     go_on.set()
     assert (await inserting).status is InsertStatus.STORED
     await eventually(lambda: len(queue) == 0)
