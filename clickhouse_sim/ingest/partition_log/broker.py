@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
-from clickhouse_sim.ingest.partition_log.log import LogStats, PartitionLog, fused_request
+from clickhouse_sim.ingest.partition_log.log import LogStats, PartitionLog, PartitionsBusy, fused_request
 from clickhouse_sim.ingest.partition_log.messages import AckItem, AckStatus, Popped, PushItem, QueueOptions, Receipt
 
 LARGEST_FLUSH = 10_000
@@ -17,6 +17,8 @@ LARGEST_FLUSH_BYTES = 64 << 20
 
 T = TypeVar("T")
 _BatchKey = frozenset[tuple[str, str]]
+"""The partitions of the requests in one queue."""
+_SHARED: _BatchKey = frozenset()
 
 
 class Worker(Protocol):
@@ -30,6 +32,7 @@ class _Waiting:
     """The distinct items of one request and the future for their receipts."""
 
     items: Sequence[PushItem]
+    partitions: _BatchKey
     size: int
     receipts: asyncio.Future[list[Receipt]]
 
@@ -37,8 +40,8 @@ class _Waiting:
 class Broker:
     """Serves a `PartitionLog` to many clients. Methods raise the log's errors; a failed flush fails all its requests.
 
-    By default one flush runs at a time. With `concurrent`, which needs a thread-safe storage, only requests for the
-    same partitions share a flush, so no request waits for a partition that it does not use.
+    Pushes share one queue, which runs one flush at a time. With `concurrent`, which needs a thread-safe storage, a
+    request that finds a partition locked moves to a separate queue for its set of partitions and delays no others.
     """
 
     def __init__(self, log: PartitionLog, worker: Worker, *, concurrent: bool = False) -> None:
@@ -55,10 +58,9 @@ class Broker:
         if not items:
             return []
         receipts: asyncio.Future[list[Receipt]] = asyncio.get_running_loop().create_future()
-        key = frozenset((item.queue, item.partition) for item in items) if self._concurrent else frozenset()
-        self._waiting.setdefault(key, []).append(_Waiting([items[place] for place in fused.leaders], size, receipts))
-        if key not in self._flushing:
-            self._flushing[key] = asyncio.create_task(self._flush_all(key))
+        key = frozenset((item.queue, item.partition) for item in items)
+        waiting = _Waiting([items[place] for place in fused.leaders], key, size, receipts)
+        self._enqueue(key if key in self._flushing else _SHARED, waiting)
         return fused.shared(await receipts)
 
     async def pop(self, queue: str, partition: str | None, group: str, batch: int, lease_seconds: int) -> Popped:
@@ -83,23 +85,39 @@ class Broker:
 
     async def close(self) -> None:
         """Wait for pending flushes, then close the database."""
-        for flushing in list(self._flushing.values()):
-            await flushing
+        while self._flushing:
+            await next(iter(self._flushing.values()))
         await self._worker(self._log.close)
+
+    def _enqueue(self, key: _BatchKey, waiting: _Waiting) -> None:
+        self._waiting.setdefault(key, []).append(waiting)
+        if key not in self._flushing:
+            self._flushing[key] = asyncio.create_task(self._flush_all(key))
+
+    def _divert(self, batch: Sequence[_Waiting], busy: set[tuple[str, str]]) -> None:
+        """Move all requests for busy partitions out of the shared queue, keeping their order."""
+        pending, self._waiting[_SHARED] = [*batch, *self._waiting[_SHARED]], []
+        for waiting in pending:
+            self._enqueue(waiting.partitions if waiting.partitions & busy else _SHARED, waiting)
 
     async def _flush_all(self, key: _BatchKey) -> None:
         """Flush until no request with this key is waiting."""
         try:
             while self._waiting[key]:
-                await self._flush(self._take(self._waiting[key]))
+                await self._flush(key, self._take(self._waiting[key]))
         finally:
             del self._flushing[key], self._waiting[key]
 
-    async def _flush(self, batch: Sequence[_Waiting]) -> None:
+    async def _flush(self, key: _BatchKey, batch: Sequence[_Waiting]) -> None:
         items = [item for waiting in batch for item in waiting.items]
+        flush = self._log.try_flush if self._concurrent and key == _SHARED else self._log.flush
         self.flushes += 1
         try:
-            receipts = await self._worker(lambda: self._log.flush(items))
+            receipts = await self._worker(lambda: flush(items))
+        except PartitionsBusy as busy:
+            self.flushes -= 1
+            self._divert(batch, busy.names)
+            return
         except Exception as problem:  # re-raised in every waiting request
             for waiting in batch:
                 if not waiting.receipts.done():

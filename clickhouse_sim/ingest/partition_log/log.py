@@ -59,6 +59,14 @@ class LogStats:
     cache: CacheStats | None
 
 
+class PartitionsBusy(Exception):
+    """`try_flush` wrote nothing because other transactions have locked the partitions in `names`."""
+
+    def __init__(self, names: set[Name]) -> None:
+        super().__init__(names)
+        self.names = names
+
+
 class _Memo(NamedTuple):
     state: PartitionState
     until: float
@@ -102,12 +110,22 @@ class PartitionLog:
 
     def flush(self, items: Sequence[PushItem]) -> list[Receipt]:
         """Push items that `fused_request` has already validated, from one or more requests."""
+        return self._flush(items, wait=True)
+
+    def try_flush(self, items: Sequence[PushItem]) -> list[Receipt]:
+        """Like `flush`, but raise PartitionsBusy instead of waiting for a locked partition."""
+        return self._flush(items, wait=False)
+
+    def _flush(self, items: Sequence[PushItem], *, wait: bool) -> list[Receipt]:
         if not items:
             return []
         places_of = _places(items)
         bundle = self._bundle(items, places_of)
         cached = self._cached_offsets(bundle)
         with self._storage.transaction() as transaction:
+            names = {segment.partition_id: name for segment, name in zip(bundle, places_of, strict=True)}
+            if not wait and (busy := transaction.lock_unless_busy(sorted(names))):
+                raise PartitionsBusy({names[id] for id in busy})
             pushed = push_bundle(transaction, bundle)
         self._learn(pushed, places_of, cached)
         return _in_order(pushed, places_of.values())

@@ -35,15 +35,20 @@ class PostgresTransaction(SqlTransaction):
         self._connections = connections
         self._scope = scope
         self._connection: Connection | None = None
+        self._held: set[int] = set()
 
     def lock(self, partition_ids: Sequence[int]) -> list[LockedPartition]:
         if not partition_ids:
             return []
         if self._connection is None:
             self._acquire(partition_ids)
-        else:
+        elif not self._held.issuperset(partition_ids):
             self._select_for_update(partition_ids)
         return self.locked(partition_ids)
+
+    def lock_unless_busy(self, partition_ids: Sequence[int]) -> set[int]:
+        busy = set(partition_ids) - self._select_for_update(partition_ids, "SKIP LOCKED")
+        return busy if busy and not self._attempt(partition_ids, _ATTEMPT_SECONDS) else set()
 
     def try_lock(self, partition_id: int, *, wait: bool) -> LockedPartition | None:
         ids = [partition_id]
@@ -111,12 +116,15 @@ class PostgresTransaction(SqlTransaction):
 
     def _select_for_update(self, ids: Sequence[int], option: str = "") -> set[int]:
         statement = f"SELECT id FROM log_partitions WHERE id IN ({marks(ids)}) ORDER BY id FOR UPDATE {option}"
-        return {id for (id,) in self._rows(statement, ids)}
+        locked = {id for (id,) in self._rows(statement, ids)}
+        self._held |= locked
+        return locked
 
     def _release(self) -> None:
         """Roll back and return the connection to the pool."""
         if self._connection is not None:
             self._connection = None
+            self._held.clear()
             with suppress(psycopg.Rollback), self._scope:  # a broken connection does not swallow Rollback
                 raise psycopg.Rollback
 

@@ -48,6 +48,9 @@ class SqliteTransaction(SqlTransaction):
     def lock(self, partition_ids: Sequence[int]) -> list[LockedPartition]:
         return self.locked(partition_ids)
 
+    def lock_unless_busy(self, partition_ids: Sequence[int]) -> set[int]:
+        return set()
+
     def try_lock(self, partition_id: int, *, wait: bool) -> LockedPartition | None:
         return self.locked([partition_id])[0]
 

@@ -110,6 +110,13 @@ class LogTransaction(Protocol):
         """Take the row locks, in ascending order of id, until the end of the transaction."""
         ...
 
+    def lock_unless_busy(self, partition_ids: Sequence[int]) -> set[int]:
+        """As the first step of the transaction, lock all partitions with at most a short wait.
+
+        Return an empty set on success. Otherwise lock none and return those that were busy.
+        """
+        ...
+
     def try_lock(self, partition_id: int, *, wait: bool) -> LockedPartition | None:
         """Lock one partition as the first step of the transaction, or return None if it is locked.
 

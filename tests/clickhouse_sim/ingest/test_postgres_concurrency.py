@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 import time
 from collections.abc import Callable, Iterator
@@ -23,6 +24,7 @@ from clickhouse_sim.ingest.partition_log import (
     postgres_transaction,
 )
 from clickhouse_sim.ingest.partition_log import log as log_module
+from clickhouse_sim.ingest.partition_log.broker import Broker
 from clickhouse_sim.ingest.partition_log.client import BrokerClient
 from tests.clickhouse_sim.ingest.test_broker_process import Process
 
@@ -117,3 +119,16 @@ def test_locked_partitions_do_not_block_the_others(address: str) -> None:
             assert [each.result() for each in waiting] == [["queued", "queued"]] * len(names)
     finally:
         process.end()
+
+
+async def test_only_requests_for_a_locked_partition_leave_the_shared_flush(address: str) -> None:
+    broker = Broker(open_log(address), asyncio.to_thread, concurrent=True)
+    await asyncio.gather(*(broker.push(items("first", name)) for name in "abc"))
+    assert broker.flushes == 1
+    with locked(address, "a"):
+        pushes = [asyncio.ensure_future(broker.push(items(str(n), name))) for n, name in enumerate("abca")]
+        await asyncio.gather(*pushes[1:3])
+        assert [each.done() for each in pushes] == [False, True, True, False]
+    await broker.close()
+    assert [receipt.offset for (receipt,) in await asyncio.gather(*pushes)] == [1, 1, 1, 2]
+    assert broker.flushes == 3
