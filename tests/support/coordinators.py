@@ -144,8 +144,8 @@ _chroots = itertools.count(1)
     params=[
         "local",
         "server",
-        "server below a chroot",
-        "server without CheckNotExists",
+        pytest.param("server below a chroot", marks=pytest.mark.slow),
+        pytest.param("server without CheckNotExists", marks=pytest.mark.slow),
         pytest.param("zookeeper", marks=pytest.mark.real),
     ]
 )

@@ -85,6 +85,7 @@ def sealed_at(hashes: int) -> Iterator[None]:
 @pytest.mark.parametrize("cache_bytes", [1 << 29, SMALL_CACHE], ids=["all fits", "under pressure"])
 @settings(max_examples=100)
 @given(history=HISTORY)
+@pytest.mark.slow
 def test_with_the_cache_off_every_verdict_is_the_same(
     cache_bytes: int, block_hashes: int, history: list[tuple[object, ...]]
 ) -> None:
@@ -94,6 +95,7 @@ def test_with_the_cache_off_every_verdict_is_the_same(
             assert with_cache.do(step) == without.do(step), step
 
 
+@pytest.mark.slow
 def test_both_databases_come_to_the_same_verdicts(postgres: Callable[[], str]) -> None:
     address = postgres()
 

@@ -368,6 +368,7 @@ class Process:
         return code
 
 
+@pytest.mark.slow
 async def test_kill_9_in_the_midst_of_writes_loses_nothing_acknowledged(tmp_path: Path) -> None:
     acknowledged: dict[str, bytes] = {}
     sessions: list[RawClient] = []
