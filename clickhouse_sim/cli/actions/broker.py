@@ -39,16 +39,8 @@ _NOTHING_TO_POP = (
 
 
 def push(url: str, queue: str, partition: str, source: Path, renderer: Renderer) -> None:
-<<<<<<< HEAD
-    """Send the lines of a file, and tell what became of each.
-
-    Raises CannotParseText, naming the line, before anything is sent.
-    """
-    content = b"".join(bounded_lines(standard_input() if source == _STDIN else source.open("rb")))
-=======
     """Push a file's lines and print each receipt. Raises CannotParseText before anything is sent."""
-    content = (standard_input() if source == _STDIN else source.open("rb")).read()
->>>>>>> a9e30cd (Reword ingest and coordinator messages, help and docstrings)
+    content = b"".join(bounded_lines(standard_input() if source == _STDIN else source.open("rb")))
     lines = content.removeprefix(BOM_UTF8).split(b"\n")
     messages = [_message(queue, partition, line, number) for number, line in enumerate(lines, 1) if line.strip()]
     with BrokerClient(url) as client, renderer.records() as tell:

@@ -222,7 +222,7 @@ class WatchedStorage(SqliteStorage):
     @contextmanager
     def transaction(self) -> Iterator[LogTransaction]:
         watched: list[tuple[object, ...]] = []
-        with self._told():
+        with self._translated_errors():
             with self._begun() as connection:
                 transaction = self.transactions(connection, self._now)
                 transaction.watched, transaction.names = watched, {}
