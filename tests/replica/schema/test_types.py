@@ -78,7 +78,7 @@ def test_a_type_is_written_as_clickhouse_writes_it(text: str, canonical: str) ->
         ("Enum8('a'=1,'b'=1)", SqlSyntaxError, "Duplicate values"),
         ("Enum8('a', 'b' = 5)", UnexpectedAstStructure, "'name' = number"),
         ("FixedString(0)", UnexpectedAstStructure, "from 1"),
-        ("FixedString", NumberOfArgumentsDoesntMatch, "takes 1"),
+        ("FixedString", NumberOfArgumentsDoesntMatch, "expected 1, got 0"),
         ("Array", NumberOfArgumentsDoesntMatch, "as in Array(UInt8)"),
         ("Nullable(Array(UInt8))", IllegalTypeOfArgument, "cannot be inside Nullable"),
         ("Nullable(LowCardinality(String))", IllegalTypeOfArgument, "cannot be inside Nullable"),

@@ -281,10 +281,10 @@ def test_a_sorting_key_has_a_line_of_its_own_only_beside_another_primary_key() -
     [
         ([("k", "UInt64"), ("v", "String"), ("w", "UInt8")], "it also has `w` UInt8, which the statement lacks"),
         ([("k", "UInt64")], "it has no `v` String, which the statement has"),
-        ([("k", "Int8"), ("v", "String")], "it has `k` Int8, the statement `k` UInt64"),
+        ([("k", "Int8"), ("v", "String")], "it has `k` Int8, but the statement has `k` UInt64"),
         (
             [("v", "String"), ("k", "UInt64")],
-            "another order: `v` String, `k` UInt64 there, `k` UInt64, `v` String",
+            "order differs: `v` String, `k` UInt64 in the table, `k` UInt64, `v` String",
         ),
     ],
 )
