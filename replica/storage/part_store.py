@@ -214,11 +214,10 @@ class PartStore:
         return [part for part in outdated if part.remove_time <= time]
 
     async def delete(self, part: StoredPart) -> None:
-        """Remove a part that does not count. Its folder loses the name first, so that no half of it is seen."""
-        folder = f"{self._folder}/{DELETE_PREFIX}{part.name}"
-        await self._disk.rename(self._path(part.name), folder)
-        self._forget(part)
-        await self._disk.remove(folder)
+        """Delete an inactive part, unless a concurrent drop has already deleted it."""
+        async with self._deleting:
+            if self._parts.get(part.name) is part:
+                await self._remove_folder(await self._rename_for_deletion(part))
 
     async def delete_dropped(self, drop_range: PartName) -> list[StoredPart]:
         """Remove what was dropped in the range, for good; which parts those were.
@@ -231,15 +230,23 @@ class PartStore:
     async def _delete_dropped(self, drop_range: PartName) -> list[StoredPart]:
         async with self._deleting:
             dropped = [part for part in self.parts() if part.dropped and drop_range.contains(part.name)]
-            folders = [f"{self._folder}/{DELETE_PREFIX}{part.name}" for part in dropped]
-            for part, folder in zip(dropped, folders, strict=True):
-                with contextlib.suppress(FileNotFoundError):  # a disk that has lost it
-                    await self._disk.rename(self._path(part.name), folder)
-                self._forget(part)
+            folders = [await self._rename_for_deletion(part) for part in dropped]
             await self._disk.fsync_folder(self._folder)  # also for what a start has deleted of it
             for folder in folders:
-                await self._disk.remove(folder)
+                await self._remove_folder(folder)
             return dropped
+
+    async def _rename_for_deletion(self, part: StoredPart) -> str:
+        """Give the folder a temporary name, so that a crash never leaves half a part under the real one."""
+        folder = f"{self._folder}/{DELETE_PREFIX}{part.name}"
+        with contextlib.suppress(FileNotFoundError):  # the disk lost it, or a cancelled deletion renamed it
+            await self._disk.rename(self._path(part.name), folder)
+        self._forget(part)
+        return folder
+
+    async def _remove_folder(self, folder: str) -> None:
+        with contextlib.suppress(FileNotFoundError):
+            await self._disk.remove(folder)
 
     async def detach(self, part: StoredPart, prefix: str) -> None:
         """Move a part out of the table into `detached/<prefix>_<name>`, where an operator finds it.
