@@ -437,7 +437,7 @@ def test_without_an_answer_it_is_told_what_that_means(ask_of: Callable[[BrokerCl
 
 @pytest.mark.slow
 def test_a_message_larger_than_a_request_is_refused_by_its_line() -> None:
-    lines = '{"transactionId": "a"}\n{"transactionId": "b", "payload": "' + "x" * LARGEST_BODY + '"}\n'
+    lines = '{"transactionId": "a"}\n{"transactionId": "b", "payload": "' + "x" * (LARGEST_BODY - 50) + '"}\n'
     result = chsim("http://127.0.0.1:1", "push", "q", "-", stdin=lines)
     assert result.exit_code == 1
     assert "Line 2 takes 67,108," in result.stderr

@@ -111,6 +111,7 @@ def test_locked_partitions_do_not_block_the_others(address: str) -> None:
             with locked(address, *names):
                 waiting = [threads.submit(push, name) for name in names]
                 while client.stats()["flushes"] <= len(names):
+                    assert not any(each.done() for each in waiting)
                     time.sleep(0.01)
                 assert client.push(items("second", "free"))[0].offset == 1
                 assert client.pop("q").partition == "free"
