@@ -17,7 +17,7 @@ from sqlglot.errors import ParseError
 from sqlglot.parsers.clickhouse import ClickHouseParser
 
 from replica.api.errors import SqlSyntaxError
-from replica.expression.nesting import check_type_calls, parser_problem
+from replica.expression.nesting import check_tree_depth, check_type_calls, parser_problem
 from replica.protocol.quoting import abbreviated
 
 CALLS = (exp.Anonymous, exp.AnonymousAggFunc, exp.CombinedAggFunc, exp.ParameterizedAgg)
@@ -78,6 +78,7 @@ def check_expression(text: str, meaning: str) -> None:
     parts = [name for name, value in tree.args.items() if value]
     if parts != ["expressions"] or len(tree.expressions) != 1 or isinstance(tree.expressions[0], exp.Alias):
         raise SqlSyntaxError(f"{meaning} {abbreviated(text)!r} is not one expression")
+    check_tree_depth(tree.expressions[0])
 
 
 def call_name(call: exp.Expr) -> str:

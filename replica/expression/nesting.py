@@ -1,4 +1,7 @@
-"""Depth limits that keep parsing and compiling an expression fast and within Python's stack."""
+"""Depth limits that keep parsing and compiling an expression fast and within Python's stack.
+
+They apply to new statements only: a stored definition loads even if it exceeds them.
+"""
 
 from __future__ import annotations
 

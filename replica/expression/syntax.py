@@ -14,7 +14,7 @@ from sqlglot.errors import SqlglotError
 from sqlglot.parsers.clickhouse import ClickHouseParser
 
 from replica.api.errors import NotImplementedInModel, SqlSyntaxError
-from replica.expression.nesting import check_tree_depth, check_type_calls, parser_problem
+from replica.expression.nesting import parser_problem
 from replica.protocol.quoting import abbreviated, backquote_if_needed, string_literal
 
 
@@ -117,9 +117,7 @@ def _parse(text: str, shown: str) -> Node:
     try:
         tokens = sqlglot.tokenize(text, dialect="clickhouse")
         _require_closed_parentheses(tokens, shown)
-        check_type_calls(tokens)
         tree = sqlglot.parse_one(text, dialect=_DatesByName)
-        check_tree_depth(tree)
         return _node(tree)
     except SqlglotError as problem:
         raise SqlSyntaxError(

@@ -37,6 +37,7 @@ from replica.insert.retries import KeeperRetries
 from replica.membership.restoration import check_restorable, put_parts_aside
 from replica.metadata.alter_settings import altered
 from replica.protocol.znodes import Host
+from replica.schema.types.depth import check_depth
 from replica.service.catalog import Catalog
 from replica.service.drop_table import Drops
 from replica.service.identity import (
@@ -98,6 +99,8 @@ class TableLifecycle:
                 definition, if_not_exists=False, uuid=definition.uuid or new_uuid(self._share.environment.chance)
             )
             table = self._table_of(definition)
+            for column in table.state.structure.schema.columns:
+                check_depth(column.type)  # not on loading, because earlier releases accepted such types
             if isinstance(table, ReplicatedTable):
                 await self._register(table)
             await self._catalog.add(definition)

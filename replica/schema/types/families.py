@@ -27,7 +27,6 @@ from replica.api.errors import (
 from replica.protocol.quoting import backquote_if_needed, did_you_mean
 from replica.schema.types.containers import Array, Map, Tuple
 from replica.schema.types.data_type import DataType, Kind
-from replica.schema.types.depth import check_depth
 from replica.schema.types.empty_tuple import EmptyTuple
 from replica.schema.types.grammar import Argument, Number, Text, TypeName, parse_type_name
 from replica.schema.types.moments import Date, Date32, DateTime, DateTime64, Time
@@ -89,9 +88,7 @@ def parse_type(text: str) -> DataType:
     Raises UnknownType for one that does not exist, NotImplementedInModel for one that the model lacks, and for wrong
     arguments IllegalTypeOfArgument, NumberOfArgumentsDoesntMatch, ArgumentOutOfBound, BadArguments and their like.
     """
-    data_type = _type(parse_type_name(text))
-    check_depth(data_type)
-    return data_type
+    return _type(parse_type_name(text))
 
 
 @functools.cache
