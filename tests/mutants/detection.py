@@ -81,6 +81,8 @@ def _simulate(mutant: ProtocolMutant, seeds: range) -> Result:
 
 def is_test_verdict(problem: BaseException) -> bool:
     """Return whether a test failed on wrong behaviour, rather than on a timeout or a programming error."""
+    from psycopg import IntegrityError
+
     from clickhouse_sim.ingest.gateway.errors import DedupeError
     from clickhouse_sim.ingest.partition_log.errors import PartitionLogError
 
@@ -90,7 +92,7 @@ def is_test_verdict(problem: BaseException) -> bool:
         return not str(problem).startswith("Timeout")
     if isinstance(problem, DedupeError | PartitionLogError):
         return problem.__cause__ is None  # not a wrapped database error, such as invalid SQL
-    return isinstance(problem, AssertionError)
+    return isinstance(problem, AssertionError | IntegrityError)  # a constraint is the database's assertion
 
 
 class _FirstFailure:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import replace
 
+import psycopg
 import pytest
 from click.testing import CliRunner
 
@@ -67,6 +68,8 @@ def test_the_result_of_a_run(mutant: Mutant, status: str) -> None:
         (AssertionError(), True),
         (pytest.fail.Exception("DID NOT RAISE"), True),
         (pytest.fail.Exception("Timeout >120.0s"), False),
+        (psycopg.errors.UniqueViolation(), True),
+        (psycopg.errors.UndefinedColumn(), False),
         (TimeoutError(), False),
         (ExceptionGroup("", [AssertionError(), NameError()]), False),
     ],
