@@ -14,7 +14,7 @@ from functools import partial
 from coordinator.api import CoordinationError, NoNode, SessionLost
 from replica.api.errors import ChecksumDoesntMatch, ClickHouseError, CorruptedData, LogicalError, NoSuchDataPart
 from replica.keeper.session import ServerSession
-from replica.operations.fetch_again import fetch_again
+from replica.operations.fetch_again import fetch_again, unregister_replaced
 from replica.operations.lost_part import replace_by_empty_part
 from replica.protocol.log_entry import MERGE_TYPES
 from replica.protocol.part_name import PartName
@@ -61,6 +61,7 @@ async def check_part(state: TableState, session: ServerSession, puller: Puller, 
     """
     covering = state.store.active_containing(name)
     if covering is not None and covering.name != name:
+        await unregister_replaced(state, session, name)
         return None
     registered = await _registered(session, state.znodes.part(str(name)))
     part = state.store.get(name)

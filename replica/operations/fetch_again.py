@@ -5,6 +5,7 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `removePartAndEnqueueFetch`.
 
 from __future__ import annotations
 
+import contextlib
 import logging
 
 from coordinator.api import BadVersion, Check, Create, Delete, MultiFailed, NoNode, Operation, Set
@@ -32,6 +33,7 @@ async def fetch_again(state: TableState, session: ServerSession, name: PartName,
         log_version = None if puller is None else await puller.pull()
         needless = await _wait_for_running(state, name)
         if _is_settled(state, name):
+            await unregister_replaced(state, session, name)
             return
         await _put_away(state, name)
         registered = await _registered_inside(state, session, name)
@@ -60,6 +62,17 @@ async def fetch_again(state: TableState, session: ServerSession, name: PartName,
         _take_into_queue(state, needless, str(results[0]), entry)
         log.warning("%s: part %s is broken or missing here, fetching it again", state.full_name, name)
         return
+
+
+async def unregister_replaced(state: TableState, session: ServerSession, name: PartName) -> None:
+    """Remove the znodes of parts within `name` that were detached as broken before a covering part arrived.
+
+    Cleanup would never remove them, because it only visits parts on disk. Raises CoordinationError.
+    """
+    for part in await _registered_inside(state, session, name):
+        if state.store.get(part) is None and state.store.active_containing(part) is not None:
+            with contextlib.suppress(NoNode):
+                await session.delete(state.znodes.part(str(part)))
 
 
 async def _wait_for_running(state: TableState, name: PartName) -> list[QueuedEntry]:
