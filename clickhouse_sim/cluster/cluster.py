@@ -17,8 +17,15 @@ from clickhouse_sim.cluster.coordination import (
 )
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
 from clickhouse_sim.cluster.folder import ClusterFolder, Link, Ready, link_between
-from clickhouse_sim.cluster.process_runtime import NO_NETWORK, Launcher, ProcessRuntime, member_command
+from clickhouse_sim.cluster.process_runtime import (
+    NO_NETWORK,
+    Launcher,
+    ProcessRuntime,
+    member_command,
+    stop_processes,
+)
 from clickhouse_sim.cluster.runtime import Condition, MemberState, Runtime
+from clickhouse_sim.cluster.secret_check import record_secret, require_recorded_secret
 from clickhouse_sim.cluster.settings import COORDINATOR, ZOOKEEPER, Backend, Settings
 from clickhouse_sim.terminal.interrupts import signals_held
 from coordinator.api import CoordinationError
@@ -71,6 +78,7 @@ class Cluster:
                 raise ClusterError(self._running_already(settings, running))
             if not settings.coordinator_names:
                 _require_answer(settings.zookeeper)
+            record_secret(self.folder)
             members.prepare()
             self.folder.write_settings(settings)
             self.folder.write_cuts([])
@@ -105,6 +113,8 @@ class Cluster:
                 raise ClusterError(f"{member} is already running")
             if member in settings.replica_names:
                 _require_coordination(settings, members, member)
+                if settings.backend is Backend.PROCESS:  # a container keeps the environment that it was created with
+                    require_recorded_secret(self.folder)
             return members.start([member])[0]
 
     def kill(self, member: str) -> int:
@@ -164,7 +174,13 @@ class Cluster:
         With `data`, remove the volumes of containers as well, and forget the cluster. Raises ClusterError, with
         nothing stopped, where there are none.
         """
-        settings = self.folder.settings()
+        try:
+            settings = self.folder.settings()
+        except ClusterError as problem:
+            # The pid files are enough to stop processes, so a damaged cluster.json does not strand them.
+            if stopped := stop_processes(self.folder, self.folder.members_with_pid_files()):
+                raise ClusterError(f"Stopped {', '.join(stopped)}, but {problem}") from None
+            raise
         with self.folder.locked():
             members = self._runtime(settings)
             if data and settings.backend is Backend.PROCESS:

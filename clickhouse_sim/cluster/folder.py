@@ -5,6 +5,7 @@ lock                    held by the command that changes the cluster
 pids/<member>.json      the process that runs the member (or ran it); `network` is the one between them, if any
 logs/<member>.log       what it said
 <member>/               its own data, with ready.json once it serves
+secret.hash             a salted hash of CHSIM_SECRET, if it was set
 cuts.json               the links over which nothing passes
 
 Pids, logs and data are those of processes; of containers their engine keeps them.
@@ -129,6 +130,9 @@ class ClusterFolder:
             return None
         return process if process.is_alive else None
 
+    def members_with_pid_files(self) -> list[str]:
+        return sorted(path.stem for path in self.root.glob("pids/*.json"))
+
     def write_process(self, member: str, process: ProcessId) -> None:
         _write_json(self._pid_file(member), asdict(process))
 
@@ -147,9 +151,10 @@ class ClusterFolder:
             return None
         return ready if ready.pid == process.pid else None
 
-    def last_log_lines(self, member: str, count: int = 5) -> str:
+    def last_log_lines(self, member: str, count: int = 5, offset: int = 0) -> str:
         try:
             with self.log(member).open(errors="replace") as lines:
+                lines.seek(offset)
                 return "".join(deque(lines, maxlen=count)).rstrip("\n")
         except OSError:
             return ""

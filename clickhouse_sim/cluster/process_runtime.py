@@ -7,7 +7,7 @@ import sys
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import clickhouse_sim
@@ -48,6 +48,7 @@ class ProcessRuntime:
     folder: ClusterFolder
     settings: Settings
     command: Launcher = member_command
+    _log_offsets: dict[str, int] = field(default_factory=dict, init=False, compare=False)
 
     def require_nothing_left(self) -> None:
         """What is left of processes lies in the folder, where it is found as their state."""
@@ -72,17 +73,7 @@ class ProcessRuntime:
             raise
 
     def stop(self, members: Sequence[str]) -> list[str]:
-        """SIGTERM to all of them (a paused one must go on to hear it), a bounded wait, then SIGKILL."""
-        running = {member: process for member in members if (process := self.folder.process(member))}
-        for process in running.values():
-            process.send(signal.SIGTERM)
-            process.send(signal.SIGCONT)
-        deadline = time.monotonic() + runtime.STOP_SECONDS
-        for process in running.values():
-            if not process.wait_gone(max(0.0, deadline - time.monotonic())):
-                process.send(signal.SIGKILL)
-                process.wait_gone(runtime.STOP_SECONDS)
-        return list(running)
+        return stop_processes(self.folder, members)
 
     def clear(self, *, data: bool) -> None:
         """Members leave nothing but data and logs, which lie in the folder. Raises ClusterError where those are to
@@ -183,9 +174,11 @@ class ProcessRuntime:
         """Start the process, which will say itself when it serves."""
         self.folder.data(name).mkdir(parents=True, exist_ok=True)
         (self.folder.data(name) / "ready.json").unlink(missing_ok=True)
+        log = self.folder.log(name)
+        self._log_offsets[name] = log.stat().st_size if log.exists() else 0
         package_root = str(Path(clickhouse_sim.__file__).parents[1])
         environment = {"PYTHONPATH": package_root, "PYTHONUNBUFFERED": "1"}
-        spawn(command, self.folder.log(name), environment, lambda process: self.folder.write_process(name, process))
+        spawn(command, log, environment, lambda process: self.folder.write_process(name, process))
 
     def _wait_ready(self, member: str, deadline: float) -> Ready:
         while True:
@@ -211,7 +204,8 @@ class ProcessRuntime:
             self.folder.write_ready(member, process, address)
 
     def _with_log(self, member: str, problem: str) -> str:
-        return f"{problem}; the last lines of {self.folder.log(member)}:\n{self.folder.last_log_lines(member)}"
+        lines = self.folder.last_log_lines(member, offset=self._log_offsets[member])  # not those of earlier runs
+        return f"{problem}; the last lines of {self.folder.log(member)}:\n{lines}"
 
     def _running(self, member: str) -> ProcessId:
         """Its process. Raises ClusterError when it has gone meanwhile."""
@@ -219,6 +213,20 @@ class ProcessRuntime:
         if process is None:
             raise ClusterError(f"{member} is not running")
         return process
+
+
+def stop_processes(folder: ClusterFolder, members: Sequence[str]) -> list[str]:
+    """Send SIGTERM, then SIGKILL after a bounded wait. Return the members that were running."""
+    running = {member: process for member in members if (process := folder.process(member))}
+    for process in running.values():
+        process.send(signal.SIGTERM)
+        process.send(signal.SIGCONT)
+    deadline = time.monotonic() + runtime.STOP_SECONDS
+    for process in running.values():
+        if not process.wait_gone(max(0.0, deadline - time.monotonic())):
+            process.send(signal.SIGKILL)
+            process.wait_gone(runtime.STOP_SECONDS)
+    return list(running)
 
 
 def _ports(address: str) -> list[int]:

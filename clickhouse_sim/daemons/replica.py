@@ -15,6 +15,7 @@ from clickhouse_sim.daemons.ports import free_port
 from clickhouse_sim.daemons.process_log import log_to_stderr
 from clickhouse_sim.sql.view_select import DuckDbEngine
 from coordinator.clients.kazoo_client import KazooCoordinator
+from replica.api.errors import CorruptedData, UnknownFormatVersion
 from replica.metadata.settings import ServerSettings
 from replica.runtime.clock import WallClock
 from replica.runtime.environment import Environment, PartSource
@@ -58,7 +59,10 @@ def serve(options: ReplicaOptions) -> None:
     options.folder.mkdir(parents=True, exist_ok=True)
     with hold(options.folder / "lock", f"another process is using {options.folder}"):
         (options.folder / "ready.json").unlink(missing_ok=True)  # of a life that ended by force
-        asyncio.run(_serve(options))
+        try:
+            asyncio.run(_serve(options))
+        except (CorruptedData, UnknownFormatVersion) as problem:
+            raise type(problem)(f"In {options.folder / 'data'}: {problem.message}") from None
 
 
 async def _serve(options: ReplicaOptions) -> None:

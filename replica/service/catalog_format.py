@@ -50,6 +50,7 @@ def decode_definition(data: bytes, path: str) -> Definition:
     except (ValueError, KeyError, TypeError) as problem:
         reason = problem if isinstance(problem, ValueError) else "it has unknown or missing keys"
         raise CorruptedData(
-            f"{path} is not the definition of a table ({reason}). Nothing was changed. Restore the file from a "
-            "backup, or copy the file of the same name from another replica"
+            f"{path} is corrupted ({reason}). Nothing was changed. Restore the file from a "
+            "backup, or copy the file of the same name from another replica. If its replica_name is not a macro, "
+            "set it to this replica's name and remove the checksum key"
         ) from None

@@ -245,6 +245,10 @@ class TableLifecycle:
             try:
                 await table.register()
                 return
+            except RequestTooLarge as problem:
+                raise KeeperException(
+                    f"The table definition is too large: {problem}. Use fewer columns, or raise the limit"
+                ) from None
             except CoordinationError as problem:
-                if isinstance(problem, RequestTooLarge) or not await retries.wait():
+                if not await retries.wait():
                     raise KeeperException(f"The table could not be registered: {problem}") from problem

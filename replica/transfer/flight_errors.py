@@ -53,7 +53,8 @@ def _fitting_json(error: ClickHouseError) -> str:
 def _received(problem: Exception, address: str) -> ClickHouseError:
     if isinstance(problem, flight.FlightUnauthenticatedError):
         return AuthenticationFailed(
-            f"The server at {address} requires a secret. Set CHSIM_SECRET to the value that it was started with"
+            f"The server at {address} refused a missing or wrong secret. "
+            "Set CHSIM_SECRET to the value that it was started with"
         )
     details = problem.extra_info if isinstance(problem, flight.FlightError) else b""
     if details:

@@ -5,6 +5,7 @@ from threading import Event
 import pyarrow as pa
 import pytest
 
+from clickhouse_sim.cli.actions.status import status_listing
 from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
@@ -45,10 +46,12 @@ def test_clients_and_replicas_with_the_secret_are_served(secured):
 @pytest.mark.parametrize("secret", ["", "wrong"])
 def test_every_call_without_the_secret_is_refused(secured, monkeypatch, secret):
     monkeypatch.setenv("CHSIM_SECRET", secret)
+    monkeypatch.setattr("clickhouse_sim.cli.actions.status.ANSWER_SECONDS", 60)
     r1, part = secured.member("r1"), PartRequest(f"{ROOT}/replicas/r1", "1_0_0_0")
     with EndpointClient(r1.endpoint) as client:
         for call in (
             lambda: client.execute(ListTables()),
+            lambda: status_listing(secured.folder.root),
             lambda: client.scan("default", "t"),
             lambda: insert(client, rows(2)),
             lambda: PartClients("", secret or None).fetch(r1.interserver, part, 60, Event()),

@@ -58,8 +58,11 @@ def test_a_newer_format_is_refused_and_left_untouched(chsim, tmp_path, name):
     path = tmp_path / "cluster" / name
     path.write_text(json.dumps({**json.loads(path.read_text()), "format_version": 99}))
     before = stored()
+    (tmp_path / "cluster/logs/r1.log").write_text("an earlier run\n")
     done = chsim.run("up")
     assert done.returncode == 1
     assert f"{path.name} has format version 99" in done.stderr
+    assert "an earlier run" not in done.stderr
+    assert str(tmp_path) in done.stderr.splitlines()[-1]
     assert "Traceback" not in done.stderr
     assert stored() == before

@@ -19,7 +19,7 @@ from clickhouse_sim.cluster.settings import COORDINATOR
 from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.pending_quorums import PendingQuorum, pending_quorums
 from coordinator.api import CoordinationError, Session
-from replica.api.errors import ClickHouseError
+from replica.api.errors import AuthenticationFailed, ClickHouseError
 from replica.protocol.quoting import string_literal
 
 ANSWER_SECONDS = 2.0
@@ -116,6 +116,8 @@ def _tables_of(member: MemberState) -> list[dict[str, Any]] | None:
         return None
     try:
         return system_rows(member.endpoint, "replicas", ANSWER_SECONDS)
+    except AuthenticationFailed:
+        raise  # the replica is healthy, and the caller must fix the secret
     except ClickHouseError:
         return None
 
@@ -183,7 +185,7 @@ def _is_readonly(table: dict[str, Any]) -> bool:
 
 
 def _why_readonly(table: dict[str, Any]) -> str:
-    return f"{table['table']}: {table['zookeeper_exception'] or 'no reason is told'}"
+    return f"{table['table']}: {table['zookeeper_exception'] or 'no reason reported'}"
 
 
 def _is_stuck(table: dict[str, Any]) -> bool:

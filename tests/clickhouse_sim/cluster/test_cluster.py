@@ -264,3 +264,24 @@ def test_a_network_that_ended_is_missed(cluster: Cluster) -> None:
     cluster.down()
     cluster.up()
     assert cluster.partition("r1") == [(COORDINATOR, "r1")]
+
+
+@pytest.mark.parametrize(("at_up", "at_start"), [("right", ""), ("right", "wrong"), ("", "new")])
+def test_a_replica_starts_only_with_the_secret_of_its_cluster(cluster, monkeypatch, at_up, at_start):
+    monkeypatch.setenv("CHSIM_SECRET", at_up)
+    cluster.up(1)
+    cluster.kill("r1")
+    monkeypatch.setenv("CHSIM_SECRET", at_start)
+    with pytest.raises(ClusterError, match="CHSIM_SECRET differs"):
+        cluster.start("r1")
+    monkeypatch.setenv("CHSIM_SECRET", at_up)
+    assert cluster.start("r1").endpoint
+
+
+def test_down_stops_the_processes_although_the_settings_are_damaged(cluster):
+    settings = cluster.up(1)
+    (cluster.folder.root / "cluster.json").write_text("{")
+    with pytest.raises(ClusterError, match=r"Stopped coordinator, r1, but .* cannot be read"):
+        cluster.down()
+    cluster.folder.write_settings(settings)
+    assert cluster.down() == []
