@@ -160,7 +160,7 @@ class KazooSession:
                 await asyncio.wait([self._connected, self._dead], return_when=asyncio.FIRST_COMPLETED)
                 identity = self._client.client_id
                 if self._dead.done() or identity is None:
-                    raise api.CoordinatorUnreachable(f"{self._address}: nobody answers, or the handshake was refused")
+                    raise api.CoordinatorUnreachable(f"{self._address}: no response, or the handshake was refused")
                 self._session_id = identity[0]
                 self._knows_check_not_exists = await self._ask_for_check_not_exists()
                 await self._require_chroot()
