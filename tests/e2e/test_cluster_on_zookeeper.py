@@ -137,7 +137,7 @@ def chsim(folder: Path, *arguments: str) -> Result:
 def test_up_without_an_answer_is_unreachable(tmp_path: Path) -> None:
     result = chsim(tmp_path / "cluster", "up", "--zookeeper", f"127.0.0.1:{zookeeper.free_ports(1)[0]}/root")
     assert result.exit_code == 69
-    assert "nobody answers" in result.stderr
+    assert "no response" in result.stderr
 
 
 @pytest.mark.parametrize(
