@@ -49,7 +49,15 @@ async def _parts_to_attach(table: StoredTable, command: AttachPartition) -> list
     meant = meant_partition(table, command.partition, command.partition_id)
     found = [each.part for each in await table.store.detached.names() if each.part is not None and not each.reason]
     parts = [part for part in found if meant is None or part.partition_id == meant]
-    widest = PartSet(parts)
+    widest = PartSet()
+    for part in parts:
+        # Block numbers are reused after FORGET PARTITION, and after a restart of a non-replicated table.
+        if (other := widest.intersecting(part)) is not None:
+            raise BadDataPartName(
+                f"Detached parts {other} and {part} have overlapping block numbers. Nothing was attached. "
+                f"Attach them one at a time: ALTER TABLE {table.full_name} ATTACH PART '{other}'"
+            )
+        widest.add(part)
     for part in parts:
         if part not in widest:
             await table.store.detached.set_aside(str(part), "inactive")

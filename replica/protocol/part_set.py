@@ -72,17 +72,22 @@ class PartSet:
         """
         if self.containing(part) is not None:
             return False
+        if (member := self.intersecting(part)) is not None:
+            side = "previous" if member < part else "next"
+            raise LogicalError(
+                f"Part {part} intersects {side} part {member}. "
+                "It is a bug or a result of manual intervention in the ZooKeeper data."
+            )
         members = self._partitions.setdefault(part.partition_id, [])
         start, end = _overlapping(members, part)
-        for member in members[start:end]:
-            if not part.contains(member):
-                side = "previous" if member < part else "next"
-                raise LogicalError(
-                    f"Part {part} intersects {side} part {member}. "
-                    "It is a bug or a result of manual intervention in the ZooKeeper data."
-                )
         members[start:end] = [part]
         return True
+
+    def intersecting(self, part: PartName) -> PartName | None:
+        """Return a member that overlaps the part although neither contains the other."""
+        members = self._partitions.get(part.partition_id, [])
+        start, end = _overlapping(members, part)
+        return next((each for each in members[start:end] if not (part.contains(each) or each.contains(part))), None)
 
     def containing(self, part: PartName) -> PartName | None:
         """The member that contains the part, which may be the part itself."""
