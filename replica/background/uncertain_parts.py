@@ -10,6 +10,7 @@ import logging
 
 from coordinator.api import SessionLost
 from replica.keeper.session import ServerSession
+from replica.runtime.cancellation import to_the_end
 from replica.state.replicated import TableState
 from replica.storage.part_store import StoredPart
 
@@ -41,6 +42,7 @@ async def _put_away(state: TableState, part: StoredPart, only_copy: bool) -> Non
         if only_copy:
             await state.store.detach(part, "ignored")
         else:
-            await state.store.delete(part)
+            # Nothing retries this: if the session ended halfway, the part would stay pre-active and block its fetch.
+            await to_the_end(state.store.delete(part))
     except OSError as problem:
         log.error("%s: cannot discard part %s: %s", state.full_name, part.name, problem)
