@@ -175,6 +175,10 @@ class TimeoutExceeded(ClickHouseError):
     code, name = 159, "TIMEOUT_EXCEEDED"
 
 
+class Readonly(ClickHouseError):
+    code, name = 164, "READONLY"
+
+
 class CyclicAliases(ClickHouseError):
     code, name = 174, "CYCLIC_ALIASES"
 
@@ -347,12 +351,24 @@ class ReplicaStatusChanged(ClickHouseError):
     code, name = 416, "REPLICA_STATUS_CHANGED"
 
 
+class UnknownQueryParameter(ClickHouseError):
+    code, name = 456, "UNKNOWN_QUERY_PARAMETER"
+
+
+class BadQueryParameter(ClickHouseError):
+    code, name = 457, "BAD_QUERY_PARAMETER"
+
+
 class InvalidSettingValue(ClickHouseError):
     code, name = 471, "INVALID_SETTING_VALUE"
 
 
 class ReadonlySetting(ClickHouseError):
     code, name = 472, "READONLY_SETTING"
+
+
+class AccessDenied(ClickHouseError):
+    code, name = 497, "ACCESS_DENIED"
 
 
 class AuthenticationFailed(ClickHouseError):
@@ -387,13 +403,22 @@ class KeeperException(ClickHouseError):
     code, name = 999, "KEEPER_EXCEPTION"
 
 
-_BY_NAME: dict[str, type[ClickHouseError]] = {kind.name: kind for kind in ClickHouseError.__subclasses__()}
+_BY_NAME: dict[str, type[ClickHouseError]] = {
+    kind.name: kind for kind in (ClickHouseError, *ClickHouseError.__subclasses__())
+}
+
+
+def error_class(code: int, name: str) -> type[ClickHouseError]:
+    """Return the class of an error code. One that only the SQL engine raises gets its class on first use."""
+    if name not in _BY_NAME:
+        _BY_NAME[name] = type(name.title().replace("_", ""), (ClickHouseError,), {"code": code, "name": name})
+    return _BY_NAME[name]
 
 
 def error_from_json(text: str) -> ClickHouseError:
     """The error that `to_json` wrote; text of any other form becomes the message of a plain ClickHouseError."""
     try:
         record = json.loads(text)
-        return _BY_NAME.get(record["name"], ClickHouseError)(record["message"])
+        return error_class(int(record["code"]), str(record["name"]))(record["message"])
     except (ValueError, KeyError, TypeError):
         return ClickHouseError(text)

@@ -63,6 +63,12 @@ ADAPTERS = {
     "replica/runtime/randomness.py": {"random"},
     "replica/runtime/clock.py": {"time"},
     "replica/service/identity.py": {"uuid"},  # to write one down; its bits are drawn through the port
+    "replica/sql_engine/channel.py": {"socket"},
+    "replica/sql_engine/child.py": {"os", "socket", "threading"},
+    "replica/sql_engine/connection.py": {"threading"},
+    "replica/sql_engine/engine.py": {"os", "threading"},
+    "replica/sql_engine/landlock.py": {"os"},
+    "replica/sql_engine/process.py": {"os", "socket", "subprocess", "threading"},
     "replica/storage/disk.py": {"concurrent", "os", "threading"},
     "replica/transfer/flight_client.py": {"threading"},
     "replica/transfer/flight_host.py": {"concurrent", "os", "socket", "threading"},

@@ -9,12 +9,12 @@ from tests.support.paths import ROOT
 PACKAGES = {
     "coordinator": "_aliases _moved __init__ primitives api core wire service clients",
     "replica": """
-        _moved __init__ api protocol hashing schema expression dedup metadata runtime storage transfer telemetry
-        keeper scheduling state quorum operations replication insert merges membership async_insert
+        _moved __init__ api protocol hashing schema sql_engine expression dedup metadata runtime storage transfer
+        telemetry keeper scheduling state quorum operations replication insert merges membership async_insert
         partition_commands background system_tables engines service
     """,
     "clickhouse_sim": """
-        _moved __init__ terminal access client formats sql ingest cluster inspector daemons
+        _moved __init__ terminal access client formats sql ingest cluster inspector endpoints daemons
         simulation.__init__ simulation.world simulation.model simulation.harness simulation.faults
         simulation.properties simulation.workloads simulation.ingest simulation.scenarios simulation.runners
         simulation.reports

@@ -9,11 +9,18 @@ from enum import StrEnum
 
 @dataclass(frozen=True, slots=True)
 class ColumnDefinition:
-    """A column as DDL gives it: type and DEFAULT expression as ClickHouse text."""
+    """A column as DDL gives it: type, default expression, codec (`CODEC(…)`) and TTL as ClickHouse text.
+
+    `default_kind` is DEFAULT, MATERIALIZED, ALIAS or EPHEMERAL; it has no meaning without a `default`.
+    """
 
     name: str
     type: str
     default: str | None = None
+    default_kind: str = "DEFAULT"
+    comment: str = ""
+    codec: str = ""
+    ttl: str = ""
 
 
 class Engine(StrEnum):

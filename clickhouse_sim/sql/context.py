@@ -1,0 +1,31 @@
+"""What the meaning of a statement depends on besides its text."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from replica.sql_engine.syntax import Node
+
+
+@dataclass(frozen=True, slots=True)
+class Context:
+    """The current database, the changed settings, and the escaped values of query parameters."""
+
+    database: str = "default"
+    settings: Mapping[str, str] = field(default_factory=dict)
+    parameters: Mapping[str, str] = field(default_factory=dict)
+
+    def table_of(self, node: Node, prefix: str = "") -> tuple[str, str]:
+        """Return the database and table that a statement names under the keys `database` and `table`."""
+        return name_at(node, f"{prefix}database") or self.database, name_at(node, f"{prefix}table")
+
+    def is_on(self, setting: str, *, default: bool = False) -> bool:
+        return self.settings.get(setting, str(default)).lower() not in ("0", "false")
+
+
+def name_at(node: Node, key: str) -> str:
+    """Return a name, which the tree holds as text or as an identifier; empty if it is absent."""
+    value = node.get(f"{key}_ast") or node.get(key, "")
+    name: str = value if isinstance(value, str) else value["name"]
+    return name

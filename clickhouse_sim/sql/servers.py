@@ -1,0 +1,61 @@
+"""What the dispatcher needs from replicas. The CLI reaches them over Flight; an endpoint calls its own directly."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+import pyarrow as pa
+
+from replica.api.commands import BlockOutcome, Command, InsertOptions
+
+
+class BlockSink(Protocol):
+    """An INSERT in progress. Its blocks are numbered from 0."""
+
+    def send(self, block: pa.Table) -> BlockOutcome: ...
+
+
+class Replica(Protocol):
+    """Blocking calls to one server, as `EndpointClient` documents them."""
+
+    def execute(self, command: Command) -> list[dict[str, Any]]: ...
+
+    def scan(
+        self,
+        database: str,
+        table: str,
+        columns: list[str] | None = None,
+        paths: Sequence[str] = (),
+        *,
+        sequential_consistency: bool = False,
+    ) -> pa.Table: ...
+
+    def insert(
+        self, database: str, table: str, schema: pa.Schema, options: InsertOptions | None = None
+    ) -> AbstractContextManager[BlockSink]: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """A server of the cluster. `address` is the `host:port` of its Flight endpoint, empty if it is not running."""
+
+    name: str
+    address: str = ""
+    shard: str = "01"
+
+
+class Servers(Protocol):
+    """The cluster as one client sees it."""
+
+    def local(self) -> Member:
+        """Return the server that the client is connected to."""
+        ...
+
+    def members(self) -> Sequence[Member]:
+        """Return all servers in order, including the local one and those that are not running."""
+        ...
+
+    def connect(self, member: Member) -> AbstractContextManager[Replica]: ...

@@ -1,0 +1,1 @@
+"""ClickHouse's embedded engine (chdb) in a confined child process: it parses, evaluates and converts formats."""

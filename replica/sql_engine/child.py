@@ -1,0 +1,116 @@
+"""The engine's process: confine it, then serve each channel from a thread of its own."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import socket
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import closing, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from replica.sql_engine.channel import Channel
+from replica.sql_engine.configuration import write_configuration
+from replica.sql_engine.landlock import restrict
+from replica.sql_engine.port import Limits
+
+_READABLE = (
+    *("/usr/share/zoneinfo", "/proc/self", "/proc/meminfo", "/proc/cpuinfo"),
+    *("/sys/devices/system/cpu", "/sys/fs/cgroup", "/dev/urandom", "/dev/null"),
+)
+_STACK_BYTES = 16 * 2**20
+
+
+def main(control: int, seconds: int, memory_bytes: int) -> None:
+    """Accept channels from the socket `control`. The working directory is the scratch folder."""
+    scratch = Path.cwd()
+    threading.stack_size(_STACK_BYTES)
+    watcher = threading.Thread(target=_exit_with_parent, args=(scratch,), daemon=True)
+    watcher.start()  # before the restriction, which would keep it from removing the folder
+    sys.modules.update(dict.fromkeys(("pyarrow", "pandas", "numpy")))  # type: ignore[arg-type]  # slow and unused
+    from chdb import _chdb
+
+    configuration = write_configuration(scratch, Limits(seconds, memory_bytes))
+    restrict(_READABLE, str(scratch))
+    connect = partial(_chdb.connect, f"file:data?config-file={configuration.name}")
+    first = connect()  # stays open, since the engine stops with its last connection
+    # The built-in `default` resolves table names to files.
+    first.query("USE system; DROP DATABASE default; CREATE DATABASE default ENGINE = Memory")
+    with socket.socket(fileno=control) as parent:
+        while (received := socket.recv_fds(parent, 8, 1))[1]:
+            channel = Channel(socket.socket(fileno=received[1][0]))
+            threading.Thread(target=_serve, args=(channel, connect, received[0].hex()), daemon=True).start()
+    watcher.join()
+
+
+def _exit_with_parent(scratch: Path) -> None:
+    """Standard input closes when the parent ends, even by SIGKILL."""
+    os.read(0, 1)
+    with suppress(OSError):
+        scratch = scratch.rename(scratch.with_suffix(".removed"))  # so that running queries add no files
+    shutil.rmtree(scratch, ignore_errors=True)
+    os._exit(0)
+
+
+def _serve(channel: Channel, connect: Callable[[], Any], tag: str) -> None:
+    with closing(channel), suppress(EOFError, OSError):
+        while True:
+            with closing(connect()) as connection:
+                connection.query(f"SET log_comment = '{tag}'")  # KILL QUERY finds the session by it
+                while (request := channel.receive())[0]["call"] != "reset":
+                    _answer(channel, connection, *request)
+
+
+def _answer(channel: Channel, connection: Any, request: dict[str, Any], sql: bytes) -> None:
+    try:
+        _CALLS[request["call"]](channel, connection, sql, request["format"], request["params"])
+    except RuntimeError as problem:
+        channel.send({"error": str(problem)})
+    except UnicodeDecodeError as problem:  # the engine's message quotes binary data
+        channel.send({"error": problem.object.decode("utf-8", "backslashreplace")})
+
+
+def _query(channel: Channel, connection: Any, sql: bytes, format: str, params: dict[str, str]) -> None:
+    _send_output(channel, _checked(connection.query(sql, format, params=params)))
+
+
+def _stream(channel: Channel, connection: Any, sql: bytes, format: str, params: dict[str, str]) -> None:
+    stream = _checked(connection.send_query(sql, format, params=params))
+    try:
+        while (chunk := _checked(connection.streaming_fetch_result(stream))).rows_read():
+            _send_output(channel, chunk, more=True)
+    except OSError:
+        connection.streaming_cancel_query(stream)
+        raise
+    _send_output(channel, chunk)
+
+
+def _load(channel: Channel, connection: Any, sql: bytes, format: str, _: dict[str, str]) -> None:
+    sink = _checked(connection.send_insert(sql, format))
+    try:
+        channel.send({})
+        while chunk := channel.receive()[1]:
+            connection.insert_append(sink, chunk)
+            channel.send({})
+    except (EOFError, OSError, RuntimeError, UnicodeDecodeError):
+        connection.insert_cancel(sink)
+        raise
+    channel.send({"rows": _checked(connection.insert_done(sink)).rows_written()})
+
+
+def _checked(result: Any) -> Any:
+    if result.has_error():
+        raise RuntimeError(result.error_message())
+    return result
+
+
+def _send_output(channel: Channel, result: Any, *, more: bool = False) -> None:
+    counts = [result.rows_read(), result.storage_rows_read(), result.storage_bytes_read()]
+    channel.send({"counts": counts, "more": more}, result.bytes())
+
+
+_CALLS = {"query": _query, "stream": _stream, "load": _load}

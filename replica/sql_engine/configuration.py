@@ -1,0 +1,60 @@
+"""The engine's configuration files: limits, and a user without access to external sources."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from replica.sql_engine.port import Limits
+
+FILE_SETTINGS = (
+    "allow_python_table_function",
+    "format_schema",
+    "format_schema_source",
+    "format_avro_schema_registry_url",
+    "format_template_resultset",
+    "format_template_row",
+    "input_format_record_errors_file_path",
+    "output_format_schema",
+    "rename_files_after_processing",
+)
+"""Settings that reach a file, a URL or the Python interpreter. They cannot be changed."""
+
+_PRIVILEGES = (
+    "SHOW, SELECT, INSERT, ALTER TABLE, ALTER VIEW, CREATE DATABASE, CREATE TABLE, CREATE VIEW, "
+    "CREATE ARBITRARY TEMPORARY TABLE, DROP DATABASE, DROP TABLE, DROP VIEW, TRUNCATE, OPTIMIZE, KILL QUERY, "
+    "SYSTEM MERGES, SYSTEM TTL MERGES"
+)
+_MERGING = ("", "Replacing", "Summing", "Aggregating", "Collapsing", "VersionedCollapsing", "Coalescing")
+_ENGINES = ("Memory", "Null", "Atomic", *(f"{mode}MergeTree" for mode in _MERGING))
+
+
+def write_configuration(folder: Path, limits: Limits) -> Path:
+    """Write the files and return the main one."""
+    profile = {
+        "allow_python_table_function": 0,
+        "max_execution_time": limits.seconds,
+        "max_memory_usage": limits.memory_bytes,
+        "fsync_metadata": 0,
+        "implicit_select": 0,
+        "allow_introspection_functions": 0,
+        "constraints": {name: {"readonly": ""} for name in FILE_SETTINGS},
+    }
+    grants = [f"GRANT {_PRIVILEGES} ON *.*", *(f"GRANT TABLE ENGINE ON {engine}" for engine in _ENGINES)]
+    user = {"password": "", "profile": "default", "networks": {"ip": "::/0"}, "grants": {"query": grants}}
+    users, main = folder / "users.xml", folder / "config.xml"
+    users.write_text(_xml("clickhouse", {"profiles": {"default": profile}, "users": {"default": user}}))
+    server = {
+        "users_config": users.name,
+        "timezone": "UTC",
+        "max_server_memory_usage": 2 * limits.memory_bytes,
+        "access_control_improvements": {"table_engines_require_grant": 1},
+    }
+    main.write_text(_xml("clickhouse", server))
+    return main
+
+
+def _xml(tag: str, content: object) -> str:
+    if isinstance(content, list):
+        return "".join(_xml(tag, each) for each in content)
+    inner = "".join(_xml(*item) for item in content.items()) if isinstance(content, dict) else content
+    return f"<{tag}>{inner}</{tag}>"

@@ -1,0 +1,56 @@
+"""Refuse SQL that would reach files, programs or the network.
+
+This check gives clear errors. The engine's grants and Landlock enforce the same rule underneath it.
+"""
+
+from __future__ import annotations
+
+import re
+
+from replica.api.errors import AccessDenied
+from replica.sql_engine.configuration import FILE_SETTINGS
+from replica.sql_engine.syntax import Node, children, settings_of, walk
+
+CLUSTER_FUNCTIONS = ("cluster", "clusterallreplicas")
+_TABLE_FUNCTIONS = frozenset(
+    (
+        *("numbers", "numbers_mt", "zeros", "zeros_mt", "generate_series", "generateseries", "generaterandom"),
+        *("primes", "values", "sqlstandardvalues", "format", "null", "view", "viewexplain", *CLUSTER_FUNCTIONS),
+    )
+)
+_FUNCTIONS = re.compile(r"(?i:file|catboostEvaluate|showCertificate|getClientHTTPHeader)|ai[A-Z]\w*")
+_HIGHER_ORDER = re.compile(
+    r"(array|map)(Map|Apply|Filter|Count|Exists|All|Sum|Avg|Min|Max|Product|First|Last|Fill|Split|Fold|Compact"
+    r"|CumSum|Difference|TopK|BottomK|(Partial)?(Reverse)?(Sort|Fill|Split))\w*",
+    re.IGNORECASE,
+)
+_ADVICE = "SQL cannot use files or the network. Send data with INSERT … FORMAT or `chsim insert`"
+
+
+def check_access(tree: Node) -> None:
+    """Raise AccessDenied if a statement or expression names an external resource."""
+    for node in walk(tree):
+        if found := _external(node):
+            raise AccessDenied(f"{found} is not allowed: {_ADVICE}")
+
+
+def _external(node: Node) -> str:
+    if "out_file" in node or "infile" in node:
+        return "INTO OUTFILE" if "out_file" in node else "FROM INFILE"
+    for key in ("table_function", "as_table_function"):
+        if key in node and node[key]["name"].lower() not in _TABLE_FUNCTIONS:
+            return f"Table function {node[key]['name']}"
+    for name in _called(node):
+        if _FUNCTIONS.fullmatch(name):
+            return f"Function {name}"
+    settings = settings_of(node) if node["type"] == "SetQuery" else {}
+    return next((f"Setting {name}" for name in settings if name in FILE_SETTINGS), "")
+
+
+def _called(node: Node) -> list[str]:
+    """Return the functions that a node calls, including one passed by name in place of a lambda."""
+    if node["type"] != "Function":
+        return [node.get("func_name", "")]
+    arguments = children(node, "arguments")
+    passes_name = len(arguments) > 1 and _HIGHER_ORDER.fullmatch(node["name"])
+    return [node["name"], arguments[0].get("name", "")] if passes_name else [node["name"]]

@@ -1,0 +1,50 @@
+"""Restrict a thread and its future threads with Landlock (`linux/landlock.h`)."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import struct
+import sys
+from collections.abc import Iterable
+
+_CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
+_PR_SET_NO_NEW_PRIVS = 38
+_EXECUTE, _READ_FILE, _READ_DIR = 1, 4, 8
+_FILE_RIGHTS_BY_VERSION = {1: 13, 2: 14, 3: 15, 4: 15}  # 16 from version 5 on
+_TCP = _SIGNALS_AND_ABSTRACT_SOCKETS = 0b11
+
+
+def landlock_version() -> int:
+    """Return the kernel's ABI version, or 0 if it has no Landlock. TCP is restricted from version 4 on."""
+    if sys.platform != "linux":
+        return 0
+    try:
+        return _call(_CREATE_RULESET, 0, 0, 1)
+    except OSError:
+        return 0
+
+
+def restrict(readable: Iterable[str], writable: str) -> None:
+    """Deny all other files, execution and TCP, as far as the kernel can. Raises OSError."""
+    version = landlock_version()
+    if not version:
+        return
+    rights = (1 << _FILE_RIGHTS_BY_VERSION.get(version, 16)) - 1
+    handled = struct.pack("=QQQ", rights, _TCP * (version >= 4), _SIGNALS_AND_ABSTRACT_SOCKETS * (version >= 6))
+    ruleset = _call(_CREATE_RULESET, handled, len(handled), 0)
+    rules = {path: _READ_FILE | _READ_DIR * os.path.isdir(path) for path in readable if os.path.exists(path)}
+    for path, allowed in {**rules, writable: rights & ~_EXECUTE}.items():
+        # The descriptors stay open: a rule for /proc/self would be lost with its inode.
+        _call(_ADD_RULE, ruleset, 1, struct.pack("=Qi", allowed, os.open(path, os.O_PATH)), 0)
+    ctypes.CDLL(None).prctl(*map(ctypes.c_long, (_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)))
+    _call(_RESTRICT_SELF, ruleset, 0)
+    os.close(ruleset)
+
+
+def _call(*arguments: int | bytes) -> int:
+    typed = [ctypes.c_long(each) if isinstance(each, int) else each for each in arguments]
+    result: int = ctypes.CDLL(None, use_errno=True).syscall(*typed)
+    if result < 0:
+        raise OSError(ctypes.get_errno(), f"Landlock: {os.strerror(ctypes.get_errno())}")
+    return result

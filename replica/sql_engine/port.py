@@ -1,0 +1,62 @@
+"""What the rest of the project may ask of the SQL engine.
+
+Every call blocks, so a server makes it from a worker. Text is UTF-8, with other bytes as lone surrogates.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Protocol
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    """Bounds on one query. The engine as a whole may use twice `memory_bytes`."""
+
+    seconds: int = 600
+    memory_bytes: int = 4 * 2**30
+
+
+@dataclass(frozen=True, slots=True)
+class Output:
+    """Formatted result data, with the number of result rows and what the engine read to produce them."""
+
+    data: bytes
+    rows: int = 0
+    read_rows: int = 0
+    read_bytes: int = 0
+
+    @property
+    def text(self) -> str:
+        return self.data.decode("utf-8", "surrogateescape")
+
+
+class Connection(Protocol):
+    """A session with its own settings and temporary tables. Methods raise the engine's ClickHouseError.
+
+    `params` are the values of `{name:Type}` placeholders, escaped as in TabSeparated.
+    """
+
+    def query(self, sql: str, format: str = "TabSeparated", params: Mapping[str, str] | None = None) -> Output:
+        """Run a statement and return all of its output."""
+        ...
+
+    def stream(self, sql: str, format: str, params: Mapping[str, str] | None = None) -> Generator[Output]:
+        """Run a SELECT and yield each block as a complete document of the format, with any header repeated.
+
+        After an unfinished stream the connection is unusable.
+        """
+        ...
+
+    def load(self, insert: str, format: str, chunks: Iterable[bytes | memoryview]) -> int:
+        """Run `INSERT INTO table [(columns)]` with the chunks as its data, and return the number of rows."""
+        ...
+
+    def set(self, settings: Mapping[str, str]) -> None:
+        """Change settings for the rest of the session."""
+        ...
+
+    def cancel(self) -> None:
+        """From another thread, make the running call and all later ones raise QueryWasCancelled."""
+        ...

@@ -1,0 +1,98 @@
+"""Start and stop the engine's process, and pool the channels to it."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+from contextlib import suppress
+from pathlib import Path
+
+from replica.sql_engine.channel import Channel
+from replica.sql_engine.port import Limits
+
+_START = (
+    "import json, sys; sys.path[:] = json.loads(sys.argv[1]); "
+    "from replica.sql_engine.child import main; main(*map(int, sys.argv[2:]))"
+)
+_GRACE_SECONDS = 10  # after the time limit, for a query that does not check it
+_IDLE_CHANNELS = 8
+
+
+class EngineProcess:
+    """A running engine. It has an empty environment and its own session, so Ctrl-C does not reach it."""
+
+    def __init__(self, limits: Limits) -> None:
+        self.limits = limits
+        self._lock = threading.Lock()
+        self._idle: list[tuple[Channel, str]] = []
+        self._opened = 0
+        self.scratch = Path(tempfile.mkdtemp(prefix="chsim-engine-"))
+        self._control, theirs = socket.socketpair()
+        paths = [str(Path(__file__).parents[2]), *map(os.path.abspath, sys.path)]
+        numbers = (theirs.fileno(), limits.seconds, limits.memory_bytes)
+        libraries = {name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}
+        with theirs, (self.scratch / "stderr").open("wb") as errors:
+            self._child = subprocess.Popen(
+                [sys.executable, "-I", "-S", "-c", _START, json.dumps(paths), *map(str, numbers)],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.DEVNULL,
+                stderr=errors,
+                cwd=self.scratch,
+                env={"TZ": "UTC", "TMPDIR": str(self.scratch), "HOME": str(self.scratch), **libraries},
+                pass_fds=[theirs.fileno()],
+                start_new_session=True,
+            )
+        self.pid = self._child.pid
+
+    @property
+    def is_running(self) -> bool:
+        return self._child.poll() is None
+
+    def acquire(self) -> tuple[Channel, str]:
+        """Return a channel to a fresh session, and the `log_comment` of its queries."""
+        with self._lock:
+            if self._idle:
+                return self._idle.pop()
+            self._opened += 1
+            tag = self._opened.to_bytes(8)
+            ours, theirs = socket.socketpair()
+            theirs.setblocking(True)
+            ours.settimeout(self.limits.seconds + _GRACE_SECONDS)
+            with theirs, suppress(OSError):  # if the engine has died, the first call reports it
+                socket.send_fds(self._control, [tag], [theirs.fileno()])
+            return Channel(ours), tag.hex()
+
+    def release(self, channel: Channel, tag: str, *, reset: bool) -> None:
+        with self._lock, suppress(OSError):
+            if len(self._idle) < _IDLE_CHANNELS:
+                if reset:
+                    channel.send({"call": "reset"})
+                self._idle.append((channel, tag))
+                return
+        channel.close()
+
+    def stop(self) -> str:
+        """Kill the process and remove its files. Return its last line of error output."""
+        self._child.kill()
+        self._child.wait()
+        with self._lock:
+            self.close_descriptors()
+            lines = []
+            with suppress(OSError):
+                lines = (self.scratch / "stderr").read_text(errors="replace").strip().splitlines()
+            shutil.rmtree(self.scratch, ignore_errors=True)
+        return lines[-1] if lines else f"exit status {self._child.returncode}"
+
+    def close_descriptors(self) -> None:
+        """Close this process's ends. After a fork, that leaves the engine to the parent."""
+        assert self._child.stdin is not None
+        self._child.stdin.close()
+        self._control.close()
+        while self._idle:
+            self._idle.pop()[0].close()

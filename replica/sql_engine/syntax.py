@@ -1,0 +1,114 @@
+"""ClickHouse's own syntax trees, as `parseQueryToJSON` returns them. Their shape belongs to the pinned version."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from functools import lru_cache
+from typing import Any
+
+from replica.api.errors import ClickHouseError, SqlSyntaxError
+from replica.protocol.quoting import abbreviated, escape
+from replica.sql_engine.engine import connect
+
+Node = dict[str, Any]
+
+_CACHED_CHARACTERS = 20_000
+_TOO_DEEP = "the statement is nested too deeply: simplify its expressions"
+
+
+def parse(sql: str) -> Node:
+    """Return a new tree of one statement. Raises SqlSyntaxError, and BadArguments if it has no JSON form."""
+    try:
+        tree: Node = json.loads(_call("parseQueryToJSON", sql))
+    except RecursionError:
+        raise SqlSyntaxError(_TOO_DEEP) from None
+    return tree
+
+
+def to_sql(tree: Node) -> str:
+    """Format a statement, expression, type or clause on one line."""
+    try:
+        return _call("formatQueryFromJSON", json.dumps(tree, ensure_ascii=False))
+    except RecursionError:
+        raise SqlSyntaxError(_TOO_DEEP) from None
+
+
+def formatted(sql: str, *, one_line: bool = True) -> str:
+    """Return the canonical text of any statement. Raises SqlSyntaxError."""
+    return _call("formatQuerySingleLine" if one_line else "formatQuery", sql)
+
+
+def parse_expressions(text: str) -> list[Node]:
+    """Parse comma-separated expressions. Raises SqlSyntaxError."""
+    tree = parse(f"SELECT {text}")
+    first, *others = children(tree, "list_of_selects")
+    if others or set(first) != {"type", "select"} or set(tree) & {"format_ast", "settings_ast", "out_file"}:
+        raise SqlSyntaxError(f"{abbreviated(text)!r} is not an expression")
+    return children(first, "select")
+
+
+def children(node: Node, key: str) -> list[Node]:
+    """Return the elements of the list node under `key`, which may be absent."""
+    elements: list[Node] = node.get(key, {}).get("children", [])
+    return elements
+
+
+def subtrees(node: Node) -> list[Node]:
+    """Return the nodes directly below a node."""
+    values = (each for value in node.values() for each in (value if isinstance(value, list) else [value]))
+    return [value for value in values if isinstance(value, dict) and "field_type" not in value]
+
+
+def walk(tree: Node) -> Iterator[Node]:
+    """Yield every node that has a type, parents first. A yielded node may be changed in place."""
+    waiting = [tree]
+    while waiting:
+        node = waiting.pop()
+        if "type" in node:
+            yield node
+        waiting += reversed(subtrees(node))
+
+
+def name_parts(identifier: Node) -> list[str]:
+    return list(identifier.get("name_parts", [identifier["name"]]))
+
+
+def string_node(text: str) -> Node:
+    return {"type": "Literal", "value": {"field_type": "String", "value": text}}
+
+
+def string_of(node: Node) -> str | None:
+    """Return the value of a string literal, and None for any other node."""
+    is_string = node["type"] == "Literal" and node["value"]["field_type"] == "String"
+    return node["value"]["value"] if is_string else None
+
+
+def settings_of(clause: Node | None) -> dict[str, str]:
+    """Return the assignments of a SET or SETTINGS node as text, with strings unquoted and booleans as 0 or 1."""
+    return {each["name"]: _setting_text(each["value"]) for each in (clause or {}).get("changes", [])}
+
+
+def _setting_text(field: Node) -> str:
+    value = field.get("value")
+    if isinstance(value, str | int | float):
+        return str(int(value) if isinstance(value, bool) else value)
+    return to_sql({"type": "Literal", "value": field})
+
+
+def _call(function: str, text: str) -> str:
+    return (_cached if len(text) <= _CACHED_CHARACTERS else _evaluate)(function, text)
+
+
+def _evaluate(function: str, text: str) -> str:
+    sql = f"SELECT {function}({{text:String}}) AS result"
+    if len(text) > _CACHED_CHARACTERS:
+        sql += " SETTINGS max_query_size = 0"
+    try:
+        with connect() as connection:
+            return connection.query(sql, "RawBLOB", {"text": escape(text)}).text
+    except ClickHouseError as error:
+        raise type(error)(error.message.partition(f": In scope SELECT {function}(")[0]) from None
+
+
+_cached = lru_cache(maxsize=1024)(_evaluate)
