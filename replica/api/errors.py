@@ -27,6 +27,10 @@ class ClickHouseError(Exception):
         return json.dumps({"code": self.code, "name": self.name, "message": self.message})
 
 
+class UnsupportedMethod(ClickHouseError):
+    code, name = 1, "UNSUPPORTED_METHOD"
+
+
 class CannotParseText(ClickHouseError):
     code, name = 6, "CANNOT_PARSE_TEXT"
 
@@ -45,6 +49,10 @@ class NoSuchColumnInTable(ClickHouseError):
 
 class NumberOfColumnsDoesntMatch(ClickHouseError):
     code, name = 20, "NUMBER_OF_COLUMNS_DOESNT_MATCH"
+
+
+class CannotReadAllData(ClickHouseError):
+    code, name = 33, "CANNOT_READ_ALL_DATA"
 
 
 class BadArguments(ClickHouseError):
@@ -195,12 +203,28 @@ class SizesOfArraysDontMatch(ClickHouseError):
     code, name = 190, "SIZES_OF_ARRAYS_DONT_MATCH"
 
 
+class RequiredPassword(ClickHouseError):
+    code, name = 194, "REQUIRED_PASSWORD"
+
+
+class TooManySimultaneousQueries(ClickHouseError):
+    code, name = 202, "TOO_MANY_SIMULTANEOUS_QUERIES"
+
+
+class SocketTimeout(ClickHouseError):
+    code, name = 209, "SOCKET_TIMEOUT"
+
+
 class NetworkError(ClickHouseError):
     code, name = 210, "NETWORK_ERROR"
 
 
 class NotAnAggregate(ClickHouseError):
     code, name = 215, "NOT_AN_AGGREGATE"
+
+
+class QueryWithSameIdIsAlreadyRunning(ClickHouseError):
+    code, name = 216, "QUERY_WITH_SAME_ID_IS_ALREADY_RUNNING"
 
 
 class TableIsDropped(ClickHouseError):
@@ -263,6 +287,10 @@ class ReplicaAlreadyExists(ClickHouseError):
     code, name = 253, "REPLICA_ALREADY_EXISTS"
 
 
+class CannotDecompress(ClickHouseError):
+    code, name = 271, "CANNOT_DECOMPRESS"
+
+
 class TooFewLiveReplicas(ClickHouseError):
     code, name = 285, "TOO_FEW_LIVE_REPLICAS"
 
@@ -319,6 +347,18 @@ class CannotInsertNullInOrdinaryColumn(ClickHouseError):
     code, name = 349, "CANNOT_INSERT_NULL_IN_ORDINARY_COLUMN"
 
 
+class SessionNotFound(ClickHouseError):
+    code, name = 372, "SESSION_NOT_FOUND"
+
+
+class SessionIsLocked(ClickHouseError):
+    code, name = 373, "SESSION_IS_LOCKED"
+
+
+class InvalidSessionTimeout(ClickHouseError):
+    code, name = 374, "INVALID_SESSION_TIMEOUT"
+
+
 class PartIsTemporarilyLocked(ClickHouseError):
     code, name = 384, "PART_IS_TEMPORARILY_LOCKED"
 
@@ -357,6 +397,10 @@ class UnknownQueryParameter(ClickHouseError):
 
 class BadQueryParameter(ClickHouseError):
     code, name = 457, "BAD_QUERY_PARAMETER"
+
+
+class ViolatedConstraint(ClickHouseError):
+    code, name = 469, "VIOLATED_CONSTRAINT"
 
 
 class InvalidSettingValue(ClickHouseError):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 
 import pyarrow as pa
@@ -18,27 +18,40 @@ from replica.api.errors import (
     NotImplementedInModel,
     UnknownFormatVersion,
 )
-from replica.protocol.quoting import abbreviated, backquote, did_you_mean, escape, unescape
+from replica.protocol.quoting import abbreviated, backquote, did_you_mean, escape, string_literal, unescape
 from replica.schema.types import DataType, Kind, nested_columns, parse_type
 
 _VERSION_LINE = "columns format version: 1"
 _COUNT_LINE = re.compile(r"(\d+) columns:")
-_COLUMN_LINE = re.compile(r"`((?:[^`\\]|\\.)*)` ([^\t]+)(?:\t(.*))?", re.DOTALL)
-_DEFAULT_CLAUSE = re.compile(r"DEFAULT\t([^\t]+)")
+_COLUMN_LINE = re.compile(r"`((?:[^`\\]|\\.)*)` ([^\t]+)(.*)", re.DOTALL)
+_CLAUSES = re.compile(
+    r"(?:\t(DEFAULT|MATERIALIZED|ALIAS|EPHEMERAL)\t([^\t]+))?(?:\tCOMMENT ([^\t]+))?"
+    r"(?:\t(CODEC\([^\t]+))?(?:\tTTL ([^\t]+))?"
+)
 
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """One column; `default` is the ClickHouse text of its DEFAULT expression, None when it has none."""
+    """One column. The fields after `type` are those of `ColumnDefinition`."""
 
     name: str
     type: DataType
     default: str | None = None
+    default_kind: str = "DEFAULT"
+    comment: str = ""
+    codec: str = ""
+    ttl: str = ""
 
     def to_text(self) -> str:
-        """Its line in the `columns` znode, without the newline."""
-        line = f"{backquote(self.name)} {escape(self.type.text)}"
-        return line if self.default is None else f"{line}\tDEFAULT\t{escape(self.default)}"
+        """Return its line in the `columns` znode, without the newline."""
+        fields = (
+            self.type.text,
+            *(() if self.default is None else (self.default_kind, self.default)),
+            self.comment and f"COMMENT {string_literal(self.comment)}",
+            self.codec,
+            self.ttl and f"TTL {self.ttl}",
+        )
+        return f"{backquote(self.name)} " + "\t".join(map(escape, filter(None, fields)))
 
     @classmethod
     def parse(cls, line: str) -> Column:
@@ -47,25 +60,23 @@ class Column:
         if match is None:
             raise CannotParseText(f"invalid column definition: {line!r}")
         name, type_text, clauses = match.groups()
-        default = None
-        if clauses is not None:
-            clause = _DEFAULT_CLAUSE.fullmatch(clauses)
-            if clause is None:
-                raise NotImplementedInModel(
-                    f"column {unescape(name)!r} has {unescape(clauses)!r}; only DEFAULT is supported"
-                )
-            default = unescape(clause.group(1))
-        return cls(unescape(name), parse_type(unescape(type_text)), default)
+        known = _CLAUSES.fullmatch(clauses)
+        if known is None:
+            raise NotImplementedInModel(f"column {unescape(name)!r} has unsupported clauses: {unescape(clauses)!r}")
+        kind, default, comment, codec, ttl = map(unescape, known.groups(""))
+        data_type = parse_type(unescape(type_text))
+        return cls(unescape(name), data_type, default or None, kind or "DEFAULT", unescape(comment[1:-1]), codec, ttl)
 
 
 @dataclass(frozen=True)
 class TableSchema:
-    """The columns of a table, in order, each name once.
+    """The columns of a table, in order, each name once, and its CHECK constraints as (name, expression).
 
     Raises EmptyListOfColumnsPassed and DuplicateColumn.
     """
 
     columns: tuple[Column, ...]
+    constraints: tuple[tuple[str, str], ...] = ()
 
     def __post_init__(self) -> None:
         if not self.columns:
@@ -73,12 +84,29 @@ class TableSchema:
         refuse_duplicates(self.names)
 
     @classmethod
-    def from_definitions(cls, definitions: Iterable[ColumnDefinition]) -> TableSchema:
+    def from_definitions(
+        cls, definitions: Iterable[ColumnDefinition], constraints: Iterable[tuple[str, str]] = ()
+    ) -> TableSchema:
         """The schema that DDL asks for, a column of a Nested type as the arrays that it stands for.
 
         Raises what `parse_type` raises, and NotImplementedInModel for a Nested with a DEFAULT.
         """
-        return cls(tuple(column for each in definitions for column in _columns_of(each)))
+        columns = tuple(column for each in definitions for column in _columns_of(each))
+        return cls(columns, tuple((name, check) for name, check in constraints))
+
+    @cached_property
+    def stored(self) -> TableSchema:
+        """The columns that parts hold."""
+        return self._without("ALIAS", "EPHEMERAL")
+
+    @cached_property
+    def ordinary(self) -> TableSchema:
+        """The columns of `SELECT *` and of an INSERT without a column list."""
+        return self._without("ALIAS", "EPHEMERAL", "MATERIALIZED")
+
+    def _without(self, *kinds: str) -> TableSchema:
+        kept = tuple(column for column in self.columns if column.default_kind not in kinds)
+        return self if len(kept) == len(self.columns) else replace(self, columns=kept)
 
     @cached_property
     def names(self) -> tuple[str, ...]:
@@ -125,7 +153,7 @@ class TableSchema:
     def parse(cls, text: str) -> TableSchema:
         """The schema of such a text.
 
-        Raises UnknownFormatVersion, CannotParseText, NotImplementedInModel for a clause other than DEFAULT, and
+        Raises UnknownFormatVersion, CannotParseText, NotImplementedInModel for STATISTICS or SETTINGS, and
         what `parse_type` raises.
         """
         version, *rest = text.split("\n")
@@ -139,11 +167,12 @@ class TableSchema:
 
 def _columns_of(definition: ColumnDefinition) -> list[Column]:
     nested = nested_columns(definition.type)
+    clauses = (definition.default, definition.default_kind, definition.comment, definition.codec, definition.ttl)
     if nested is None:
-        return [Column(definition.name, parse_type(definition.type), definition.default)]
+        return [Column(definition.name, parse_type(definition.type), *clauses)]
     if definition.default is not None:
         raise NotImplementedInModel(f"DEFAULT is not supported for Nested column {definition.name!r}.")
-    return [Column(f"{definition.name}.{name}", data_type) for name, data_type in nested]
+    return [Column(f"{definition.name}.{name}", data_type, *clauses) for name, data_type in nested]
 
 
 def refuse_duplicates(names: Iterable[str]) -> None:
