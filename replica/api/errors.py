@@ -447,6 +447,10 @@ class KeeperException(ClickHouseError):
     code, name = 999, "KEEPER_EXCEPTION"
 
 
+class StdException(ClickHouseError):
+    code, name = 1001, "STD_EXCEPTION"
+
+
 _BY_NAME: dict[str, type[ClickHouseError]] = {
     kind.name: kind for kind in (ClickHouseError, *ClickHouseError.__subclasses__())
 }
@@ -457,6 +461,11 @@ def error_class(code: int, name: str) -> type[ClickHouseError]:
     if name not in _BY_NAME:
         _BY_NAME[name] = type(name.title().replace("_", ""), (ClickHouseError,), {"code": code, "name": name})
     return _BY_NAME[name]
+
+
+def error_with_code(code: int, message: str) -> ClickHouseError:
+    """Return an error of the class that has this code, or a plain ClickHouseError."""
+    return next((kind for kind in list(_BY_NAME.values()) if kind.code == code), ClickHouseError)(message)
 
 
 def error_from_json(text: str) -> ClickHouseError:

@@ -19,7 +19,7 @@ import pyarrow as pa
 
 from coordinator.primitives.shielded import shielded
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
-from replica.api.errors import Aborted, ClickHouseError, UnknownStatusOfInsert
+from replica.api.errors import Aborted, ClickHouseError, TimeoutExceeded, UnknownStatusOfInsert
 from replica.async_insert.buffers import Buffer, Buffers, QueuedInsert, Shape
 from replica.async_insert.busy_timeout import require_usable
 from replica.dedup.mode import Deduplication
@@ -115,7 +115,7 @@ class AsyncInserts:
                 return await shielded(answer)
         except TimeoutError:
             error = f"the rows are still queued after {seconds} s (wait_for_async_insert_timeout); retry the insert"
-            return _without_answer(insert, deduplication, InsertStatus.UNKNOWN, error)
+            return _without_answer(insert, deduplication, InsertStatus.UNKNOWN, error, TimeoutExceeded.code)
 
     async def flush(self, wanted: Callable[[Shape], bool] = lambda shape: True) -> None:
         """Flush what waits in these shapes now, and return when that and all earlier flushes of them have ended.
@@ -194,10 +194,10 @@ def _heard(answer: asyncio.Future[BlockOutcome]) -> None:
 
 
 def _without_answer(
-    insert: QueuedInsert, deduplication: Deduplication, status: InsertStatus, error: str = ""
+    insert: QueuedInsert, deduplication: Deduplication, status: InsertStatus, error: str = "", code: int = 0
 ) -> BlockOutcome:
     rows = insert.block.num_rows
-    part = PartOutcome(partition_id="", status=status, rows=rows, error=error)
+    part = PartOutcome(partition_id="", status=status, rows=rows, error=error, error_code=code)
     return BlockOutcome(0, rows, (part,), str(deduplication))
 
 

@@ -1,10 +1,12 @@
 """Evaluate expressions over blocks with ClickHouse's result types and values.
 
-Used for ORDER BY, PRIMARY KEY and PARTITION BY (`key`) and for DEFAULT (`defaults`). Only a fixed list of functions
-is supported.
+Used for ORDER BY, PRIMARY KEY and PARTITION BY (`key`), defaults and constraints. Plain expressions are computed
+with Arrow; all others go to the SQL engine.
 """
 
-from replica.expression.compile import Expression, compile_expression
+from replica.expression.compile import compile_expression
+from replica.expression.compiled import Expression
+from replica.expression.constraints import rows_to_store
 from replica.expression.defaults import check_defaults, complete
 from replica.expression.key import Key, check_primary_key, compile_key, compile_partition_key, sort_block
 
@@ -17,5 +19,6 @@ __all__ = [
     "compile_key",
     "compile_partition_key",
     "complete",
+    "rows_to_store",
     "sort_block",
 ]

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from functools import lru_cache
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from replica.api.errors import CyclicAliases, ValueIsOutOfRangeOfDataType
-from replica.expression.compile import Expression, compile_expression
+from replica.api.errors import ClickHouseError, CyclicAliases, ValueIsOutOfRangeOfDataType
+from replica.expression.compile import compile_expression
+from replica.expression.compiled import Expression
+from replica.expression.engine_evaluator import evaluate_in_engine
 from replica.expression.vector import Vector
 from replica.schema.conform import conform
 from replica.schema.memory import dtype
@@ -20,57 +23,105 @@ from replica.schema.types import DataType, Kind
 _ONE_ROW = pa.table({"": [0]})
 
 
+@dataclass(frozen=True, slots=True)
+class _Default:
+    """How a column is computed. Without an `expression` it gets its type's default."""
+
+    column: Column
+    expression: Expression | None = None
+    uses_engine: bool = False
+
+    @property
+    def needs(self) -> frozenset[str]:
+        return frozenset() if self.expression is None else self.expression.columns
+
+
 def complete(block: pa.Table, schema: TableSchema) -> pa.Table:
-    """The conformed block with every column of the table, in the table's order.
+    """Return a conformed block with exactly the stored columns, in the table's order. Raises as `with_columns`.
 
-    A DEFAULT may read any column, also one that is itself left out. Hash the block before: block ids are of the
-    columns that the INSERT listed. Raises CyclicAliases when defaults need each other, and what their expressions
-    and values raise.
+    Hash the block first: block ids cover the columns that the INSERT listed.
     """
-    expressions = _defaults(schema, left_out=[name for name in schema.names if name not in block.column_names])
-    for name in _in_order_of_need(expressions):
-        block = block.append_column(name, _default_values(block, schema.column(name), expressions[name]))
-    return pa.table([block.column(name) for name in schema.names], schema=schema.arrow_schema)
+    stored = schema.stored
+    block = with_columns(block, schema, stored.names)
+    return pa.table([block.column(name) for name in stored.names], schema=stored.arrow_schema)
 
 
+def with_columns(block: pa.Table, schema: TableSchema, names: tuple[str, ...]) -> pa.Table:
+    """Append the named columns that a block lacks, and the columns that their defaults read.
+
+    Raises CyclicAliases if defaults depend on each other, and the errors of their expressions.
+    """
+    present = frozenset(block.column_names)
+    if present.issuperset(names):
+        return block
+    for stage in _stages(schema, present, names):
+        for each in stage:
+            if not each.uses_engine:
+                block = block.append_column(each.column.name, _default_values(block, each.column, each.expression))
+        if batch := [each for each in stage if each.uses_engine]:
+            for each, values in zip(batch, _engine_values(block, schema, batch), strict=True):
+                block = block.append_column(each.column.name, values)
+    return block
+
+
+@lru_cache(maxsize=256)
 def check_defaults(schema: TableSchema) -> TableSchema:
-    """The schema with its DEFAULT expressions written as ClickHouse stores them.
-
-    Raises, when the table is created, what an expression would raise at every INSERT.
-    """
-    expressions = _defaults(schema, left_out=list(schema.names))
-    complete(pa.table([], names=[]), schema)
-    for name, expression in expressions.items():
-        if expression is not None and expression.constant:
-            _default_values(_ONE_ROW, schema.column(name), expression)
-    return TableSchema(tuple(_with_stored_text(each, expressions[each.name]) for each in schema.columns))
+    """Return the schema with its defaults as ClickHouse stores them. Raises what they would raise at every INSERT."""
+    with_columns(_ONE_ROW.slice(0, 0), schema, schema.names)
+    defaults = [_default(column, schema) for column in schema.columns]
+    with_columns(_ONE_ROW, schema, tuple(each.column.name for each in defaults if each.expression and not each.needs))
+    return replace(schema, columns=tuple(each.column for each in defaults))
 
 
-def _with_stored_text(column: Column, expression: Expression | None) -> Column:
-    return column if expression is None else replace(column, default=expression.text)
-
-
-def _defaults(schema: TableSchema, left_out: list[str]) -> dict[str, Expression | None]:
-    """For each column that is left out its DEFAULT expression, None when it has none."""
-    columns = (schema.column(name) for name in left_out)
-    return {each.name: None if each.default is None else compile_expression(each.default, schema) for each in columns}
-
-
-def _in_order_of_need(expressions: dict[str, Expression | None]) -> list[str]:
-    """The names, each after those that its expression reads."""
-    ordered: list[str] = []
-    waiting = list(expressions)
+@lru_cache(maxsize=256)
+def _stages(schema: TableSchema, present: frozenset[str], names: tuple[str, ...]) -> list[list[_Default]]:
+    """Group the columns to compute so that each group reads only earlier ones."""
+    waiting: dict[str, _Default] = {}
+    wanted = list(names)
+    while wanted:
+        if (name := wanted.pop(0)) not in present and name not in waiting:
+            waiting[name] = _default(schema.column(name), schema)
+            wanted += sorted(waiting[name].needs)
+    stages = []
     while waiting:
-        ready = [name for name in waiting if not _needs(expressions[name]) & set(waiting)]
+        ready = [name for name, each in waiting.items() if each.needs.isdisjoint(waiting)]
         if not ready:
             raise CyclicAliases(f"The DEFAULT expressions of the columns {', '.join(waiting)} depend on each other.")
-        ordered += ready
-        waiting = [name for name in waiting if name not in ready]
-    return ordered
+        stages.append([waiting.pop(name) for name in ready])
+    return stages
 
 
-def _needs(expression: Expression | None) -> frozenset[str]:
-    return frozenset() if expression is None else expression.columns
+def _default(column: Column, schema: TableSchema) -> _Default:
+    if column.default is None:
+        return _Default(column)
+    expression = compile_expression(column.default, schema)
+    uses_engine = expression.uses_engine or not _arrow_can_cast(expression, column)
+    return _Default(replace(column, default=expression.text), expression, uses_engine)
+
+
+def _arrow_can_cast(expression: Expression, column: Column) -> bool:
+    source, target = expression.type, column.type.value_type
+    if source.kind is Kind.STRING and expression.constant:
+        try:
+            _default_values(_ONE_ROW, column, expression)
+        except ClickHouseError:
+            return False
+        return True
+    return (
+        target.text in (source.text, f"Nullable({source.text})")
+        or (source.kind is Kind.NOTHING and target.nullable)
+        or (_is_numeric(source) and _is_numeric(target))
+        or (source.is_integer and target.kind is Kind.STRING)
+    )
+
+
+def _engine_values(block: pa.Table, schema: TableSchema, batch: list[_Default]) -> list[pa.ChunkedArray]:
+    inputs = block.select(sorted({name for each in batch for name in each.needs}))
+    try:
+        return evaluate_in_engine([each.column for each in batch], inputs, schema)
+    except ClickHouseError as problem:
+        names = " or ".join(repr(each.column.name) for each in batch)
+        raise type(problem)(f"{problem.message}: in the default of column {names}") from None
 
 
 def _default_values(block: pa.Table, column: Column, expression: Expression | None) -> pa.ChunkedArray:
@@ -84,7 +135,7 @@ def _default_values(block: pa.Table, column: Column, expression: Expression | No
 
 def _converted(vector: Vector, column: Column, rows: int) -> pa.Array:
     """The values as CAST makes them the column's: integers wrap around, floats lose their fraction."""
-    target = column.type
+    target = column.type.value_type
     if not (_is_numeric(vector.type) and _is_numeric(target)) or target.kind is Kind.FLOAT:
         values = vector.to_arrow(rows)
         is_digits = vector.type.is_integer and target.kind is Kind.STRING

@@ -10,7 +10,6 @@ import numpy as np
 from replica.api.errors import NotImplementedInModel, NumberOfArgumentsDoesntMatch, UnknownFunction
 from replica.expression import arithmetic, comparison, dates
 from replica.expression.vector import Vector
-from replica.protocol.quoting import did_you_mean
 from replica.schema.types import NULL_TYPE, DataType, Kind
 
 _COMPUTED = (Kind.UNSIGNED, Kind.SIGNED, Kind.FLOAT, Kind.BOOL, Kind.DATE, Kind.DATETIME, Kind.STRING)
@@ -77,11 +76,8 @@ _FUNCTIONS = {
 
 
 def function_named(name: str) -> Function:
-    """The function of that name; UnknownFunction, with all there are, when the model has none."""
+    """Return the function of that name. Raises UnknownFunction."""
     try:
         return _FUNCTIONS[name]
     except KeyError:
-        raise UnknownFunction(
-            f"Unknown function {name}.{did_you_mean(name, _FUNCTIONS)} Supported functions: "
-            f"{', '.join(_FUNCTIONS)}, tuple."
-        ) from None
+        raise UnknownFunction(f"The Arrow evaluator has no function {name}.") from None

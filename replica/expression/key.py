@@ -10,9 +10,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from replica.api.errors import BadArguments, DataTypeCannotBeUsedInKey, IllegalColumn, NotImplementedInModel
-from replica.expression.compile import Expression, Modulo, compile_node
+from replica.expression.compile import compile_list
+from replica.expression.compiled import Expression, Modulo
 from replica.expression.order import sort_columns
-from replica.expression.syntax import parse_list
 from replica.protocol.quoting import backquote_if_needed
 from replica.schema.table import TableSchema
 from replica.schema.types import DataType, Kind
@@ -38,11 +38,11 @@ def compile_key(text: str, schema: TableSchema, allow_nullable_key: bool = False
     """The sorting or primary key of a text: `a`, `(a, b)`, `tuple()`, empty, or as `Key.text` gives it.
 
     Raises IllegalColumn for a constant, or a Nullable that is not allowed; DataTypeCannotBeUsedInKey for a Variant
-    or a SimpleAggregateFunction; BadArguments for an expression that comes twice; and what `compile_expression`
-    raises.
+    or a SimpleAggregateFunction; BadArguments for an expression that is repeated or not deterministic; and what
+    `compile_expression` raises.
     """
-    key = Key(tuple(compile_node(node, schema) for node in parse_list(text)))
-    _refuse_constants(key, "Sorting key")
+    key = Key(compile_list(text, schema.stored))
+    _require_functions_of_the_row(key, "Sorting key")
     _refuse_variants(key)
     _refuse_aggregates(key, schema)
     _refuse_nullable(key, "Sorting key", allow_nullable_key)
@@ -65,8 +65,8 @@ def compile_partition_key(
     BadArguments for a float that is not allowed; NotImplementedInModel for a Nullable or LowCardinality IPv4; and
     what `compile_expression` raises.
     """
-    key = Key(tuple(compile_node(node, schema, Modulo.LEGACY) for node in parse_list(text)))
-    _refuse_constants(key, "Partition key")
+    key = Key(compile_list(text, schema.stored, Modulo.LEGACY))
+    _require_functions_of_the_row(key, "Partition key")
     _refuse_variants(key)
     _refuse_nullable(key, "Partition key", allow_nullable_key)
     for expression in key.expressions:
@@ -113,8 +113,10 @@ def sort_block(block: pa.Table, key: Key) -> pa.Table:
     return block.take(order)
 
 
-def _refuse_constants(key: Key, what: str) -> None:
+def _require_functions_of_the_row(key: Key, what: str) -> None:
     for expression in key.expressions:
+        if not expression.deterministic:
+            raise BadArguments(f"{what} cannot contain non-deterministic functions, but has {expression.text}.")
         if expression.constant:
             raise IllegalColumn(f"{what} cannot contain constants, but has {expression.text}.")
 

@@ -14,7 +14,7 @@ from sqlglot.errors import SqlglotError
 from sqlglot.parsers.clickhouse import ClickHouseParser
 
 from replica.api.errors import NotImplementedInModel, SqlSyntaxError
-from replica.expression.nesting import parser_problem
+from replica.expression.nesting import check_type_calls, parser_problem
 from replica.protocol.quoting import abbreviated, backquote_if_needed, string_literal
 
 
@@ -117,6 +117,7 @@ def _parse(text: str, shown: str) -> Node:
     try:
         tokens = sqlglot.tokenize(text, dialect="clickhouse")
         _require_closed_parentheses(tokens, shown)
+        check_type_calls(tokens)
         tree = sqlglot.parse_one(text, dialect=_DatesByName)
         return _node(tree)
     except SqlglotError as problem:
@@ -195,10 +196,7 @@ def _constant(parsed: exp.Expr) -> int | float | str | bool | None:
         return _fitting(int(parsed.this, 16))
     if isinstance(parsed, exp.Literal):
         return str(parsed.this) if parsed.is_string else _number(parsed.this)
-    raise NotImplementedInModel(
-        f"{parsed.sql(dialect='clickhouse')!r} ({parsed.key}) is not a supported expression. Use columns, numbers, "
-        f"strings, NULL, true and false, the operators {' '.join(_SYMBOLS.values())}, and functions."
-    )
+    raise NotImplementedInModel(f"The Arrow evaluator has no {parsed.key} expressions.")
 
 
 def _number(text: str) -> int | float:

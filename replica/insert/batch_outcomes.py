@@ -6,15 +6,20 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 import numpy as np
+import pyarrow as pa
 
 from replica.api.commands import InsertStatus, PartOutcome
 from replica.dedup.info import DeduplicationInfo
-from replica.expression import complete
 from replica.metadata.table_structure import TableStructure
 
 
 def shares_of(
-    info: DeduplicationInfo, structure: TableStructure, parts: Sequence[PartOutcome], *, deduplicated: bool
+    info: DeduplicationInfo,
+    structure: TableStructure,
+    parts: Sequence[PartOutcome],
+    *,
+    deduplicated: bool,
+    stored: pa.Table,
 ) -> tuple[tuple[PartOutcome, ...], ...]:
     """For each token, in order, how its rows ended in each partition where it has some. A pure job for the workers.
 
@@ -23,7 +28,7 @@ def shares_of(
     """
     by_partition = {part.partition_id: part for part in parts}
     shares: list[list[PartOutcome]] = [[] for _ in info.tokens]
-    for partition_id, numbers in structure.partition_key.row_numbers(complete(info.block, structure.schema)):
+    for partition_id, numbers in structure.partition_key.row_numbers(stored):
         part = by_partition[partition_id]
         seen: set[str] = set()
         for offset in info.tokens_of(numbers):
@@ -41,7 +46,7 @@ def _share(part: PartOutcome, rows: int, ids: Sequence[str], *, repeated: bool) 
     names = ", ".join(dict.fromkeys(filter(None, known.values())))
     share = replace(part, rows=rows, block_id=",".join(ids), known_ids=known, duplicate_of=names, removed_rows=0)
     if part.status not in (InsertStatus.STORED, InsertStatus.DUPLICATE):
-        return replace(share, status=InsertStatus.UNKNOWN) if known else share
+        return replace(share, status=InsertStatus.UNKNOWN, error_code=0) if known else share
     if known:
         return replace(share, status=InsertStatus.DUPLICATE, part_name=names, removed_rows=rows, error="")
     if repeated:

@@ -192,6 +192,7 @@ class PartCommit(PieceCommit):
         if part.state is not PartState.PRE_ACTIVE:
             return await self._stored(part, lock)  # the replica became a clone, and has seen that it was committed
         if self._quorum is not None and self._state.store.pre_active(part.name) is not part:
+            self.error_code = UnknownStatusOfInsert.code
             return self._outcome(
                 InsertStatus.NOT_STORED, error=f"part {part.name} has failed its quorum; insert again"
             )

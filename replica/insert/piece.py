@@ -41,10 +41,16 @@ class Recipe:
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """The block that a piece was made of, and how."""
+    """The block that a piece was made of, and how. `rows` is the block with its defaults filled in."""
 
     recipe: Recipe
     info: DeduplicationInfo
+    rows: pa.Table
+
+    def without(self, tokens: Collection[int]) -> Origin:
+        info = self.info.without(tokens)
+        kept = (self.info.range_of(offset) for offset in range(len(self.info.tokens)) if offset not in tokens)
+        return Origin(self.recipe, info, pa.concat_tables([self.rows[first:end] for first, end in kept]))
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,30 +110,41 @@ class Piece:
 
     def _without_tokens(self, gone: Collection[int]) -> Piece | None:
         assert self.origin is not None
-        info = self.origin.info.without(gone)
-        for piece in _pieces(self.origin.recipe, info, deduplicated=True, only=self.partition_id):
+        for piece in _pieces(self.origin.without(gone), deduplicated=True, only=self.partition_id):
             return replace(piece, removed_rows=self.rows - piece.image.rows)
         return None
 
 
-def pieces_of(recipe: Recipe, info: DeduplicationInfo, *, deduplicated: bool, max_partitions: int = 0) -> list[Piece]:
-    """The parts that a block makes, one a partition, in order of first appearance. A pure job for the workers."""
+def pieces_of(
+    recipe: Recipe,
+    info: DeduplicationInfo,
+    *,
+    deduplicated: bool,
+    max_partitions: int = 0,
+    rows: pa.Table | None = None,
+) -> list[Piece]:
+    """Return a block's parts, one per partition, in order of first appearance. A pure job for the workers.
+
+    `rows` is the block with its defaults already filled in, so that a rewrite does not evaluate now() again.
+    """
+    origin = Origin(recipe, info, info.block if rows is None else rows)
     return [
         piece.without_repetitions()
-        for piece in _pieces(recipe, info, deduplicated=deduplicated, max_partitions=max_partitions)
+        for piece in _pieces(origin, deduplicated=deduplicated, max_partitions=max_partitions)
     ]
 
 
 def _pieces(
-    recipe: Recipe, info: DeduplicationInfo, *, deduplicated: bool, only: str | None = None, max_partitions: int = 0
+    origin: Origin, *, deduplicated: bool, only: str | None = None, max_partitions: int = 0
 ) -> Iterator[Piece]:
-    stored = recipe.derive(info.block)
+    recipe, info = origin.recipe, origin.info
+    stored = recipe.derive(origin.rows)
     for partition_id, numbers, rows in recipe.structure.partition_key.split_with_numbers(stored, max_partitions):
         if only in (None, partition_id):
             image = recipe.image(rows)
             tokens = _tokens_in(recipe, info, numbers) if deduplicated and len(info.tokens) > 1 else (0,)
             claims = _claims(info, tokens, partition_id, image) if deduplicated else ()
-            yield Piece(partition_id, image, claims, Origin(recipe, info))
+            yield Piece(partition_id, image, claims, origin)
 
 
 def _tokens_in(recipe: Recipe, info: DeduplicationInfo, row_numbers: np.ndarray) -> tuple[int, ...]:

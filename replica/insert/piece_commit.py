@@ -106,4 +106,5 @@ class PieceCommit(ABC):
             duplicate_of=self._duplicate_of(),
             duplicate_since=min(since, default=0) / 1000,
             warning=warning,
+            error_code=self.error_code if status is InsertStatus.NOT_STORED else 0,
         )

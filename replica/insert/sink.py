@@ -16,12 +16,14 @@ from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, Part
 from replica.api.errors import ClickHouseError, InsertWasDeduplicated, TooManyParts, UnknownStatusOfInsert
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken
+from replica.expression import rows_to_store
 from replica.insert.batch_outcomes import shares_of
 from replica.insert.dependents import DIRECT, Dependent, Route
 from replica.insert.partition_limit import partition_limit, with_partition_warning
 from replica.insert.piece import Piece, Recipe, data_files_hash, pieces_of
 from replica.insert.piece_commit import PieceCommit
 from replica.insert.table_kinds import begin_quorum, commit_of
+from replica.insert.view_pieces import Produced, view_pieces
 from replica.metadata.table_structure import TableStructure
 from replica.quorum.insert_quorum import InsertQuorum
 from replica.runtime.environment import PartCodec
@@ -29,7 +31,7 @@ from replica.schema import conform
 from replica.state.stored_table import StoredTable
 from replica.storage.file_names import INSERT_PREFIX
 from replica.storage.part_store import TemporaryPart
-from replica.telemetry.part_log import PartEventType
+from replica.telemetry.part_log import PartEventType, error_code
 from replica.telemetry.profile_events import ProfileEvent
 
 
@@ -40,6 +42,7 @@ class PreparedBlock:
     info: DeduplicationInfo
     pieces: tuple[Piece, ...]
     computations: int
+    stored: pa.Table  # the rows with their defaults
 
 
 async def insert_block(
@@ -98,11 +101,18 @@ async def insert_tokens(
     parts = with_partition_warning(await table.requests.run_to_its_end(storing), options)
     outcome = BlockOutcome(source_number, block.num_rows, parts, str(deduplication), prepared.computations)
     if is_async and block.num_rows:
-        told = partial(shares_of, prepared.info, table.structure, parts, deduplicated=deduplication.enabled)
+        told = partial(
+            shares_of,
+            prepared.info,
+            table.structure,
+            parts,
+            deduplicated=deduplication.enabled,
+            stored=prepared.stored,
+        )
         outcome = replace(outcome, inserts=await environment.workers.run("tell inserts apart", told))
     if not (route.dependents and block.num_rows):
         return outcome
-    return await push_to_views(outcome, route.dependents, prepared.info, options)
+    return await push_to_views(outcome, route.dependents, prepared.info, prepared.stored, options)
 
 
 def _refuse_too_many_parts(table: StoredTable) -> None:
@@ -130,19 +140,26 @@ def prepare_block(
     listed = conform(block, structure.schema)
     version = structure.settings.insert_deduplication_version
     info = DeduplicationInfo(listed, structure.schema, tokens, version, is_async=is_async)
+    stored = rows_to_store(listed, structure.schema)
     recipe = Recipe.of_table(structure, codec)
     pieces = (
-        pieces_of(recipe, info, deduplicated=deduplicated, max_partitions=max_partitions) if listed.num_rows else []
+        pieces_of(recipe, info, deduplicated=deduplicated, max_partitions=max_partitions, rows=stored)
+        if listed.num_rows
+        else []
     )
     info.source_parts = sorted(data_files_hash(piece.image) for piece in pieces)
-    return PreparedBlock(info, tuple(pieces), info.computations)
+    return PreparedBlock(info, tuple(pieces), info.computations, stored)
 
 
 # --- the tables behind views ---------------------------------------------------------------------------------
 
 
 async def push_to_views(
-    outcome: BlockOutcome, dependents: Sequence[Dependent], source: DeduplicationInfo, options: InsertOptions
+    outcome: BlockOutcome,
+    dependents: Sequence[Dependent],
+    source: DeduplicationInfo,
+    stored: pa.Table,
+    options: InsertOptions,
 ) -> BlockOutcome:
     """The outcome of an inserted block, with what becomes of it behind the views.
 
@@ -151,6 +168,7 @@ async def push_to_views(
     does not hinder those beside it.
     """
     views: list[ViewOutcome] = []
+    produced: Produced = {(): stored}
     ends: set[tuple[str, ...]] = {()} if _may_be_missing(outcome.parts) else set()
     computations = outcome.data_hash_computations
     for dependent in dependents:
@@ -159,7 +177,7 @@ async def push_to_views(
             view = ViewOutcome(dependent.views, dependent.state.full_name, error=error)
         else:
             info = dependent.info(source)
-            view = await _push(dependent, info, options)
+            view = await _push(dependent, info, produced, options)
             computations += info.computations
         views.append(view)
         if view.error or _may_be_missing(view.parts):
@@ -171,13 +189,17 @@ def _may_be_missing(parts: Sequence[PartOutcome]) -> bool:
     return any(part.status in (InsertStatus.NOT_STORED, InsertStatus.UNKNOWN) for part in parts)
 
 
-async def _push(dependent: Dependent, info: DeduplicationInfo, options: InsertOptions) -> ViewOutcome:
+async def _push(
+    dependent: Dependent, info: DeduplicationInfo, produced: Produced, options: InsertOptions
+) -> ViewOutcome:
     table = dependent.state
     deduplication = table.deduplication(options, is_async=info.is_async).in_view(options)
     started = table.now()
     job = partial(
-        dependent.pieces,
+        view_pieces,
+        dependent,
         info,
+        produced,
         table.environment.codec,
         deduplicated=deduplication.enabled,
         max_partitions=partition_limit(options),
@@ -189,7 +211,7 @@ async def _push(dependent: Dependent, info: DeduplicationInfo, options: InsertOp
             parts = await table.requests.run_to_its_end(_store(table, pieces, started, quorum))
     except ClickHouseError as problem:
         error = f"{problem.message} ({problem.name})"
-        return ViewOutcome(dependent.views, table.full_name, (), str(deduplication), error)
+        return ViewOutcome(dependent.views, table.full_name, (), str(deduplication), error, problem.code)
     return ViewOutcome(dependent.views, table.full_name, with_partition_warning(parts, options), str(deduplication))
 
 
@@ -204,12 +226,13 @@ async def _store(
         written = await _write(table, pieces)
     except OSError as problem:
         error = f"the block could not be written: {problem}"
-        return tuple(_not_stored(piece, error) for piece in pieces)
+        return tuple(_not_stored(piece, error, error_code(problem)) for piece in pieces)
     outcomes: list[PartOutcome] = []
     for piece, temporary in written:
         if _may_be_missing(outcomes):
             await table.store.discard(temporary)
-            outcomes.append(_not_stored(piece, "skipped because an earlier partition of the same block failed"))
+            code = outcomes[-1].error_code or UnknownStatusOfInsert.code
+            outcomes.append(_not_stored(piece, "skipped because an earlier partition of the same block failed", code))
         else:
             commit = commit_of(table, piece, temporary, quorum)
             outcomes.append(await commit.run())
@@ -230,8 +253,8 @@ async def _write(table: StoredTable, pieces: Sequence[Piece]) -> list[tuple[Piec
     return written
 
 
-def _not_stored(piece: Piece, error: str) -> PartOutcome:
-    return PartOutcome(partition_id=piece.partition_id, status=InsertStatus.NOT_STORED, rows=piece.rows, error=error)
+def _not_stored(piece: Piece, error: str, code: int) -> PartOutcome:
+    return PartOutcome(piece.partition_id, InsertStatus.NOT_STORED, piece.rows, error=error, error_code=code)
 
 
 def tell_part_log(table: StoredTable, commit: PieceCommit, outcome: PartOutcome, started: float) -> None:

@@ -20,18 +20,19 @@ from replica.api.errors import (
     UnknownIdentifier,
     ValueIsOutOfRangeOfDataType,
 )
-from replica.expression.compile import Expression, compile_node
+from replica.expression.compile import compile_list
+from replica.expression.compiled import Expression
 from replica.expression.key import Key, compile_partition_key
-from replica.expression.syntax import Node, parse_list
 from replica.metadata.partition_id import UNPARTITIONED, partition_id
 from replica.protocol.plurals import counted
 from replica.schema.conform import conform
 from replica.schema.memory import is_numeric, null_map, stored_values
 from replica.schema.table import Column, TableSchema
-from replica.schema.types import DataType, Kind
+from replica.schema.types import DataType, Kind, parse_type, plain
 
 _NUMBER = re.compile(r"-?[0-9]{1,20}", re.ASCII)
 _DAY = re.compile(r"[0-9]{8}", re.ASCII)
+_NO_COLUMNS = TableSchema((Column(" ", parse_type("UInt8")),))  # a schema cannot be empty
 _NO_VALUE = (
     CannotInsertNullInOrdinaryColumn,
     CannotParseText,
@@ -97,37 +98,26 @@ class PartitionKey:
     def id_of(self, text: str) -> str:
         """The id of the partition that a PARTITION clause names by value: `202401`, `(202401, 'a')`, `tuple()`.
 
-        Raises BadArguments unless there is one constant for each element of the key, and what `conform` raises, but
-        with a message about the key, for a value that is not of its type.
+        Raises BadArguments unless there is one constant expression per element of the key, and what `conform`
+        raises, but with a message about the key, for a value that is not of its type.
         """
-        constants = parse_list(text)
-        expressions = self.key.expressions
-        if len(constants) != len(expressions):
-            raise BadArguments(
-                f"PARTITION {text} has {counted(len(constants), 'value')}, but the key ({self.text}) has "
-                f"{len(expressions)}."
-            )
-        if not expressions:
-            return UNPARTITIONED
-        names = [f"value{position}" for position in range(len(expressions))]
-        schema = TableSchema(
-            tuple(Column(name, expression.full_type) for name, expression in zip(names, expressions, strict=True))
-        )
+        types = [expression.full_type for expression in self.key.expressions]
         try:
-            values = {name: _constant(node, schema) for name, node in zip(names, constants, strict=True)}
-            block = conform(pa.table(values), schema)
+            constants = compile_list(text, _NO_COLUMNS)
+            if len(constants) != len(types):
+                raise BadArguments(
+                    f"PARTITION {text} has {counted(len(constants), 'value')}, but the key ({self.text}) has "
+                    f"{len(types)}."
+                )
+            return partition_id([(each, _value(value, each)) for value, each in zip(constants, types, strict=True)])
         except _NO_VALUE as problem:
-            types = ", ".join(str(expression.full_type) for expression in expressions)
-            raise type(problem)(f"PARTITION {text} does not match the key ({self.text}) of type {types}.") from None
-        ((partition, _),) = PartitionKey.compile(", ".join(names), schema).split(block)
-        return partition
+            shown = ", ".join(map(str, types))
+            raise type(problem)(f"PARTITION {text} does not match the key ({self.text}) of type {shown}.") from None
 
 
-def _constant(node: Node, schema: TableSchema) -> pa.Array:
-    expression = compile_node(node, schema)
-    if not expression.constant:
-        raise BadArguments(f"PARTITION requires constants, but {expression.text} is not constant.")
-    return expression.evaluate(pa.table({"": [None]}))
+def _value(constant: Expression, data_type: DataType) -> pa.Array:
+    given = pa.table({"value": constant.evaluate(pa.table({"": [None]}))})
+    return plain(conform(given, TableSchema((Column("value", data_type),))).column(0).combine_chunks())
 
 
 def _pieces(block: pa.Table, groups: list[np.ndarray]) -> Iterator[pa.Table]:

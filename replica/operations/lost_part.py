@@ -48,7 +48,7 @@ async def replace_by_empty_part(state: TableState, session: ServerSession, pulle
     dropped or merged meanwhile, no replica joins, the loss is counted, and the deduplication ids whose rows were in
     the part go. Raises Aborted while the log may not be copied, CoordinationError and OSError.
     """
-    schema = state.structure.schema
+    schema = state.structure.schema.stored
     image = build_part(schema.arrow_schema.empty_table(), schema, state.environment.codec)
     temporary = await state.store.write_temporary(EMPTY_PREFIX, image)
     return await to_the_end(_commit(state, session, puller, temporary, name))

@@ -20,8 +20,8 @@ def other_table(state: TableState, database: str, name: str) -> TableState:
 def check_same_structure(one: TableState, other: TableState) -> None:
     """Raises IncompatibleColumns or BadArguments unless parts of one table can be parts of the other."""
     mine, theirs = one.structure, other.structure
-    if [(each.name, each.type) for each in mine.schema.columns] != [
-        (each.name, each.type) for each in theirs.schema.columns
+    if [(each.name, each.type) for each in mine.schema.stored.columns] != [
+        (each.name, each.type) for each in theirs.schema.stored.columns
     ]:
         raise IncompatibleColumns(f"Tables {one.full_name} and {other.full_name} have different structure")
     for what, my_text, their_text in (

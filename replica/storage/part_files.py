@@ -77,8 +77,9 @@ def _kept_for_small_parts(function: Callable[Concatenate[PartFiles, P], T]) -> C
 def build_part(rows: pa.Table, schema: TableSchema, codec: PartCodec) -> PartImage:
     """The part with these rows, in this order: a pure job for `Workers`.
 
-    Raises LogicalError unless the rows have exactly the columns of the schema, in its order and Arrow types.
+    Raises LogicalError unless the rows have exactly the stored columns of the schema, in its order and Arrow types.
     """
+    schema = schema.stored
     if not rows.schema.equals(schema.arrow_schema):
         raise LogicalError(
             f"a table with columns {_shown(schema.arrow_schema)} cannot store rows with columns {_shown(rows.schema)}"
@@ -162,7 +163,7 @@ def part_header(part: PartFiles) -> PartHeader:
 
 def part_columns_text(schema: TableSchema) -> str:
     """The content of `columns.txt`: names and types, without defaults (`NamesAndTypes.cpp`)."""
-    lines = [f"{backquote(column.name)} {column.type.text}" for column in schema.columns]
+    lines = [f"{backquote(column.name)} {column.type.text}" for column in schema.stored.columns]
     return "".join(f"{line}\n" for line in ("columns format version: 1", f"{len(lines)} columns:", *lines))
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from coordinator.api import CoordinationError
-from replica.api.errors import ClickHouseError, KeeperException
+from replica.api.errors import ClickHouseError, KeeperException, StdException
 from replica.metadata.partition import PartitionKey
 from replica.runtime.environment import Clock
 from replica.storage.part_store import StoredPart
@@ -19,7 +19,6 @@ from replica.storage.part_store import StoredPart
 MOST_EVENTS = 10_000
 
 # ErrorCodes.cpp, STD_EXCEPTION: what a failure counts as that is none of ClickHouse's own.
-_STD_EXCEPTION = 1001
 
 
 class PartEventType(StrEnum):
@@ -127,4 +126,4 @@ def error_code(problem: Exception) -> int:
     """The number under which ClickHouse knows such a failure."""
     if isinstance(problem, ClickHouseError):
         return problem.code
-    return KeeperException.code if isinstance(problem, CoordinationError) else _STD_EXCEPTION
+    return KeeperException.code if isinstance(problem, CoordinationError) else StdException.code

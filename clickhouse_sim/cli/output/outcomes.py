@@ -26,15 +26,19 @@ def show_outcome(outcome: BlockOutcome, tell: Tell) -> None:
         "deduplication": outcome.deduplication,
         "data_hash_computations": outcome.data_hash_computations,
         "parts": _records(outcome.parts),
-        "views": [{**asdict(view), "parts": _records(view.parts)} for view in outcome.views],
+        "views": [{**_fields(view), "parts": _records(view.parts)} for view in outcome.views],
     }
     fates = ", ".join(map(_fate, outcome.parts))
     behind = "".join(f"; {_name(view)}: {_fate_behind(view)}" for view in outcome.views)
     tell(values, f"block {outcome.source_number:>4}  {row_count(outcome.rows, 9)}  {fates}{behind}")
 
 
+def _fields(outcome: PartOutcome | ViewOutcome) -> dict[str, Any]:
+    return {name: value for name, value in asdict(outcome).items() if name != "error_code"}
+
+
 def _records(parts: Sequence[PartOutcome]) -> list[dict[str, Any]]:
-    return [{**asdict(part), "status": part.status.value} for part in parts]
+    return [{**_fields(part), "status": part.status.value} for part in parts]
 
 
 def narrate_deduplication(outcome: BlockOutcome) -> None:

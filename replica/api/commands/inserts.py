@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from replica.api.errors import ClickHouseError, UnknownStatusOfInsert, error_class, error_with_code
+
 
 class DeduplicateInsert(StrEnum):
     """Values of the setting `deduplicate_insert`."""
@@ -104,6 +106,7 @@ class PartOutcome:
     duplicate_of: str = ""
     duplicate_since: float = 0.0
     warning: str = ""
+    error_code: int = 0  # ClickHouse's code of `error`; 0 with UNKNOWN stands for UNKNOWN_STATUS_OF_INSERT
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +122,7 @@ class ViewOutcome:
     parts: tuple[PartOutcome, ...] = ()
     deduplication: str = ""
     error: str = ""
+    error_code: int = 0  # if not 0, `error` ends with the code's name in parentheses
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,3 +153,24 @@ class BlockOutcome:
             if status in statuses:
                 return status
         return InsertStatus.DUPLICATE if statuses else InsertStatus.STORED
+
+    def failure(self) -> ClickHouseError | None:
+        """Return the error that ClickHouse would report for this block: the table's, else the first view's."""
+        if error := _failure(self.parts, ""):
+            return error
+        for view in self.views:
+            if view.error_code:
+                message, _, name = view.error.removesuffix(")").rpartition(" (")
+                return error_class(view.error_code, name)(message)
+            if error := _failure(view.parts, f": while pushing to view {view.views[-1]}"):
+                return error
+        return next((ClickHouseError(view.error) for view in self.views if view.error), None)
+
+
+def _failure(parts: tuple[PartOutcome, ...], where: str) -> ClickHouseError | None:
+    for part in parts:
+        if part.status is InsertStatus.UNKNOWN:
+            return error_with_code(part.error_code or UnknownStatusOfInsert.code, part.error + where)
+        if part.status is InsertStatus.NOT_STORED:
+            return error_with_code(part.error_code, part.error + where)
+    return None

@@ -12,12 +12,10 @@ from hypothesis import strategies as st
 
 from replica.api.errors import (
     BadArguments,
-    CannotInsertNullInOrdinaryColumn,
     CannotParseText,
     ClickHouseError,
     CyclicAliases,
     IllegalColumn,
-    NotImplementedInModel,
     SqlSyntaxError,
     UnknownIdentifier,
     ValueIsOutOfRangeOfDataType,
@@ -67,7 +65,6 @@ def test_a_key_is_stored_as_clickhouse_stores_it(written: str, stored: str) -> N
         ("(a, 1 + 1)", IllegalColumn, "constants"),
         ("NULL", IllegalColumn, "constants"),
         ("(a, b, a)", BadArguments, "duplicate expression: a"),
-        ("(a, (b, c))", NotImplementedInModel, "only be a whole key"),
         ("a DESC", SqlSyntaxError, "'a DESC' is not an expression"),
         ("(a, nb)", UnknownIdentifier, "Did you mean"),
         ("a) + tuple(b", SqlSyntaxError, "parentheses"),
@@ -172,7 +169,7 @@ def test_defaults_that_cannot_be_are_refused() -> None:
         check_defaults(TableSchema((Column("a", parse_type("Int64"), "b"), Column("b", parse_type("Int64"), "a"))))
     with pytest.raises(UnknownIdentifier):
         check_defaults(TableSchema((Column("a", parse_type("Int64"), "missing"),)))
-    with pytest.raises(CannotInsertNullInOrdinaryColumn):
+    with pytest.raises(ClickHouseError, match="NULL to a non-nullable.*column '.'"):
         completed("NULL", "UInt8", [1])
     with pytest.raises(ValueIsOutOfRangeOfDataType, match="DEFAULT nan"):
         completed("nan", "UInt8", [1])
@@ -188,9 +185,9 @@ def test_checked_defaults_are_written_as_clickhouse_stores_them() -> None:
 
 
 def test_a_constant_that_never_fits_is_refused_when_the_table_is_created() -> None:
-    with pytest.raises(CannotParseText, match="'x' in column 'a'"):
+    with pytest.raises(CannotParseText, match="'x' as UInt8.*column 'a'"):
         check_defaults(TableSchema((Column("a", parse_type("UInt8"), "'x'"),)))
-    with pytest.raises(CannotInsertNullInOrdinaryColumn):
+    with pytest.raises(ClickHouseError, match="NULL to a non-nullable.*column '.'"):
         check_defaults(TableSchema((Column("a", parse_type("UInt8"), "NULL"),)))
 
 

@@ -70,7 +70,9 @@ def told(*, deduplicated: bool = True, known: Sequence[int] = ()) -> list[list[P
         duplicate_since=7.0,
     )
     odd = PartOutcome("1", InsertStatus.STORED, 2, part_name="1_4_4_0")
-    return [list(each) for each in shares_of(INFO, STRUCTURE, (even, odd), deduplicated=deduplicated)]
+    return [
+        list(each) for each in shares_of(INFO, STRUCTURE, (even, odd), deduplicated=deduplicated, stored=INFO.block)
+    ]
 
 
 def test_each_insert_is_told_of_the_parts_where_it_has_rows_and_of_how_many() -> None:

@@ -116,9 +116,15 @@ def test_a_default_stands_after_tabs_as_clickhouse_writes_it() -> None:
     assert Column("amount", parse_type("UInt64"), "0").to_text() == "`amount` UInt64" + clause
 
 
+def test_kinds_comments_and_codecs_keep_the_text_that_clickhouse_wrote() -> None:
+    schema = TableSchema.parse(columns_text("replacing"))
+    assert "with space" in [column.comment for column in schema.columns]
+    assert schema.to_text() == columns_text("replacing")
+
+
 def test_a_clause_that_the_model_lacks_is_refused_by_name() -> None:
-    with pytest.raises(NotImplementedInModel, match="COMMENT 'with space'"):
-        TableSchema.parse(columns_text("replacing"))
+    with pytest.raises(NotImplementedInModel, match="STATISTICS"):
+        Column.parse("`a` UInt8\tSTATISTICS(uniq)")
 
 
 def test_the_time_zone_of_a_type_is_escaped_in_the_text() -> None:

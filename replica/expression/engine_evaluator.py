@@ -1,0 +1,134 @@
+"""Compile and evaluate any ClickHouse expression in the SQL engine. Every call blocks."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from functools import cache
+
+import pyarrow as pa
+
+from replica.api.errors import BadArguments, ClickHouseError, IllegalColumn, SqlSyntaxError
+from replica.expression.compiled import Expression, Modulo
+from replica.expression.vector import Vector
+from replica.protocol.quoting import abbreviated
+from replica.schema.table import Column, TableSchema
+from replica.schema.types import NULL_TYPE, parse_type
+from replica.schema.types.wrappers import LowCardinality
+from replica.sql_engine.engine import connect
+from replica.sql_engine.guard import check_access
+from replica.sql_engine.port import Connection
+from replica.sql_engine.rows import column_list, create_table, describe, insert_rows, select_rows
+from replica.sql_engine.syntax import Node, children, name_parts, parse_expressions, subtrees, to_sql, walk
+
+_TABLE = "__block"
+_ROW = Column("__row", parse_type("UInt8"))  # gives a block without other columns its length
+_SCOPE = re.compile(rf"[:.]? [Ii]n scope \(?SELECT .* FROM {_TABLE}\)?", re.DOTALL)
+
+
+def list_elements(text: str) -> list[str]:
+    """Return the canonical text of each element of `a, b`, `(a, b)` or `tuple(a, b)`."""
+    nodes = parse_expressions(text)
+    while len(nodes) == 1:
+        (node,) = nodes
+        if node["type"] == "Function" and node["name"] == "tuple":
+            nodes = children(node, "arguments")
+        elif node["type"] == "Literal" and node["value"]["field_type"] == "Tuple":
+            nodes = [{"type": "Literal", "value": value} for value in node["value"]["value"]]
+        else:
+            break
+    return [to_sql(node) for node in nodes]
+
+
+def compile_in_engine(text: str, schema: TableSchema, modulo: Modulo = Modulo.MODERN) -> Expression:
+    """Compile an expression that gives one value per row. Raises the engine's errors, and AccessDenied."""
+    tree, *others = parse_expressions(text)
+    if others or "alias" in tree:
+        raise SqlSyntaxError(f"{abbreviated(text)!r} is not an expression: it is a list or has an alias.")
+    check_access(tree)
+    canonical = to_sql(tree)
+    _require_row_expression(tree, canonical)
+    calls = [node for node in walk(tree) if node["type"] == "Function"]
+    for call in calls:
+        if call["name"] == Modulo.MODERN.value or call["name"].lower() == "mod":
+            call["name"] = modulo.value
+    sql, columns = to_sql(tree), _columns_read(tree, schema)
+    with _session(_inputs(schema, columns)) as connection:
+        ((_, type_text),) = describe(connection, f"SELECT {sql} FROM {_TABLE}")
+        describe(connection, f"SELECT 1 FROM {_TABLE} WHERE ignore({sql})")  # refuses aggregates and windows
+    # The type of `[]` or NULL has no layout of its own.
+    data_type = parse_type(re.sub(r"\bNothing(?=[,)])", "UInt8", type_text))
+
+    def compute(block: pa.Table) -> Vector:
+        (values,) = evaluate_in_engine([Column("", data_type, sql)], block.select(sorted(columns)), schema)
+        return Vector.of_column(values, data_type.value_type)
+
+    return Expression(
+        canonical,
+        NULL_TYPE if type_text == NULL_TYPE.text else data_type.value_type,
+        columns,
+        compute,
+        of_dictionary=isinstance(data_type, LowCardinality),
+        deterministic=_non_deterministic().isdisjoint(call["name"].lower() for call in calls),
+        uses_engine=True,
+    )
+
+
+def evaluate_in_engine(wanted: Sequence[Column], block: pa.Table, schema: TableSchema) -> list[pa.ChunkedArray]:
+    """Compute the (already compiled) defaults of columns, cast to their types, in one query over a block."""
+    results = TableSchema(tuple(Column(f"__value{at}", column.type) for at, column in enumerate(wanted)))
+    select = ", ".join(
+        f"CAST(({column.default}) AS {column.type.text}) AS {name}"
+        for column, name in zip(wanted, results.names, strict=True)
+    )
+    inputs = _inputs(schema, frozenset(block.column_names))
+    rows = pa.table([*block.columns, pa.repeat(_ROW.type.default, block.num_rows)], [*block.column_names, _ROW.name])
+    with _session(inputs) as connection:
+        connection.set({"max_threads": "1"})
+        insert_rows(connection, _TABLE, rows, inputs)
+        return list(select_rows(connection, f"SELECT {select} FROM {_TABLE}", results).columns)
+
+
+def _inputs(schema: TableSchema, names: frozenset[str]) -> TableSchema:
+    return TableSchema((*(Column(name, schema.column(name).type) for name in sorted(names)), _ROW))
+
+
+@contextmanager
+def _session(inputs: TableSchema) -> Iterator[Connection]:
+    try:
+        with connect() as connection:
+            create_table(connection, _TABLE, column_list(inputs))
+            yield connection
+    except ClickHouseError as problem:
+        raise type(problem)(_SCOPE.sub("", problem.message)) from None
+
+
+def _require_row_expression(tree: Node, text: str) -> None:
+    for node in walk(tree):
+        if node["type"].endswith(("Subquery", "Asterisk", "Matcher")):
+            raise BadArguments(f"A key, default or constraint cannot contain a subquery, * or COLUMNS: {text}.")
+        if node["type"] == "Function" and node["name"].lower() in ("arrayjoin", "unnest", "untuple"):
+            raise IllegalColumn(f"A key, default or constraint cannot contain {node['name']}: {text}.")
+
+
+def _columns_read(tree: Node, schema: TableSchema) -> frozenset[str]:
+    """Return the columns that are named, also through a subcolumn, unless a lambda's parameter hides them."""
+    found: set[str] = set()
+    waiting = [(tree, frozenset[str]())]
+    while waiting:
+        node, hidden = waiting.pop()
+        if node.get("type") == "Identifier" and (parts := name_parts(node))[0] not in hidden:
+            prefixes = (".".join(parts).rsplit(".", cut)[0] for cut in range(node["name"].count(".") + 1))
+            found.update([name for name in prefixes if name in schema][:1])
+        elif node.get("name") == "lambda" and (arguments := children(node, "arguments")):
+            hidden |= {each["name"] for each in walk(arguments[0]) if each["type"] == "Identifier"}
+        waiting += ((child, hidden) for child in subtrees(node))
+    return frozenset(found)
+
+
+@cache
+def _non_deterministic() -> frozenset[str]:
+    sql = "SELECT lower(name) FROM system.functions WHERE NOT is_aggregate AND NOT ifNull(deterministic, 0)"
+    with connect() as connection:
+        return frozenset(connection.query(sql).text.split())
