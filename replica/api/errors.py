@@ -163,6 +163,10 @@ class UnknownDatabase(ClickHouseError):
     code, name = 81, "UNKNOWN_DATABASE"
 
 
+class DatabaseAlreadyExists(ClickHouseError):
+    code, name = 82, "DATABASE_ALREADY_EXISTS"
+
+
 class EmptyListOfColumnsPassed(ClickHouseError):
     code, name = 90, "EMPTY_LIST_OF_COLUMNS_PASSED"
 
@@ -331,6 +335,10 @@ class ValueIsOutOfRangeOfDataType(ClickHouseError):
     code, name = 321, "VALUE_IS_OUT_OF_RANGE_OF_DATA_TYPE"
 
 
+class UnknownDatabaseEngine(ClickHouseError):
+    code, name = 336, "UNKNOWN_DATABASE_ENGINE"
+
+
 class Unfinished(ClickHouseError):
     code, name = 341, "UNFINISHED"
 
@@ -429,6 +437,10 @@ class DataTypeCannotBeUsedInKey(ClickHouseError):
 
 class UnknownElementOfEnum(ClickHouseError):
     code, name = 691, "UNKNOWN_ELEMENT_OF_ENUM"
+
+
+class TableNotEmpty(ClickHouseError):
+    code, name = 705, "TABLE_NOT_EMPTY"
 
 
 class CannotForgetPartition(ClickHouseError):

@@ -10,7 +10,8 @@ from dataclasses import replace
 
 from replica.api.commands import AlterSettings, CreateTable
 from replica.api.errors import BadArguments, ReadonlySetting
-from replica.metadata.settings import SETTINGS, MergeTreeSettings, nearest
+from replica.metadata.settings import SETTINGS, MergeTreeSettings, is_table_setting, nearest
+from replica.metadata.stored_settings import READONLY, clickhouse_defaults
 
 
 def altered(definition: CreateTable, command: AlterSettings) -> CreateTable:
@@ -23,12 +24,14 @@ def altered(definition: CreateTable, command: AlterSettings) -> CreateTable:
     settings = {**definition.settings, **command.modified}
     after = MergeTreeSettings.from_text(settings)
     for name in command.modified:
-        if SETTINGS[name].readonly and getattr(after, name) != getattr(before, name):
+        if name in READONLY and settings[name] != definition.settings.get(name, clickhouse_defaults()[name]):
+            raise _readonly(name)
+        if name in SETTINGS and SETTINGS[name].readonly and getattr(after, name) != getattr(before, name):
             raise _readonly(name)
     for name in command.reset:
-        if name not in SETTINGS:
+        if not is_table_setting(name):
             raise BadArguments(f"Cannot reset setting {name}, which does not exist: {nearest(name)}")
-        if SETTINGS[name].readonly:
+        if name in READONLY or (name in SETTINGS and SETTINGS[name].readonly):
             raise _readonly(name)
         settings.pop(name, None)
     MergeTreeSettings.from_text(settings)

@@ -1,6 +1,6 @@
 """Settings under ClickHouse's names and, unless `docs/differences.md` says otherwise, with its defaults.
 
-Only settings that change what this model does are known; any other name is refused with the nearest one.
+These are the settings that the model acts on. `stored_settings` decides about ClickHouse's other table settings.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import Any
 from coordinator.api import MAX_REQUEST_BYTES
 from replica.api.errors import BadArguments, UnknownSetting
 from replica.dedup.hashes import DeduplicationVersion
+from replica.metadata.stored_settings import UNCHECKED, check_stored_settings, clickhouse_defaults
 from replica.protocol.log_entry import NEWEST_FORMAT_VERSION, USUAL_FORMAT_VERSION
 
 _LARGEST = (1 << 64) - 1
@@ -197,14 +198,17 @@ class MergeTreeSettings:
 
     @staticmethod
     def from_text(texts: Mapping[str, str]) -> MergeTreeSettings:
-        """Raises UnknownSetting for a name, BadArguments for a value that does not fit it or another setting."""
-        values: dict[str, Any] = {}
-        for name, text in texts.items():
-            if name in _OF_COLUMN_FILES:
-                continue
-            if name not in SETTINGS:
+        """Raises UnknownSetting for a name, BadArguments for a value that does not fit it or another setting.
+
+        A setting that the model does not act on is checked by the SQL engine, which blocks.
+        """
+        for name in texts:
+            if not is_table_setting(name):
                 raise UnknownSetting(f"Unknown table setting {name}: {nearest(name)}")
-            values[name] = SETTINGS[name].value_of(text)
+        check_stored_settings(tuple((name, text) for name, text in texts.items() if name not in SETTINGS))
+        values: dict[str, Any] = {
+            name: SETTINGS[name].value_of(text) for name, text in texts.items() if name in SETTINGS
+        }
         settings = MergeTreeSettings(**values)
         for lower, upper in _NOT_ABOVE:
             if getattr(settings, lower) > getattr(settings, upper):
@@ -214,9 +218,6 @@ class MergeTreeSettings:
                 )
         return settings
 
-
-# ClickHouse 26.11 adds them to every CREATE TABLE that it shows. Nothing here depends on them.
-_OF_COLUMN_FILES = frozenset(("auto_statistics_types", "default_compression_codec"))
 
 # As MergeTreeSettings::sanityCheck has it.
 _NOT_ABOVE = (
@@ -228,6 +229,10 @@ SETTINGS: Mapping[str, Setting] = {
     each.name: Setting(each.name, **each.metadata) for each in fields(MergeTreeSettings)
 }
 """The settings of a table by name, in order."""
+
+
+def is_table_setting(name: str) -> bool:
+    return name in SETTINGS or name in UNCHECKED or name in clickhouse_defaults()
 
 
 def nearest(name: str) -> str:

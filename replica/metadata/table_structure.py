@@ -6,38 +6,68 @@ All replicas must agree on it: a joining replica compares it with the `metadata`
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
-from replica.api.commands import CreateTable
+from replica.api.commands import CreateTable, TableDefinition
 from replica.api.errors import IncompatibleColumns, MetadataMismatch, ThereIsNoColumn
 from replica.expression import Key, check_defaults, check_primary_key, compile_key
+from replica.metadata.clauses import constraint_text, index_text
+from replica.metadata.merging import Merging
 from replica.metadata.partition import PartitionKey
 from replica.metadata.settings import MergeTreeSettings
 from replica.protocol.plurals import counted
 from replica.schema import TableSchema
 
+_GRANULARITY_BYTES = "10485760"
+
+
+def compile_schema(definition: TableDefinition) -> TableSchema:
+    """Return the columns and CHECK constraints of a table. Raises ClickHouseError; may call the SQL engine."""
+    checks = [(each.name, each.expression) for each in definition.constraints if each.kind == "CHECK"]
+    return check_defaults(TableSchema.from_definitions(definition.columns, checks))
+
 
 @dataclass(frozen=True, slots=True)
 class TableStructure:
-    """Columns, keys and settings, compiled."""
+    """Columns, keys and settings, compiled. The fields after `merging` are text for the `metadata` znode."""
 
     schema: TableSchema
     sorting_key: Key
     primary_key: Key
     partition_key: PartitionKey
     settings: MergeTreeSettings
+    merging: Merging = field(default_factory=Merging)
+    sample_by: str = ""
+    ttl: str = ""
+    indices: str = ""
+    projections: str = ""
+    constraints: str = ""
+    granularity_bytes: str = _GRANULARITY_BYTES
 
     @staticmethod
     def from_definition(definition: CreateTable) -> TableStructure:
-        """Raises the ClickHouseError of whatever is wrong in the definition; does nothing else."""
-        schema = check_defaults(TableSchema.from_definitions(definition.columns))
+        """Raises ClickHouseError for an invalid definition. May call the SQL engine, which blocks."""
+        schema = compile_schema(definition)
         settings = MergeTreeSettings.from_text(definition.settings)
         nullable, floats = bool(settings.allow_nullable_key), bool(settings.allow_floating_point_partition_key)
         sorting_key = compile_key(definition.order_by, schema, nullable)
         primary_key = compile_key(definition.primary_key, schema, nullable) if definition.primary_key else sorting_key
         check_primary_key(primary_key, sorting_key)
         partition_key = PartitionKey.compile(definition.partition_by, schema, nullable, floats)
-        return TableStructure(schema, sorting_key, primary_key, partition_key, settings)
+        return TableStructure(
+            schema,
+            sorting_key,
+            primary_key,
+            partition_key,
+            settings,
+            Merging.of(definition),
+            sample_by=definition.sample_by,
+            ttl=definition.ttl,
+            indices=", ".join(map(index_text, definition.indices)),
+            projections=", ".join(definition.projections),
+            constraints=", ".join(map(constraint_text, definition.constraints)),
+            granularity_bytes=definition.settings.get("index_granularity_bytes", _GRANULARITY_BYTES),
+        )
 
     @property
     def columns_text(self) -> str:
@@ -49,17 +79,28 @@ class TableStructure:
         lines = [
             "metadata format version: 1",
             "date column: ",
-            "sampling expression: ",
+            f"sampling expression: {self.sample_by}",
             f"index granularity: {self.settings.index_granularity}",
-            "mode: 0",
-            "sign column: ",
+            f"mode: {self.merging.number}",
+            f"sign column: {self.merging.sign}",
             f"primary key: {self.primary_key.text}",
             "data format version: 1",
             f"partition key: {self.partition_key.text}",
         ]
         if self.sorting_key.text != self.primary_key.text:
             lines.append(f"sorting key: {self.sorting_key.text}")
-        lines += ["granularity bytes: 10485760", "merge parameters format version: 2"]
+        optional = {
+            "ttl": self.ttl,
+            "indices": self.indices,
+            "projections": self.projections,
+            "granularity bytes": "" if self.granularity_bytes == "0" else self.granularity_bytes,
+            "constraints": self.constraints,
+            "merge parameters format version": "2",
+            "version column": self.merging.version,
+            "is_deleted column": self.merging.is_deleted,
+            "columns to sum": ",".join(self.merging.summed),
+        }
+        lines += [f"{label}: {text}" for label, text in optional.items() if text]
         return "".join(f"{line}\n" for line in lines)
 
     def check_deduplicate_by(self, names: tuple[str, ...]) -> None:

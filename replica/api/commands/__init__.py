@@ -36,21 +36,41 @@ from replica.api.commands.tables import (
     AlterCommand,
     AlterSettings,
     ColumnDefinition,
+    Constraint,
     CreateAlias,
+    CreateDatabase,
+    CreateDistributed,
+    CreateMemoryTable,
+    CreatePlainView,
     CreateTable,
     CreateView,
+    DatabaseCommand,
     Definition,
     Dependent,
+    DescribeStorage,
     DescribeTable,
+    DropDatabase,
     DropTable,
     Engine,
+    Index,
     ListTables,
+    MergingMode,
     OptimizeTable,
     Question,
     ShowCreateTable,
+    TableDefinition,
 )
 
-Command = Definition | DropTable | Question | OptimizeTable | AlterCommand | PartitionCommand | SystemCommand
+Command = (
+    Definition
+    | DatabaseCommand
+    | DropTable
+    | Question
+    | OptimizeTable
+    | AlterCommand
+    | PartitionCommand
+    | SystemCommand
+)
 
 __all__ = [
     "Action",
@@ -60,14 +80,22 @@ __all__ = [
     "BlockOutcome",
     "ColumnDefinition",
     "Command",
+    "Constraint",
     "CreateAlias",
+    "CreateDatabase",
+    "CreateDistributed",
+    "CreateMemoryTable",
+    "CreatePlainView",
     "CreateTable",
     "CreateView",
+    "DatabaseCommand",
     "DeduplicateInsert",
     "DeduplicateInsertSelect",
     "Definition",
     "Dependent",
+    "DescribeStorage",
     "DescribeTable",
+    "DropDatabase",
     "DropDetached",
     "DropPart",
     "DropPartition",
@@ -76,9 +104,11 @@ __all__ = [
     "Engine",
     "FlushAsyncInserts",
     "ForgetPartition",
+    "Index",
     "InsertOptions",
     "InsertStatus",
     "ListTables",
+    "MergingMode",
     "MovePartition",
     "OptimizeTable",
     "PartOutcome",
@@ -93,6 +123,7 @@ __all__ = [
     "SyncMode",
     "SyncReplica",
     "SystemCommand",
+    "TableDefinition",
     "ViewOutcome",
     "from_json",
     "to_json",

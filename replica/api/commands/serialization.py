@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from enum import StrEnum
 from typing import Any
 
@@ -38,13 +39,23 @@ from replica.api.commands.system import (
 from replica.api.commands.tables import (
     AlterSettings,
     ColumnDefinition,
+    Constraint,
     CreateAlias,
+    CreateDatabase,
+    CreateDistributed,
+    CreateMemoryTable,
+    CreatePlainView,
     CreateTable,
     CreateView,
+    Definition,
+    DescribeStorage,
     DescribeTable,
+    DropDatabase,
     DropTable,
     Engine,
+    Index,
     ListTables,
+    MergingMode,
     OptimizeTable,
     ShowCreateTable,
 )
@@ -56,6 +67,7 @@ _KINDS: dict[str, type[Any]] = {
         *(CreateTable, CreateView, CreateAlias, DropTable, DescribeTable, ShowCreateTable, OptimizeTable, ListTables),
         *(AlterSettings, DropReplica, SwitchAction, SyncReplica, RestartReplica, RestoreReplica, FlushAsyncInserts),
         *(DropPartition, DropPart, AttachPartition, DropDetached, ForgetPartition, ReplacePartition, MovePartition),
+        *(CreateMemoryTable, CreatePlainView, CreateDistributed, CreateDatabase, DropDatabase, DescribeStorage),
         *(InsertOptions, BlockOutcome),
     )
 }
@@ -81,12 +93,8 @@ def from_json(text: str | bytes) -> Any:
     try:
         record = json.loads(text)
         kind = _KINDS[record.pop("kind")]
-        if kind in (CreateTable, CreateView):
-            record["columns"] = tuple(ColumnDefinition(**column) for column in record["columns"])
-        if kind is CreateTable:
-            record["engine"] = Engine(record.get("engine", Engine.REPLICATED_MERGE_TREE))
-        if kind is CreateAlias:
-            record["arguments"] = tuple(record["arguments"])
+        if issubclass(kind, Definition):
+            record = definition_fields(record)
         if kind is OptimizeTable:
             record["deduplicate_by"] = tuple(record["deduplicate_by"])
         if kind is AlterSettings:
@@ -109,6 +117,29 @@ def from_json(text: str | bytes) -> Any:
         return kind(**record)
     except (ValueError, KeyError, TypeError, AttributeError) as problem:
         raise BadArguments(f"Unrecognized command: {problem}") from problem
+
+
+def definition_fields(record: dict[str, Any]) -> dict[str, Any]:
+    """Convert the JSON values of a definition to the types of its fields. Raises ValueError and TypeError."""
+    return {key: _DECODERS[key](value) if key in _DECODERS else value for key, value in record.items()}
+
+
+def _inner_table(record: dict[str, Any] | None) -> CreateTable | CreateMemoryTable | None:
+    if record is None:
+        return None
+    return (CreateTable if "order_by" in record else CreateMemoryTable)(**definition_fields(record))
+
+
+_DECODERS: dict[str, Callable[[Any], object]] = {
+    "columns": lambda records: tuple(ColumnDefinition(**each) for each in records),
+    "indices": lambda records: tuple(Index(**each) for each in records),
+    "constraints": lambda records: tuple(Constraint(**each) for each in records),
+    "joined": lambda names: tuple((database, table) for database, table in names),
+    "engine": Engine,
+    "merging_mode": MergingMode,
+    "inner": _inner_table,
+    **dict.fromkeys(("arguments", "merging_columns", "projections"), tuple),
+}
 
 
 def _parts(records: list[dict[str, Any]]) -> tuple[PartOutcome, ...]:

@@ -1,4 +1,7 @@
-"""Statements that create, alter, describe and drop tables and views."""
+"""Statements that create, alter, describe and drop databases, tables and views.
+
+In every definition, `or_replace` replaces whatever has the name, and `must_exist` makes that REPLACE TABLE.
+"""
 
 from __future__ import annotations
 
@@ -21,10 +24,42 @@ class ColumnDefinition:
     comment: str = ""
     codec: str = ""
     ttl: str = ""
+    statistics: str = ""
+    settings: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Index:
+    """A data skipping index."""
+
+    name: str
+    expression: str
+    type: str
+    granularity: int
+
+
+@dataclass(frozen=True, slots=True)
+class Constraint:
+    """A constraint of the kind CHECK or ASSUME."""
+
+    name: str
+    kind: str
+    expression: str
+
+
+class MergingMode(StrEnum):
+    """What a merge does with rows of equal sorting key. The value is its part of the engine's name."""
+
+    ORDINARY = ""
+    REPLACING = "Replacing"
+    SUMMING = "Summing"
+    AGGREGATING = "Aggregating"
+    COLLAPSING = "Collapsing"
+    VERSIONED_COLLAPSING = "VersionedCollapsing"
 
 
 class Engine(StrEnum):
-    """The engine of a table."""
+    """Whether a table of the MergeTree family is replicated."""
 
     REPLICATED_MERGE_TREE = "ReplicatedMergeTree"
     MERGE_TREE = "MergeTree"
@@ -36,7 +71,8 @@ class CreateTable:
 
     Expressions are ClickHouse text; an empty `partition_by` means no partitions, an empty `primary_key` the
     sorting key. `zookeeper_path` and `replica_name` still hold their macros (`{shard}`, `{replica}`,
-    `{database}`, `{table}`, `{uuid}`), which each server fills in for itself.
+    `{database}`, `{table}`, `{uuid}`), which each server fills in for itself. `merging_columns` are the column
+    names among the engine's arguments. Each of the `projections` is `name (SELECT …)`.
     """
 
     database: str
@@ -51,6 +87,35 @@ class CreateTable:
     if_not_exists: bool = False
     uuid: str = ""
     engine: Engine = Engine.REPLICATED_MERGE_TREE
+    merging_mode: MergingMode = MergingMode.ORDINARY
+    merging_columns: tuple[str, ...] = ()
+    sample_by: str = ""
+    ttl: str = ""
+    indices: tuple[Index, ...] = ()
+    projections: tuple[str, ...] = ()
+    constraints: tuple[Constraint, ...] = ()
+    comment: str = ""
+    or_replace: bool = False
+    must_exist: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class CreateMemoryTable:
+    """CREATE TABLE … ENGINE = Memory, or Null if it `discards` its rows."""
+
+    database: str
+    table: str
+    columns: tuple[ColumnDefinition, ...]
+    discards: bool = False
+    constraints: tuple[Constraint, ...] = ()
+    if_not_exists: bool = False
+    uuid: str = ""
+    comment: str = ""
+    or_replace: bool = False
+    must_exist: bool = False
+
+
+TableDefinition = CreateTable | CreateMemoryTable
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +123,8 @@ class CreateView:
     """CREATE MATERIALIZED VIEW … TO target AS SELECT … FROM source.
 
     `select` is run over every block that is inserted into the source, its rows go into the target. `columns` are what
-    it gives, with the types that the target has for them: the server fills them in.
+    it gives, with the types that the target has for them: the server fills them in. `joined` are the other
+    tables that it reads. With `inner`, the server creates that table as the target and chooses its name.
     """
 
     database: str
@@ -71,6 +137,27 @@ class CreateView:
     columns: tuple[ColumnDefinition, ...] = ()
     if_not_exists: bool = False
     uuid: str = ""
+    joined: tuple[tuple[str, str], ...] = ()
+    inner: TableDefinition | None = None
+    comment: str = ""
+    or_replace: bool = False
+    must_exist: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class CreatePlainView:
+    """CREATE VIEW. `joined` are the tables that `select` reads."""
+
+    database: str
+    table: str
+    select: str
+    columns: tuple[ColumnDefinition, ...]
+    joined: tuple[tuple[str, str], ...] = ()
+    if_not_exists: bool = False
+    uuid: str = ""
+    comment: str = ""
+    or_replace: bool = False
+    must_exist: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,16 +171,72 @@ class CreateAlias:
     arguments: tuple[str, ...]
     if_not_exists: bool = False
     uuid: str = ""
+    comment: str = ""
+    or_replace: bool = False
+    must_exist: bool = False
 
 
-Dependent = CreateView | CreateAlias
+@dataclass(frozen=True, slots=True)
+class CreateDistributed:
+    """CREATE TABLE … ENGINE = Distributed. There is one shard, so it forwards to the target on the same server."""
 
-Definition = CreateTable | Dependent
+    database: str
+    table: str
+    target_database: str
+    target_table: str
+    columns: tuple[ColumnDefinition, ...]
+    engine_full: str
+    if_not_exists: bool = False
+    uuid: str = ""
+    comment: str = ""
+    or_replace: bool = False
+    must_exist: bool = False
+
+
+Dependent = CreateView | CreatePlainView | CreateAlias | CreateDistributed
+
+Definition = TableDefinition | Dependent
+
+
+@dataclass(frozen=True, slots=True)
+class CreateDatabase:
+    """CREATE DATABASE with the Atomic engine."""
+
+    database: str
+    if_not_exists: bool = False
+    uuid: str = ""
+    comment: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class DropDatabase:
+    """DROP DATABASE: drops its tables one by one, then the database."""
+
+    database: str
+    if_exists: bool = False
+
+
+DatabaseCommand = CreateDatabase | DropDatabase
 
 
 @dataclass(frozen=True, slots=True)
 class DescribeTable:
-    """Answers one row a column: {name, type, default_type, default_expression}."""
+    """Returns one row per column: {name, type, default_type, default_expression}.
+
+    `full` adds comment, codec_expression and ttl_expression.
+    """
+
+    database: str
+    table: str
+    full: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class DescribeStorage:
+    """Returns one row about the table that holds the rows: {engine, select, order_by, partition_by, sample_by}.
+
+    `select` is empty except for a plain view.
+    """
 
     database: str
     table: str
@@ -101,7 +244,7 @@ class DescribeTable:
 
 @dataclass(frozen=True, slots=True)
 class ShowCreateTable:
-    """Answers one row: {statement}, the CREATE TABLE that makes the table again."""
+    """Returns one row: {statement}, the CREATE statement of the table, or of the database if `table` is empty."""
 
     database: str
     table: str
@@ -112,7 +255,7 @@ class ListTables:
     """Answers one row a table: {database, name, engine}; the system tables are among them."""
 
 
-Question = DescribeTable | ShowCreateTable | ListTables
+Question = DescribeTable | DescribeStorage | ShowCreateTable | ListTables
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,6 +286,7 @@ class DropTable:
     table: str
     if_exists: bool = False
     only_view: bool = False
+    if_empty: bool = False
 
 
 @dataclass(frozen=True, slots=True)

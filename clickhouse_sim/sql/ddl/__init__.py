@@ -1,0 +1,1 @@
+"""CREATE and DROP: from syntax trees to commands."""

@@ -1,0 +1,96 @@
+"""CREATE DATABASE, TABLE, VIEW and MATERIALIZED VIEW (ClickHouse: InterpreterCreateQuery.cpp)."""
+
+from __future__ import annotations
+
+from copy import deepcopy
+from dataclasses import dataclass, replace
+
+from clickhouse_sim.sql.columns import select_columns
+from clickhouse_sim.sql.context import Context, name_at
+from clickhouse_sim.sql.ddl.tables import copy_structure, parse_table, set_columns
+from clickhouse_sim.sql.ddl.views import apply_aliases, parse_materialized_view, parse_plain_view, target_of
+from clickhouse_sim.sql.references import qualify
+from clickhouse_sim.sql.servers import Replica
+from replica.api.commands import CreateDatabase, Definition
+from replica.api.errors import NotImplementedInModel, UnknownDatabaseEngine
+from replica.metadata.table_syntax import comment_of
+from replica.sql_engine.syntax import Node, children, to_sql
+
+_UNSUPPORTED = {
+    "attach": "ATTACH is not supported: use CREATE",
+    "is_dictionary": "CREATE DICTIONARY is not supported: use a table and a JOIN",
+    "is_temporary": "TEMPORARY tables are not supported: use ENGINE = Memory",
+    "is_window_view": "WINDOW VIEW is not supported: use a materialized view",
+    "is_clone_as": "CLONE AS is not supported: use CREATE TABLE … AS, then ATTACH PARTITION … FROM",
+    "as_table_function": "CREATE TABLE … AS a table function is not supported: use CREATE VIEW",
+    "refresh_strategy": "REFRESH is not supported in a materialized view: use INSERT … SELECT",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class DerivedCreate:
+    """A CREATE that depends on existing tables. If `fill_select` is not empty, its rows go into the new table."""
+
+    tree: Node
+    context: Context
+    fill_select: str = ""
+
+    def resolve(self, server: Replica) -> Definition:
+        """Return the definition, with columns from the server's tables. Raises ClickHouseError."""
+        tree = deepcopy(self.tree)
+        if tree.get("as_table"):
+            copy_structure(tree, self.context, server)
+        else:
+            selected = select_columns(to_sql(tree["select"]), self.context, server)
+            if tree.get("is_ordinary_view"):
+                return _with_options(parse_plain_view(tree, self.context, tuple(selected)), tree)
+            if not children(tree.get("columns_list", {}), "columns") and target_of(tree, self.context) is None:
+                set_columns(tree, selected)
+        return _definition(tree, self.context)
+
+
+def parse_create(tree: Node, context: Context) -> Definition | CreateDatabase | DerivedCreate:
+    """Return the command of a CREATE or REPLACE statement. Raises ClickHouse's error for an invalid definition."""
+    for key, refusal in _UNSUPPORTED.items():
+        if tree.get(key):
+            raise NotImplementedInModel(refusal)
+    if not name_at(tree, "table"):
+        return _database(tree)
+    tree = deepcopy(tree)
+    if tree.get("as_table"):
+        return DerivedCreate(tree, context)
+    if "select" in tree:
+        qualify(tree["select"], context.database)
+        apply_aliases(tree)
+        is_view = tree.get("is_materialized_view") or tree.get("is_ordinary_view")
+        fills = tree.get("is_populate") if is_view else not tree.get("is_create_empty")
+        if fills or target_of(tree, context) is None:
+            return DerivedCreate(tree, context, to_sql(tree["select"]) if fills else "")
+    return _definition(tree, context)
+
+
+def _definition(tree: Node, context: Context) -> Definition:
+    parse = parse_materialized_view if tree.get("is_materialized_view") else parse_table
+    return _with_options(parse(tree, context), tree)
+
+
+def _with_options(definition: Definition, tree: Node) -> Definition:
+    return replace(
+        definition,
+        if_not_exists=bool(tree.get("if_not_exists")),
+        uuid=tree.get("uuid", ""),
+        comment=comment_of(tree),
+        or_replace=any(tree.get(key) for key in ("replace_table", "replace_view", "create_or_replace")),
+        must_exist=bool(tree.get("replace_table") and not tree.get("create_or_replace")),
+    )
+
+
+def _database(tree: Node) -> CreateDatabase:
+    engine = tree.get("storage", {}).get("engine", {}).get("name", "Atomic")
+    if engine != "Atomic":
+        raise UnknownDatabaseEngine(
+            f"Database engine {engine} is not supported: use Atomic, and ON CLUSTER to run DDL on every server"
+        )
+    return CreateDatabase(
+        name_at(tree, "database"), bool(tree.get("if_not_exists")), tree.get("uuid", ""), comment_of(tree)
+    )

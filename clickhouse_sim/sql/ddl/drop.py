@@ -1,0 +1,24 @@
+"""DROP TABLE, DROP VIEW and DROP DATABASE."""
+
+from __future__ import annotations
+
+from clickhouse_sim.sql.context import Context
+from replica.api.commands import DropDatabase, DropTable
+from replica.api.errors import NotImplementedInModel
+from replica.sql_engine.syntax import Node
+
+
+def parse_drop(tree: Node, context: Context) -> DropTable | DropDatabase:
+    """Return the command for one table or database. Every drop is synchronous. Raises NotImplementedInModel."""
+    if tree["kind"] != "Drop":
+        raise NotImplementedInModel(f"{tree['kind'].upper()} of a table or database is not supported")
+    for key, what in (("is_dictionary", "DICTIONARY"), ("is_temporary", "TEMPORARY TABLE")):
+        if tree.get(key):
+            raise NotImplementedInModel(f"DROP {what}: only databases, tables and views are supported")
+    database, table = context.table_of(tree)
+    if_exists, if_empty = bool(tree.get("if_exists")), bool(tree.get("if_empty"))
+    if table:
+        return DropTable(database, table, if_exists, bool(tree.get("is_view")), if_empty)
+    if if_empty:
+        raise NotImplementedInModel("DROP DATABASE IF EMPTY is not supported: check it with SHOW TABLES")
+    return DropDatabase(database, if_exists)

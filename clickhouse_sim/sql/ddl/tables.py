@@ -1,0 +1,97 @@
+"""CREATE TABLE: defaults from the query's settings, and structure taken from another table."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.ddl.forwarders import parse_alias, parse_distributed
+from clickhouse_sim.sql.servers import Replica
+from replica.api.commands import ColumnDefinition, Definition, DescribeTable, ShowCreateTable, TableDefinition
+from replica.api.errors import EmptyListOfColumnsPassed, IncorrectQuery, NotImplementedInModel
+from replica.metadata.clauses import column_text
+from replica.metadata.settings import is_table_setting
+from replica.metadata.shadow_table import normalised
+from replica.metadata.stored_settings import clickhouse_defaults
+from replica.metadata.table_syntax import KEYS, table_definition
+from replica.sql_engine.syntax import Node, children, parse, settings_of
+
+_VALIDATION_SETTINGS = ("allow_suspicious_", "allow_experimental_", "enable_", "create_table_empty_primary_key")
+
+
+def parse_table(tree: Node, context: Context) -> Definition:
+    """Return the definition of a table of any engine."""
+    match _engine(tree):
+        case "Alias":
+            return parse_alias(tree, context)
+        case "Distributed":
+            return parse_distributed(tree, context)
+    return parse_storing_table(tree, context)
+
+
+def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
+    """Return the validated definition of a MergeTree, Memory or Null table."""
+    storage = tree.setdefault("storage", {})
+    context = replace(context, settings={**context.settings, **_take_query_settings(tree)})
+    storage.setdefault("engine", {"name": context.settings.get("default_table_engine", "MergeTree")})
+    for column in children(tree.get("columns_list", {}), "columns"):
+        family = column.get("data_type", {}).get("name")
+        if family == "Nested" and not context.is_on("flatten_nested", default=True):
+            raise NotImplementedInModel("flatten_nested = 0 is not supported: use Array(Tuple(…)) instead of Nested")
+        if family not in (None, "Nullable") and context.is_on("data_type_default_nullable"):
+            column.setdefault("null_modifier", True)
+    definition = table_definition(tree, *context.table_of(tree))
+    if not definition.columns:
+        error = EmptyListOfColumnsPassed if "columns_list" in tree else IncorrectQuery
+        raise error("A table needs a list of columns, AS another table, or AS SELECT")
+    settings = {name: text for name, text in context.settings.items() if name.startswith(_VALIDATION_SETTINGS)}
+    return normalised(definition, settings=settings)
+
+
+def set_columns(tree: Node, columns: Iterable[ColumnDefinition]) -> None:
+    listed = parse(f"CREATE TABLE t ({', '.join(map(column_text, columns))})")["columns_list"]
+    tree["columns_list"] = {**tree.get("columns_list", {}), "columns": listed["columns"]}
+
+
+def copy_structure(tree: Node, context: Context, server: Replica) -> None:
+    """Complete `CREATE TABLE … AS other` in place. A new MergeTree engine inherits the keys that it omits."""
+    name = context.table_of(tree, "as_")
+    described = server.execute(DescribeTable(*name))
+    other: Node = {}
+    if name[0] == "system":
+        set_columns(other, (ColumnDefinition(row["name"], row["type"]) for row in described))
+    else:
+        other = parse(server.execute(ShowCreateTable(*name))[0]["statement"])
+    if "comment" in other:
+        tree.setdefault("comment", other["comment"])
+    if not _engine(tree):
+        if "storage" not in other:
+            raise IncorrectQuery(f"Cannot copy the engine of {'.'.join(name)}, a view or system table: add ENGINE")
+        tree["storage"] = {**other["storage"], **tree.get("storage", {})}
+    if _engine(tree) == "Alias":
+        return
+    elements = tree.setdefault("columns_list", other["columns_list"])
+    if _engine(tree).endswith("MergeTree"):
+        inherited = {key: node for key, node in other.get("storage", {}).items() if key in KEYS}
+        tree["storage"] = {**inherited, **tree["storage"]}
+        return
+    elements.update(indices={}, projections={})
+    for column in children(elements, "columns"):
+        column.pop("ttl", None)
+
+
+def _engine(tree: Node) -> str:
+    return str(tree.get("storage", {}).get("engine", {}).get("name", ""))
+
+
+def _take_query_settings(tree: Node) -> dict[str, str]:
+    """Remove and return the query's settings, which ClickHouse also accepts among the table's."""
+    clause = tree["storage"].get("settings", {"changes": []})
+    taken = {
+        name: text
+        for name, text in settings_of(clause).items()
+        if not is_table_setting(name) and name in clickhouse_defaults("settings")
+    }
+    clause["changes"] = [each for each in clause.get("changes", []) if each["name"] not in taken]
+    return {**taken, **settings_of(tree.get("settings_ast"))}

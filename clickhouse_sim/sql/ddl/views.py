@@ -1,0 +1,72 @@
+"""CREATE VIEW and CREATE MATERIALIZED VIEW. Table names in their SELECT are already qualified."""
+
+from __future__ import annotations
+
+from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.ddl.tables import parse_storing_table
+from clickhouse_sim.sql.references import table_references
+from replica.api.commands import ColumnDefinition, CreateMemoryTable, CreatePlainView, CreateView
+from replica.api.errors import BadArguments, NotImplementedInModel, ThereIsNoColumn
+from replica.metadata.shadow_table import normalised
+from replica.metadata.table_syntax import columns_of
+from replica.protocol.quoting import backquote, string_literal
+from replica.sql_engine.syntax import Node, children, to_sql
+
+
+def parse_materialized_view(tree: Node, context: Context) -> CreateView:
+    """Return a view whose source is the leftmost table of its SELECT. Without TO, the tree must list columns."""
+    tables = _tables(tree, context)
+    if not tables:
+        raise NotImplementedInModel("The SELECT of a materialized view must read a table: use CREATE VIEW instead")
+    name, target, select = context.table_of(tree), target_of(tree, context), to_sql(tree["select"])
+    if target is not None:
+        return CreateView(*name, *target, *tables[0], select, _declared(tree, context), joined=tables[1:])
+    inner_tree = {key: node for key, node in tree.items() if key != "comment"}
+    inner = parse_storing_table({**inner_tree, "storage": _target(tree).get("inner_engine", {})}, context)
+    return CreateView(*name, name[0], "", *tables[0], select, inner.columns, joined=tables[1:], inner=inner)
+
+
+def parse_plain_view(tree: Node, context: Context, selected: tuple[ColumnDefinition, ...]) -> CreatePlainView:
+    """Return a view whose SELECT has the columns `selected`. A column list picks and converts them by name."""
+    select, columns = to_sql(tree["select"]), _declared(tree, context) or selected
+    types = {each.name: each.type for each in selected}
+    if missing := [each.name for each in columns if each.name not in types]:
+        raise ThereIsNoColumn(f"The SELECT of the view has no column {missing[0]}: name one with AS")
+    if [(each.name, each.type) for each in columns] != list(types.items()):
+        casts = (f"CAST({backquote(c.name)}, {string_literal(c.type)}) AS {backquote(c.name)}" for c in columns)
+        select = f"SELECT {', '.join(casts)} FROM ({select})"
+    return CreatePlainView(*context.table_of(tree), select, columns, _tables(tree, context))
+
+
+def target_of(tree: Node, context: Context) -> tuple[str, str] | None:
+    """Return the table after TO, if any."""
+    target = _target(tree)
+    return (
+        (target.get("table_database") or context.database, target["table_name"]) if target.get("table_name") else None
+    )
+
+
+def apply_aliases(tree: Node) -> None:
+    """Move the names of `VIEW v (a, b)` into the SELECT. Raises BadArguments."""
+    if aliases := children(tree, "aliases_list"):
+        expressions = children(children(tree["select"], "list_of_selects")[0], "select")
+        if len(aliases) != len(expressions) or any("Asterisk" in each["type"] for each in expressions):
+            raise BadArguments("The view must have one column name for each expression of its SELECT, without *")
+        for expression, alias in zip(expressions, aliases, strict=True):
+            expression["alias"] = alias["name"]
+
+
+def _target(tree: Node) -> Node:
+    targets: list[Node] = tree.get("targets", {}).get("targets", [{}])
+    return targets[0]
+
+
+def _declared(tree: Node, context: Context) -> tuple[ColumnDefinition, ...]:
+    columns = columns_of(tree)
+    return columns and normalised(CreateMemoryTable(*context.table_of(tree), columns)).columns
+
+
+def _tables(tree: Node, context: Context) -> tuple[tuple[str, str], ...]:
+    return tuple(
+        dict.fromkeys((each.database, each.table) for each in table_references(tree["select"], context.database))
+    )

@@ -1,0 +1,81 @@
+"""Validate and normalise a table definition by creating it, empty and not replicated, in the SQL engine."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import TypeVar, cast
+
+from replica.api.commands import CreateTable, Engine, TableDefinition
+from replica.metadata.clauses import comment_clause, elements_text, engine_full
+from replica.metadata.settings import SETTINGS, MergeTreeSettings
+from replica.metadata.stored_settings import UNCHECKED
+from replica.metadata.table_syntax import table_definition
+from replica.sql_engine.engine import connect
+from replica.sql_engine.guard import check_access
+from replica.sql_engine.syntax import Node, children, parse, to_sql, walk
+
+SHADOW = "shadow"
+"""The name by which a statement passed to `normalised` refers to the table."""
+
+_T = TypeVar("_T", bound=TableDefinition)
+
+# These guard against slow tables. Earlier releases accepted such definitions.
+_LENIENT = {
+    f"allow_suspicious_{name}": "1" for name in ("low_cardinality_types", "fixed_string_types", "variant_types")
+}
+_KEY_SETTINGS = ("allow_nullable_key", "allow_floating_point_partition_key")
+
+
+def normalised(definition: _T, statement: str = "", settings: Mapping[str, str] | None = None) -> _T:
+    """Return the definition as ClickHouse stores it, after `statement`, an optional ALTER of `SHADOW`.
+
+    Types are inferred and spelled out, Nested is flattened and codecs get their parameters. The table's identity,
+    replication and settings are kept. `settings` are those of the query. Blocks, and raises ClickHouse's error.
+    """
+    local = _local(definition)
+    trees = [
+        parse(
+            f"CREATE TEMPORARY TABLE {SHADOW} {elements_text(local)} ENGINE = {engine_full(local)} "
+            + comment_clause(local.comment)
+        ),
+        *([parse(statement)] if statement else []),
+    ]
+    with connect() as connection:
+        connection.set({**_LENIENT, **(settings or {})})
+        for tree in trees:
+            check_access(tree)
+            _mark_moves(tree)
+            connection.query(to_sql(tree))
+        shown = parse(connection.query(f"SHOW CREATE TEMPORARY TABLE {SHADOW}", "RawBLOB").text)
+    _unmark_moves(shown)
+    kept = ["uuid", "if_not_exists", "or_replace", "must_exist"]
+    if isinstance(definition, CreateTable):
+        kept += ["engine", "zookeeper_path", "replica_name", "settings"]
+    result = table_definition(shown, definition.database, definition.table)
+    return cast("_T", replace(result, **{name: getattr(definition, name) for name in kept}))
+
+
+def _local(definition: TableDefinition) -> TableDefinition:
+    if not isinstance(definition, CreateTable):
+        return definition
+    MergeTreeSettings.from_text(definition.settings)
+    settings = {
+        name: text
+        for name, text in definition.settings.items()
+        if name in _KEY_SETTINGS or not (name in SETTINGS or name in UNCHECKED)
+    }
+    return replace(definition, engine=Engine.MERGE_TREE, settings=settings)
+
+
+def _mark_moves(tree: Node) -> None:
+    """Add IF EXISTS to TTL moves, as the engine lacks the volumes. A prefix of the name records the original."""
+    for node in walk(tree):
+        if node["type"] == "TTLElement" and node["mode"] == "MOVE":
+            node.update(if_exists=True, destination_name=f"{node.get('if_exists', 0):d}{node['destination_name']}")
+
+
+def _unmark_moves(tree: Node) -> None:
+    for node in children(tree["storage"], "ttl_table"):
+        if node["mode"] == "MOVE":
+            node.update(if_exists=node["destination_name"][0] == "1", destination_name=node["destination_name"][1:])

@@ -1,0 +1,57 @@
+"""ClickHouse's MergeTree settings that the model does not act on.
+
+Most tune file layout, caches or timing, and are only stored. The others are refused unless they keep their default.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from functools import cache, lru_cache
+
+from replica.api.errors import NotImplementedInModel
+from replica.metadata.clauses import settings_text
+from replica.sql_engine.engine import connect
+
+UNCHECKED = frozenset(("storage_policy", "disk", "auto_statistics_types", "default_compression_codec"))
+"""Any value is accepted, because the valid ones depend on a server's configuration or build."""
+
+READONLY = frozenset(("index_granularity_bytes", "enable_mixed_granularity_parts"))
+
+_AFFECTS_RESULTS = re.compile(
+    r"async_insert|table_readonly|table_disk|share_nested_offsets|max_partitions_to_read|max_concurrent_queries"
+    r"|inactive_parts_to_throw_insert|max_table_size_\w+|min_free_disk_\w+|fault_probability_\w+"
+    r"|replicated_can_become_leader|execute_merges_on_single_replica_time_threshold|replicated_fetches_min_part_level"
+    r"|assign_part_uuids|part_moves_between_shards_enable|detach_not_byte_identical_parts|merge_selector_algorithm"
+    r"|add_implicit_sign_column_constraint_for_collapsing_engine"
+    r"|enable_replacing_merge_with_cleanup_for_min_age_to_force_merge"
+)
+_MAY_BE_RAISED = ("max_parts_in_total",)  # limits that the model does not enforce
+
+
+@cache
+def clickhouse_defaults(table: str = "merge_tree_settings") -> Mapping[str, str]:
+    """Return the names and values in one of the SQL engine's tables of settings."""
+    with connect() as connection:
+        return dict(
+            json.loads(connection.query(f"SELECT name, value FROM system.{table}", "JSONCompact").text)["data"]
+        )
+
+
+@lru_cache(maxsize=1024)
+def check_stored_settings(settings: tuple[tuple[str, str], ...]) -> None:
+    """Raise NotImplementedInModel for a setting that would affect results, and the engine's error for a bad value."""
+    checked = {name: text for name, text in settings if name not in UNCHECKED}
+    for name, text in checked.items():
+        default = clickhouse_defaults()[name]
+        lowered = name in _MAY_BE_RAISED and text.isdecimal() and float(text) < int(default)
+        if lowered or (_AFFECTS_RESULTS.fullmatch(name) and text != default):
+            raise NotImplementedInModel(
+                f"Table setting {name} affects results and is not supported: remove it, or set it to {default}"
+            )
+    if checked:
+        with connect() as connection:
+            connection.query(
+                f"CREATE TEMPORARY TABLE t (a UInt8) ENGINE = MergeTree ORDER BY a SETTINGS {settings_text(checked)}"
+            )
