@@ -107,7 +107,7 @@ class DeduplicationInfo:
 
     def _source_number(self, token: SourceToken) -> int:
         # An asynchronous insert meets other neighbours at every try: its place among them says nothing.
-        return 0 if self.is_async else token.source_number
+        return 0 if self.is_async else token.chunk_number or token.source_number
 
     def data_hash(self, offset: int) -> Hash:
         """The hash of a token's data. The first call computes those of all tokens that need one."""

@@ -28,7 +28,7 @@ class SourceToken:
 
     `by_user` is the `insert_deduplication_token`; when it is empty the data decide. `source_number` counts from 0
     the blocks of the INSERT as they arrived. `source_id` is the UUID of the materialized view that was inserted into
-    by name, `empty` for a table.
+    by name, `empty` for a table. `chunk_number`, if set, replaces `source_number` in the id.
     """
 
     rows: int
@@ -36,6 +36,7 @@ class SourceToken:
     source_number: int = 0
     source_id: str = "empty"
     views: tuple[ViewStep, ...] = ()
+    chunk_number: int | None = None
 
 
 def base_of_data(data_hash: tuple[int, int]) -> str:

@@ -14,6 +14,7 @@ import pyarrow as pa
 
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome, ViewOutcome
 from replica.api.errors import ClickHouseError, InsertWasDeduplicated, TooManyParts, UnknownStatusOfInsert
+from replica.dedup.chunk_number import chunk_number
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken
 from replica.expression import rows_to_store
@@ -58,7 +59,9 @@ async def insert_block(
     UnsatisfiedQuorumForPreviousWrite, and the ClickHouseError of settings or a block that do not fit. What happens
     later is told in the outcome, piece by piece.
     """
-    token = SourceToken(block.num_rows, options.insert_deduplication_token, source_number)
+    token = SourceToken(
+        block.num_rows, options.insert_deduplication_token, source_number, chunk_number=chunk_number(block)
+    )
     return await insert_tokens(table, options, [token], block, route)
 
 

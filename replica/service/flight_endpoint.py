@@ -25,6 +25,7 @@ import pyarrow.flight as flight
 
 from replica.api.commands import BlockOutcome, Command, InsertOptions, from_json, to_json
 from replica.api.errors import BadArguments, ClickHouseError
+from replica.dedup.chunk_number import with_chunk_number
 from replica.transfer.flight_errors import sent_as_flight_errors
 from replica.transfer.flight_host import HostedFlightServer, request_record, text_of
 
@@ -103,6 +104,8 @@ class Endpoint(HostedFlightServer):
             options = _options_of(record)
         for source_number, chunk in enumerate(reader):
             block = pa.Table.from_batches([chunk.data], reader.schema)
+            if chunk.app_metadata:
+                block = with_chunk_number(block, chunk.app_metadata.to_pybytes())
             inserting = self._server.insert(database, table, options, source_number, block)
             try:
                 outcome = self.answer(inserting, _ANSWER_SECONDS)

@@ -40,6 +40,7 @@ from replica.api.errors import (
     NoSuchDataPart,
 )
 from replica.async_insert.queue import AsyncInserts
+from replica.dedup.chunk_number import chunk_number
 from replica.dedup.tokens import SourceToken
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Table
@@ -182,7 +183,8 @@ class Server:
         With `async_insert` rows that are not those of a SELECT, and not too many, wait for others to be inserted
         with. After a ClickHouseError nothing is written.
         """
-        if options.async_insert and options.row_source is RowSource.DATA and source_number == 0 and block.num_rows:
+        is_first_chunk = source_number == 0 and not chunk_number(block)
+        if options.async_insert and options.row_source is RowSource.DATA and is_first_chunk and block.num_rows:
             listed = conform(block, self._views.schema((database, table)))
             if listed.nbytes < options.async_insert_max_data_size:
                 decided = self._views.storage((database, table)).state.deduplication(options, is_async=True)

@@ -7,8 +7,23 @@ import json
 import pyarrow as pa
 
 from replica.protocol.quoting import backquote
-from replica.schema import TableSchema, conform
+from replica.schema import DataType, Kind, TableSchema, conform
+from replica.sql_engine.arrow_export import exported, restored, survives_arrow
 from replica.sql_engine.port import Connection
+from replica.sql_engine.row_binary import row_binary
+
+_ANY_TYPE = ", ".join(f"allow_suspicious_{kind}_types = 1" for kind in ("low_cardinality", "variant", "fixed_string"))
+# A client's session may have changed any of these.
+_INPUT = (
+    "input_format_column_name_matching_mode = 'match_case', input_format_arrow_case_insensitive_column_matching = 0, "
+    "input_format_binary_read_json_as_string = 0, input_format_null_as_default = 0, max_insert_threads = 1"
+)
+_OUTPUT = (
+    "output_format_arrow_string_as_string = 0, output_format_arrow_compression_method = 'none', "
+    "output_format_arrow_fixed_string_as_fixed_byte_array = 1, "
+    "output_format_arrow_low_cardinality_as_dictionary = 0, "
+    "output_format_arrow_parallel_encoding = 0, output_format_binary_write_json_as_string = 0, extremes = 0"
+)
 
 
 def column_list(schema: TableSchema) -> str:
@@ -18,19 +33,31 @@ def column_list(schema: TableSchema) -> str:
 
 def create_table(connection: Connection, table: str, columns: str, engine: str = "Memory") -> None:
     """Create a temporary table. `columns` and `engine` are SQL."""
-    connection.set({"allow_suspicious_low_cardinality_types": "1", "allow_suspicious_variant_types": "1"})
-    connection.query(f"CREATE TEMPORARY TABLE {backquote(table)} ({columns}) ENGINE = {engine}")
+    connection.query(f"SET {_ANY_TYPE}; CREATE TEMPORARY TABLE {backquote(table)} ({columns}) ENGINE = {engine}")
 
 
 def insert_rows(connection: Connection, table: str, rows: pa.Table, schema: TableSchema) -> None:
     """Append conformed rows, which may have a subset of the schema's columns, keeping their order."""
     if not rows.num_rows:
         return
+    insert = f"INSERT INTO {backquote(table)} ({', '.join(map(backquote, rows.column_names))}) SETTINGS {_INPUT}"
+    if all(loads_from_arrow(schema.column(name).type) for name in rows.column_names):
+        connection.load(insert, "ArrowStream", [arrow_stream(rows)])
+    else:
+        connection.load(insert, "RowBinary", [row_binary(connection, rows, schema)])
+
+
+def loads_from_arrow(data_type: DataType) -> bool:
+    """Return whether the engine reads our Arrow layout of the type unchanged."""
+    return survives_arrow(data_type) and all(each.kind is not Kind.EMPTY_TUPLE for each in data_type.walk())
+
+
+def arrow_stream(rows: pa.Table) -> memoryview:
+    """Encode rows in the format ArrowStream."""
     sink = pa.BufferOutputStream()
     with pa.ipc.new_stream(sink, rows.schema) as writer:
         writer.write_table(rows)
-    names = ", ".join(backquote(schema.column(name).name) for name in rows.column_names)
-    connection.load(f"INSERT INTO {backquote(table)} ({names})", "ArrowStream", [memoryview(sink.getvalue())])
+    return memoryview(sink.getvalue())
 
 
 def describe(connection: Connection, select: str) -> list[tuple[str, str]]:
@@ -41,6 +68,27 @@ def describe(connection: Connection, select: str) -> list[tuple[str, str]]:
 
 
 def select_rows(connection: Connection, select: str, schema: TableSchema) -> pa.Table:
-    """Return, conformed, the result of a SELECT whose columns have the schema's names and types."""
-    connection.set({"output_format_arrow_string_as_string": "0", "output_format_arrow_compression_method": "none"})
-    return conform(pa.ipc.open_stream(connection.query(select, "ArrowStream").data).read_all(), schema)
+    """Return, conformed, the result of a SELECT whose columns have the schema's names and types.
+
+    Each block of the result is one chunk of the table.
+    """
+    return conform(select_unchecked(connection, select, schema), schema)
+
+
+def select_unchecked(connection: Connection, select: str, schema: TableSchema) -> pa.Table:
+    """Return the result in Arrow types that `conform` accepts, leaving that call to the caller."""
+    if not all(survives_arrow(column.type) for column in schema.columns):
+        names = [name for name, _ in describe(connection, select)]
+        columns = (f"{exported(backquote(n), schema.column(n).type)} AS _exported{at}" for at, n in enumerate(names))
+        rows = _arrow(connection, f"SELECT {', '.join(columns)} FROM ({select})").rename_columns(names)
+        return pa.table({name: _restored(rows[name], schema.column(name).type) for name in names})
+    return _arrow(connection, select)
+
+
+def _restored(values: pa.ChunkedArray, data_type: DataType) -> pa.ChunkedArray:
+    chunks = [restored(chunk, data_type) for chunk in values.chunks]
+    return pa.chunked_array(chunks, None if chunks else data_type.arrow)
+
+
+def _arrow(connection: Connection, select: str) -> pa.Table:
+    return pa.ipc.open_stream(connection.query(f"SET {_OUTPUT}; {select}", "ArrowStream").data).read_all()

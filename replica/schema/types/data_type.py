@@ -51,6 +51,7 @@ class Kind(Enum):
     EMPTY_TUPLE = "empty tuple"
     MAP = "map"
     VARIANT = "variant"
+    OPAQUE = "value that only the SQL engine interprets"
     NOTHING = "nothing"
 
 
@@ -134,6 +135,12 @@ class DataType(ABC):
     def nested(self) -> tuple[DataType, ...]:
         """The types that it is made of."""
         return ()
+
+    def walk(self) -> Iterator[DataType]:
+        """Yield this type and every type inside it."""
+        yield self
+        for each in self.nested:
+            yield from each.walk()
 
     def with_nullable(self, nullable: bool) -> Self:
         """The same type, accepting NULL or not."""
@@ -269,6 +276,15 @@ def with_length_before(content: pa.Array, added: int = 0) -> pa.Array:
     lengths = pc.cast(pc.binary_length(content), pa.int64()).to_numpy(zero_copy_only=False) + added
     prefixes = rows_of_width(np.ascontiguousarray(lengths, dtype="<i8"), 8)
     return pc.binary_join_element_wise(prefixes, content, _binary(b""))
+
+
+def joined_bytes(values: pa.Array) -> memoryview:
+    """Return the concatenated values of a large_binary array without NULLs, without copying."""
+    if len(values) == 0:
+        return memoryview(b"")
+    _, offset_buffer, content = values.buffers()
+    offsets = np.frombuffer(offset_buffer, "<i8", len(values) + 1, values.offset * 8)
+    return memoryview(content or b"")[offsets[0] : offsets[-1]]
 
 
 def fixed_bytes(values: pa.Array, width: int) -> np.ndarray:

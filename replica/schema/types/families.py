@@ -31,6 +31,7 @@ from replica.schema.types.empty_tuple import EmptyTuple
 from replica.schema.types.grammar import Argument, Number, Text, TypeName, parse_type_name
 from replica.schema.types.moments import Date, Date32, DateTime, DateTime64, Time
 from replica.schema.types.numbers import BFloat16, Bool, DecimalType, Float, Integer, WideInteger
+from replica.schema.types.opaque import Opaque
 from replica.schema.types.strings import EnumType, FixedString, IPv4, IPv6, String, UuidType
 from replica.schema.types.variant import Variant
 from replica.schema.types.wrappers import Alias, LowCardinality, SimpleAggregateFunction
@@ -76,7 +77,11 @@ _SIMPLE_FUNCTIONS = (
     *("groupArrayArray", "groupArrayLastArray", "groupUniqArrayArray", "groupUniqArrayArrayMap", "minMappedArrays"),
     *("maxMappedArrays", "sumMappedArrays"),
 )
-_NOT_IN_THE_MODEL = ("Dynamic", "JSON", "Object", "AggregateFunction", "Geometry", "QBit", "Nothing")
+_NOT_IN_THE_MODEL = ("Object", "Nothing")
+_INTERVALS = (
+    *("Nanosecond", "Microsecond", "Millisecond", "Second", "Minute", "Hour"),
+    *("Day", "Week", "Month", "Quarter", "Year"),
+)
 
 _Arguments = tuple[Argument, ...]
 _Family = Callable[[TypeName], DataType]
@@ -100,7 +105,7 @@ def integer_type(width: int, signed: bool) -> DataType:
 def _type(written: TypeName) -> DataType:
     name = written.name if written.name in _FAMILIES else _ALIASES.get(" ".join(written.name.upper().split()))
     if name is None:
-        if written.name in _NOT_IN_THE_MODEL or written.name.startswith("Interval"):
+        if written.name in _NOT_IN_THE_MODEL:
             raise NotImplementedInModel(f"The data type {written.name} is not supported.")
         raise UnknownType(
             f"Unknown data type {written.name}.{did_you_mean(written.name, SUPPORTED)} Supported types: "
@@ -342,16 +347,27 @@ def _variant(written: TypeName) -> DataType:
 
 def _simple_aggregate_function(written: TypeName) -> DataType:
     function, *rest = written.arguments or (Number(0),)
-    if not isinstance(function, TypeName) or function.arguments or len(rest) != 1:
+    if not isinstance(function, TypeName) or len(rest) != 1:
         raise BadArguments("SimpleAggregateFunction takes a function and a type, as in (max, UInt64).")
     if function.name not in _SIMPLE_FUNCTIONS:
         raise UnknownAggregateFunction(f"SimpleAggregateFunction has no function {function.name}.")
     inner = _type_argument(written, rest[0])
-    return SimpleAggregateFunction(inner, function.name, nullable=inner.nullable)
+    parameters = "".join(f"({number})" for number in _numbers(function, 0, 1))
+    return SimpleAggregateFunction(inner, function.name + parameters, nullable=inner.nullable)
+
+
+def _opaque(name: str, *, needs_arguments: bool = False) -> _Family:
+    def family(written: TypeName) -> DataType:
+        arguments = "".join(each.value for each in written.arguments or () if isinstance(each, Text))
+        if needs_arguments and not arguments:
+            raise NumberOfArgumentsDoesntMatch(f"The type {name} requires arguments.")
+        return Opaque(name, arguments)
+
+    return family
 
 
 _POINT = Tuple((Float(64), Float(64)))
-_GEOMETRIES = {"Point": _POINT, "Ring": Array(_POINT), "LineString": Array(_POINT)}
+_GEOMETRIES = {"Point": _POINT, "Ring": Array(_POINT), "LineString": Array(_POINT), "MultiPoint": Array(_POINT)}
 _GEOMETRIES |= {"Polygon": Array(Alias(_GEOMETRIES["Ring"], "Ring"))}
 _GEOMETRIES |= {"MultiLineString": Array(Alias(_GEOMETRIES["LineString"], "LineString"))}
 _GEOMETRIES |= {"MultiPolygon": Array(Alias(_GEOMETRIES["Polygon"], "Polygon"))}
@@ -392,6 +408,12 @@ _FAMILIES: dict[str, _Family] = {
     "Map": _map,
     "Nested": _nested,
     "Variant": _variant,
+    "JSON": _opaque("JSON"),
+    "Dynamic": _opaque("Dynamic"),
+    "AggregateFunction": _opaque("AggregateFunction", needs_arguments=True),
+    "QBit": _opaque("QBit", needs_arguments=True),
+    "Geometry": _plain(Opaque("Geometry")),
+    **{f"Interval{unit}": _plain(Opaque(f"Interval{unit}")) for unit in _INTERVALS},
     "SimpleAggregateFunction": _simple_aggregate_function,
     **{name: _plain(Alias(inner, name)) for name, inner in _GEOMETRIES.items()},
 }
@@ -447,6 +469,7 @@ _SAME_ARGUMENTS = {
     "DECIMAL256": "Decimal256",
     "BINARY": "FixedString",
     "ENUM": "Enum",
+    "JSON": "JSON",
     "INET4": "IPv4",
     "INET6": "IPv6",
 }

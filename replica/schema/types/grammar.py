@@ -14,6 +14,9 @@ _TOKEN = re.compile(
     r"|(?P<mark>[(),=]))\s*",
     re.DOTALL | re.ASCII,
 )
+# The SQL engine checks the arguments of these families. Comments and statement separators are not accepted.
+_VERBATIM_FAMILIES = ("AGGREGATEFUNCTION", "JSON", "DYNAMIC", "QBIT")
+_VERBATIM = re.compile(r"'(?:[^'\\]|\\.)*+'|`(?:[^`\\]|\\.)*+`|[\w\s.,=+:\[\]]+|-(?!-)|[()]\s*", re.DOTALL | re.ASCII)
 _TWO_WORDS = {"DOUBLE": ("PRECISION",), "CHAR": ("VARYING",), "CHARACTER": ("VARYING",), "NATIONAL": ("CHAR",)}
 _SIGNS = ("UNSIGNED", "SIGNED")
 _DEEPEST = 100
@@ -66,6 +69,19 @@ class _Reader:
                 raise self.error()
             self._tokens.append((match.lastgroup, match[match.lastgroup]))
             place = match.end()
+            if (match["word"] or "").upper() in _VERBATIM_FAMILIES and text.startswith("(", place):
+                place = self._verbatim(place)
+
+    def _verbatim(self, start: int) -> int:
+        """Read parenthesized arguments as one token, and return the position after them."""
+        depth, place = 0, start
+        while match := _VERBATIM.match(self._text, place):
+            depth += match[0].startswith("(") - match[0].startswith(")")
+            place = match.end()
+            if depth == 0:
+                self._tokens.append(("verbatim", self._text[start + 1 : match.start()].strip()))
+                return place
+        raise self.error()
 
     @property
     def at_end(self) -> bool:
@@ -96,6 +112,8 @@ class _Reader:
         name = self._next("word")
         while self._peek()[0] == "word" and self._continues(name):
             name = f"{name} {self._next('word')}"
+        if self._peek()[0] == "verbatim":
+            return TypeName(name, (Text(self._next("verbatim")),))
         if not self._take("("):
             return TypeName(name)
         arguments: list[Argument] = []

@@ -101,6 +101,10 @@ class Date32(Date):
         return Kind.DATE32
 
     @property
+    def own_default(self) -> int:
+        return -25567  # 1900-01-01
+
+    @property
     def width(self) -> int:
         return 4
 

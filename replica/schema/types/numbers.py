@@ -330,6 +330,10 @@ class DecimalType(FixedWidth):
         return next(width for width, digits in ((4, 9), (8, 18), (16, 38), (32, 76)) if self.precision <= digits)
 
     @property
+    def arrow_is_exact(self) -> bool:
+        return False
+
+    @property
     def zero(self) -> Decimal:
         return Decimal(0)
 
@@ -341,7 +345,7 @@ class DecimalType(FixedWidth):
 
     def conversion(self, source: pa.DataType) -> Conversion | None:
         if pa.types.is_decimal(source):
-            return lambda values: pc.cast(values, self.arrow)
+            return self._within_precision
         if pa.types.is_integer(source):
             # Arrow wants room for the largest integer that there might be.
             roomy = pa.decimal256(76, min(self.scale, 76 - 20))
@@ -351,6 +355,12 @@ class DecimalType(FixedWidth):
         if is_text(source):
             return each(self._number, self.arrow)
         return None
+
+    def _within_precision(self, values: pa.Array) -> pa.Array:
+        """An array can hold more digits than its type declares, but a part with them could not be read."""
+        decimals = pc.cast(values, self.arrow)
+        decimals.validate(full=True)
+        return decimals
 
     def _number(self, text: str) -> Decimal:
         """The number that a text spells, cut off after the last digit of the scale."""

@@ -107,7 +107,7 @@ class Variant(DataType):
     def readable(self, values: pa.Array) -> pa.Array:
         """The text of each value."""
         shown = [each.readable(column) for each, column in zip(self.alternatives, values.flatten(), strict=True)]
-        shown = [_masked(each, null_map(column)) for each, column in zip(shown, values.flatten(), strict=True)]
+        shown = [masked(each, null_map(column)) for each, column in zip(shown, values.flatten(), strict=True)]
         rows = zip(*(column.to_pylist() for column in shown), strict=True)
         return pa.array([next((str(item) for item in row if item is not None), None) for row in rows], pa.string())
 
@@ -115,10 +115,10 @@ class Variant(DataType):
 def _alternative(values: pa.Array, data_type: DataType) -> pa.Array:
     """Convert one alternative. Unused rows stay NULL, although arrays and maps convert NULL to an empty value."""
     values = plain(values)
-    return _masked(converted(values, data_type), null_map(values))
+    return masked(converted(values, data_type), null_map(values))
 
 
-def _masked(values: pa.Array, nulls: np.ndarray) -> pa.Array:
+def masked(values: pa.Array, nulls: np.ndarray) -> pa.Array:
     """Set the rows marked in `nulls` to NULL."""
     if values.null_count == np.count_nonzero(nulls):
         return values
