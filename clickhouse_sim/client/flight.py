@@ -23,6 +23,7 @@ from replica.api.errors import (
     TypeMismatch,
     error_from_json,
 )
+from replica.dedup.chunk_number import chunk_number
 from replica.transfer.flight_auth import call_options
 from replica.transfer.flight_client import connect
 from replica.transfer.flight_errors import received_as_clickhouse_errors
@@ -177,7 +178,8 @@ class Insert:
                 writer, outcomes = client.do_put(descriptor, self._schema, self._options)
                 with writer:  # leaving it raises what the server gave as its reason to end the call, if it did
                     while (block := self._blocks.get()) is not None:
-                        writer.write_batch(block)
+                        number = chunk_number(block)
+                        writer.write_with_metadata(block, b"" if number is None else b"%d" % number)
                         self._answers.put(self._outcome(outcomes))
         except ClickHouseError as error:
             self._answers.put(error)

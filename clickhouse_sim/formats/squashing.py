@@ -1,0 +1,50 @@
+"""Join the chunks of a parser into the blocks that are deduplicated. ClickHouse: Squashing.cpp."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from replica.dedup.chunk_number import with_chunk_number
+from replica.dedup.column_stream import column_stream
+from replica.schema import DataType, TableSchema
+from replica.schema.types.wrappers import LowCardinality
+
+
+def squashed(
+    chunks: Iterable[pa.RecordBatch], schema: TableSchema, min_rows: int, min_bytes: int
+) -> Iterator[pa.Table]:
+    """Yield a block as soon as it reaches a nonzero minimum. It carries the number of its last chunk."""
+
+    def is_enough(rows: int, size: int) -> bool:
+        return not (min_rows or min_bytes) or 0 < min_rows <= rows or 0 < min_bytes <= size
+
+    waiting: list[pa.RecordBatch] = []
+    rows = size = number = 0
+    for number, chunk in enumerate(chunks):
+        own_size = sum(_bytes_in_memory(chunk[each.name], each.type) for each in schema.columns)
+        if waiting and (is_enough(rows, size) or is_enough(chunk.num_rows, own_size)):
+            yield _block(waiting, number - 1)
+            waiting, rows, size = [], 0, 0
+        waiting.append(chunk)
+        rows, size = rows + chunk.num_rows, size + own_size
+    if waiting:
+        yield _block(waiting, number)
+
+
+def _block(chunks: list[pa.RecordBatch], number: int) -> pa.Table:
+    return with_chunk_number(pa.Table.from_batches(chunks), b"%d" % number)
+
+
+def _bytes_in_memory(values: pa.Array, data_type: DataType) -> int:
+    """Return ClickHouse's `byteSize`, which for most types is the size of what is hashed."""
+    if not isinstance(data_type, LowCardinality):
+        return sum(piece.nbytes for piece in column_stream(values, data_type))
+    inner = data_type.inner.with_nullable(False)
+    keys = pc.unique(
+        pa.concat_arrays([pa.array([inner.zero, None if data_type.nullable else inner.zero], inner.arrow), values])
+    )
+    index_width = next(width for width in (1, 2, 4, 8) if len(keys) <= 256**width)
+    return len(values) * index_width + _bytes_in_memory(inner.filled(keys), inner)

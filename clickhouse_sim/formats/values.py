@@ -1,0 +1,69 @@
+"""Find the rows and expressions of the Values format, so that they can be checked before the engine runs them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+from replica.api.errors import AccessDenied, SqlSyntaxError
+from replica.protocol.quoting import abbreviated
+from replica.sql_engine.guard import check_access
+from replica.sql_engine.syntax import parse_expressions
+
+_STRING = rb"'(?:[^'\\]++|\\.)*+'"
+_LITERALS = re.compile(
+    rb"(?:[\s\d.,:;+()\[\]{}e]++|" + _STRING + rb"|-(?!-)|null|true|false|inf|nan|default)*+", re.I | re.S
+)
+_TOKEN = re.compile(
+    rb"(?P<comment>(?:--|//|#)[^\n]*|/\*.*?\*/)|" + _STRING + rb'|"(?:[^"\\]++|\\.)*+"|`(?:[^`\\]++|\\.)*+`'
+    rb"|\xe2\x80\x98.*?\xe2\x80\x99|\xe2\x80\x9c.*?\xe2\x80\x9d|(?P<tag>\$\w*\$).*?(?P=tag)|[\w$]+|\s+"
+    rb"|(?P<open>[(\[{])|(?P<close>[)\]}])|(?P<unclosed>['\"`]|/\*|\xe2\x80[\x98\x9c])|.",
+    re.S,
+)
+_IDENTIFIER_PARAMETER = re.compile(rb":\W*Identifier\W*\}")
+_EXPRESSIONS_PER_CALL = 200
+
+
+def checked_values(data: bytes) -> bytes:
+    """Return the same rows without comments. Raises AccessDenied for external resources, and SqlSyntaxError."""
+    if _LITERALS.fullmatch(data):
+        return data
+    rows = list(split_values(data))
+    expressions = list(dict.fromkeys(value for row in rows for value in row if not _LITERALS.fullmatch(value)))
+    for start in range(0, len(expressions), _EXPRESSIONS_PER_CALL):
+        text = join_values([[each] for each in expressions[start : start + _EXPRESSIONS_PER_CALL]])
+        if _IDENTIFIER_PARAMETER.search(text):  # it could name a function
+            raise AccessDenied("Identifier parameters are not allowed in VALUES: write the name in the statement")
+        for expression in parse_expressions(text.decode("utf-8", "surrogateescape")):
+            check_access(expression)
+    return join_values(rows)
+
+
+def join_values(rows: Sequence[Sequence[bytes]]) -> bytes:
+    return b",".join(b"(%b)" % b",".join(row) for row in rows)
+
+
+def split_values(data: bytes) -> Iterator[list[bytes]]:
+    """Yield the text of each row's values. Raises SqlSyntaxError."""
+    depth, number, value = 0, 1, bytearray()
+    row: list[bytes] = []
+    for token in _TOKEN.finditer(data.removeprefix(b"\xef\xbb\xbf")):
+        text = b" " if token["comment"] else token[0]
+        if depth == 0:
+            if text.strip() not in (b"", b"(", b",", b";"):
+                found = abbreviated(text.decode("utf-8", "replace"))
+                raise SqlSyntaxError(f"Row {number}: expected a row of values in parentheses, found {found!r}")
+        elif token["unclosed"] or (depth == 1 and text in (b"]", b"}")):
+            break
+        elif depth > 1 or text not in (b",", b")"):
+            value += text
+        else:
+            if value.strip() or text == b",":
+                row.append(bytes(value.strip()))
+            value.clear()
+            if text == b")":
+                yield row
+                row, number = [], number + 1
+        depth += bool(token["open"]) - bool(token["close"])
+    if depth:
+        raise SqlSyntaxError(f"Row {number} ends before its quotes and parentheses are closed")
