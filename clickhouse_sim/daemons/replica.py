@@ -13,7 +13,7 @@ from clickhouse_sim.access.secret import exposure_warning, secret_from
 from clickhouse_sim.cluster.folder import hold, write_ready
 from clickhouse_sim.daemons.ports import free_port
 from clickhouse_sim.daemons.process_log import log_to_stderr
-from clickhouse_sim.sql.view_select import DuckDbEngine
+from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.clients.kazoo_client import KazooCoordinator
 from replica.api.errors import CorruptedData, UnknownFormatVersion
 from replica.metadata.settings import ServerSettings
@@ -136,5 +136,5 @@ def _environment(options: ReplicaOptions, workers: ThreadWorkers, transfer: Flig
         workers=workers,
         clock=WallClock(),
         chance=SystemChance(),
-        query_engine=DuckDbEngine(),
+        query_engine=ViewEngine(),
     )

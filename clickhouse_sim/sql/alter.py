@@ -1,67 +1,38 @@
-"""ALTER TABLE: the table, then one action, each with a grammar of its own."""
+"""ALTER TABLE and TRUNCATE TABLE."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
-from clickhouse_sim.sql.alter_partition import (
-    parse_attach_part,
-    parse_attach_partition,
-    parse_detach_part,
-    parse_detach_partition,
-    parse_drop_detached,
-    parse_drop_part,
-    parse_drop_partition,
-    parse_forget_partition,
-    parse_move_partition,
-    parse_replace_partition,
-)
-from clickhouse_sim.sql.alter_settings import parse_modify_setting, parse_reset_setting
-from clickhouse_sim.sql.tokens import Cursor
-from replica.api.commands import AlterCommand, PartitionCommand
-from replica.api.errors import NotImplementedInModel
-
-Action = Callable[[Cursor, str, str], AlterCommand | PartitionCommand]
-"""What reads an action behind its first words; it is given the database and the table."""
-
-_ACTIONS: dict[tuple[str, ...], Action] = {
-    ("MODIFY", "SETTING"): parse_modify_setting,
-    ("RESET", "SETTING"): parse_reset_setting,
-    ("DROP", "PARTITION"): parse_drop_partition,
-    ("DROP", "PART"): parse_drop_part,
-    ("DROP", "DETACHED"): parse_drop_detached,
-    ("DETACH", "PARTITION"): parse_detach_partition,
-    ("DETACH", "PART"): parse_detach_part,
-    ("ATTACH", "PARTITION"): parse_attach_partition,
-    ("ATTACH", "PART"): parse_attach_part,
-    ("FORGET", "PARTITION"): parse_forget_partition,
-    ("REPLACE", "PARTITION"): parse_replace_partition,
-    ("MOVE", "PARTITION"): parse_move_partition,
-}
+from clickhouse_sim.sql.alter_partition import alter_sync, parse_partition_action
+from clickhouse_sim.sql.context import Context
+from replica.api.commands import AlterCommand, AlterSettings, DropPartition, PartitionCommand
+from replica.api.errors import BadArguments, NotImplementedInModel
+from replica.sql_engine.syntax import Node, children, settings_of
 
 
-def parse_alter(cursor: Cursor) -> AlterCommand | PartitionCommand:
-    """What an ALTER TABLE statement asks.
-
-    Raises SqlSyntaxError where it cannot be read, and NotImplementedInModel for what else can be altered.
-    """
-    cursor.expect_words("ALTER")
-    if not cursor.take_words("TABLE"):
-        raise NotImplementedInModel(f"ALTER {' '.join(cursor.words())}: only ALTER TABLE is supported")
-    database, table = cursor.table_name()
-    if cursor.take_words("ON", "CLUSTER"):
-        raise NotImplementedInModel("ON CLUSTER is not supported: omit it, chsim runs DDL on every running replica")
-    command = _action(cursor, database, table)
-    if not cursor.at_end:
-        raise cursor.error("the end of the statement (only one action per ALTER is supported)")
-    return command
+def parse_alter(tree: Node, context: Context) -> list[AlterCommand | PartitionCommand]:
+    """Return the commands to run, in order. Raises NotImplementedInModel and BadArguments."""
+    if tree["alter_object"] != "TABLE":
+        raise NotImplementedInModel(f"ALTER {tree['alter_object']}: only ALTER TABLE is supported")
+    return [_command(action, context.table_of(tree), context) for action in children(tree, "command_list")]
 
 
-def _action(cursor: Cursor, database: str, table: str) -> AlterCommand | PartitionCommand:
-    for words, parse in _ACTIONS.items():
-        if cursor.take_words(*words):
-            return parse(cursor, database, table)
-    known = ", ".join(map(" ".join, _ACTIONS))
-    if cursor.words():
-        raise NotImplementedInModel(f"ALTER TABLE … {' '.join(cursor.words(2))}: supported actions are {known}")
-    raise cursor.error(f"one of {known}")
+def _command(action: Node, name: tuple[str, str], context: Context) -> AlterCommand | PartitionCommand:
+    match action["command_type"]:
+        case "MODIFY_SETTING":
+            changes = action["settings_changes"]
+            return AlterSettings(*name, settings_of(changes), tuple(changes.get("default_settings", ())))
+        case "RESET_SETTING":
+            reset = tuple(each["name"] for each in children(action, "settings_resets"))
+            if twice := [each for each in reset if reset.count(each) > 1]:
+                raise BadArguments(f"setting {twice[0]} is given twice")
+            return AlterSettings(*name, reset=reset)
+    if command := parse_partition_action(action, name, context):
+        return command
+    raise NotImplementedInModel(f"ALTER TABLE … {action['command_type'].replace('_', ' ')} is not supported")
+
+
+def parse_truncate(tree: Node, context: Context) -> DropPartition:
+    database, table = context.table_of(tree)
+    if not table:
+        raise NotImplementedInModel("TRUNCATE DATABASE is not supported: use TRUNCATE TABLE for each table")
+    return DropPartition(database, table, alter_sync=alter_sync(context))

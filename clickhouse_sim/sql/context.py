@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
+from clickhouse_sim.sql.profiles import CLI, Profile
+from clickhouse_sim.sql.query_settings import insert_defaults_of
+from clickhouse_sim.sql.settings import INSERT_SETTINGS
 from replica.sql_engine.syntax import Node
 
 
@@ -15,6 +18,17 @@ class Context:
     database: str = "default"
     settings: Mapping[str, str] = field(default_factory=dict)
     parameters: Mapping[str, str] = field(default_factory=dict)
+    profile: Profile = CLI
+    user: str = "default"
+    query_id: str = ""
+    warn: Callable[[str], None] = field(default=lambda message: None, compare=False)
+
+    @property
+    def insert_settings(self) -> dict[str, str]:
+        """The values for `InsertOptions`: the profile's, then those of `compatibility`, then the explicit ones."""
+        version = self.settings.get("compatibility")
+        explicit = {name: value for name, value in self.settings.items() if name in INSERT_SETTINGS}
+        return {**self.profile.insert_settings, **(insert_defaults_of(version) if version else {}), **explicit}
 
     def table_of(self, node: Node, prefix: str = "") -> tuple[str, str]:
         """Return the database and table that a statement names under the keys `database` and `table`."""

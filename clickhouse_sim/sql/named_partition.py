@@ -1,27 +1,19 @@
-"""What follows the word PARTITION in a statement: the value of a partition's expression, or ID and its id."""
+"""The PARTITION clause of ALTER and OPTIMIZE."""
 
 from __future__ import annotations
 
-from clickhouse_sim.sql.grammar import check_expression
-from clickhouse_sim.sql.tokens import Cursor
 from replica.api.errors import BadArguments, NotImplementedInModel
+from replica.sql_engine.syntax import Node, string_of, to_sql
 
 
-def parse_partition(cursor: Cursor, clauses: tuple[tuple[str, ...], ...], all_is: str) -> tuple[str, str]:
-    """The text of the partition's value, and its id; one of them is empty.
-
-    `clauses` may follow the value. `all_is` says what to do instead of PARTITION ALL, which names no partition.
-    Raises SqlSyntaxError, BadArguments for an empty id, NotImplementedInModel for ALL.
-    """
-    if cursor.take_words("ID"):
-        partition_id = cursor.string("the id of a partition, a string")
-        if not partition_id:
-            raise BadArguments("a partition id cannot be empty")
-        return "", partition_id
-    if cursor.take_words("ALL"):
-        raise NotImplementedInModel(f"PARTITION ALL {all_is}")
-    text = cursor.skip_balanced(*clauses)
-    if not text:
-        raise cursor.error("the value of a partition, or ID and its id")
-    check_expression(text, "PARTITION")
-    return text, ""
+def parse_partition(node: Node, *, may_be_all: bool = False) -> tuple[str, str]:
+    """Return the partition's value as SQL, and its id. One is empty; for PARTITION ALL both are."""
+    if node.get("all"):
+        if not may_be_all:
+            raise NotImplementedInModel("PARTITION ALL is not supported here: specify one partition")
+        return "", ""
+    if "id" not in node:
+        return to_sql(node["value"]), ""
+    if not (partition_id := string_of(node["id"])):
+        raise BadArguments("a partition id cannot be empty")
+    return "", partition_id

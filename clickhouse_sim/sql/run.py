@@ -1,58 +1,50 @@
-"""Statements run on replicas: each function does one of them over an `EndpointClient`."""
+"""Run single statements over connections to replicas. `dispatch` chooses among these functions."""
 
 from __future__ import annotations
 
-import io
 import uuid
-from collections.abc import Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import BinaryIO
 
 import pyarrow as pa
 
-from clickhouse_sim.client.flight import EndpointClient
-from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
-from clickhouse_sim.formats.files import Reading, read_data
-from clickhouse_sim.sql.insert import FORMATS, InsertFormat, InsertSelect, InsertStatement, InsertValues
+from clickhouse_sim.sql.cancellation import Cancellation
+from clickhouse_sim.sql.insert import InsertSelect, InsertStatement
 from clickhouse_sim.sql.optimize import Optimization
-from clickhouse_sim.sql.select import Answer, Query, TableName, scanned
-from clickhouse_sim.sql.selected import Scan, Selected, selected_blocks
+from clickhouse_sim.sql.query.result import QueryResult
+from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, described_schema
+from clickhouse_sim.sql.query_settings import engine_settings
+from clickhouse_sim.sql.select import Answer, Query
+from clickhouse_sim.sql.selected import selected_blocks
+from clickhouse_sim.sql.servers import OneServer, Replica, Servers
 from clickhouse_sim.sql.show import ExistsTable
-from replica.api.commands import (
-    AlterSettings,
-    ColumnDefinition,
-    Definition,
-    DescribeTable,
-    DropTable,
-    ListTables,
-    ShowCreateTable,
-)
+from replica.api.commands import Command, Definition, DescribeTable, ListTables, OptimizeTable, ShowCreateTable
 from replica.api.errors import ClickHouseError, TableIsReadOnly
 from replica.schema import TableSchema
 
-SYSTEM = "system"
+OPTIMIZE_COLUMNS = ("partition_id", "new_part", "reason")
 
 
 @dataclass(frozen=True, slots=True)
 class DdlOutcome:
-    """What became of CREATE, DROP or ALTER TABLE on one replica: `error` is None where it worked."""
+    """The result of a statement on one replica. `error` is None if it succeeded."""
 
     replica: str
     error: ClickHouseError | None
 
 
-def create(statement: Definition, clients: Mapping[str, EndpointClient]) -> list[DdlOutcome]:
-    """Create it on each of the replicas, as ON CLUSTER does: with one UUID, and on all in spite of errors."""
-    shared = statement if statement.uuid else replace(statement, uuid=str(uuid.uuid4()))
-    return [DdlOutcome(name, _error_of(client, shared)) for name, client in clients.items()]
+def create(statement: Definition, clients: Mapping[str, Replica]) -> list[DdlOutcome]:
+    """As `run_on_each`, with one UUID for all replicas."""
+    return run_on_each(statement if statement.uuid else replace(statement, uuid=str(uuid.uuid4())), clients)
 
 
-def run_on_each(statement: DropTable | AlterSettings, clients: Mapping[str, EndpointClient]) -> list[DdlOutcome]:
-    """Run it on each of the replicas, one after another, on all in spite of errors."""
+def run_on_each(statement: Command, clients: Mapping[str, Replica]) -> list[DdlOutcome]:
+    """Run a command on each replica in turn, continuing after errors."""
     return [DdlOutcome(name, _error_of(client, statement)) for name, client in clients.items()]
 
 
-def _error_of(client: EndpointClient, statement: Definition | DropTable | AlterSettings) -> ClickHouseError | None:
+def _error_of(client: Replica, statement: Command) -> ClickHouseError | None:
     try:
         client.execute(statement)
     except ClickHouseError as error:
@@ -60,78 +52,69 @@ def _error_of(client: EndpointClient, statement: Definition | DropTable | AlterS
     return None
 
 
-def schema_of(client: EndpointClient, database: str, table: str) -> TableSchema:
-    """The columns of a table. Raises UnknownTable; TableIsReadOnly for a system table."""
+def schema_of(client: Replica, database: str, table: str) -> TableSchema:
+    """Return the columns of a table to insert into. Raises UnknownTable; TableIsReadOnly for a system table."""
     if database == SYSTEM:
         raise TableIsReadOnly(f"Cannot insert into system.{table}: system tables are read-only")
-    rows = client.execute(DescribeTable(database, table))
-    return TableSchema.from_definitions(
-        ColumnDefinition(row["name"], row["type"], row["default_expression"] or None) for row in rows
-    )
+    return described_schema(client, database, table)
 
 
-def blocks_of(statement: InsertStatement, client: EndpointClient, stdin: BinaryIO) -> Iterator[pa.Table]:
-    """The rows that are to be inserted, in blocks; a SELECT is run on the same replica.
-
-    Raises what is wrong with the statement at once, and on the way the errors of a value that does not fit.
-    """
+def blocks_of(statement: InsertStatement, client: Replica, stdin: BinaryIO) -> Iterator[pa.Table]:
+    """Return the blocks to insert. A SELECT reads from the same replica. Iteration raises the errors of the data."""
     schema = schema_of(client, statement.database, statement.table)
-    match statement:
-        case InsertValues():
-            return iter([statement.block(schema)])
-        case InsertSelect():
-            query = statement.query
-            if statement.options.select_sequential_consistency:
-                query = replace(query, sequential_consistency=True)
-            tables = {name: _scan(query, name, client) for name in query.tables}
-            return selected_blocks(Selected.by(query, tables), statement.columns, schema)
-        case InsertFormat():
-            listed = [schema.column(name) for name in statement.columns or schema.names]
-            data = statement.data
-            source = stdin if data is None else io.BytesIO(data.encode("utf-8", "surrogateescape"))
-            header = statement.format != "CSV"
-            reading = Reading(MAX_INSERT_BLOCK_SIZE, FORMATS[statement.format], header)
-            return read_data(source, TableSchema(tuple(listed)), reading)
+    return inserted_blocks(statement, schema, OneServer(client), stdin, Cancellation())
 
 
-def answer(query: Query, client: EndpointClient) -> Answer:
-    """What a query gives over the tables of one replica."""
-    return query.run({name: scanned(*_scan(query, name, client)) for name in query.tables})
+def inserted_blocks(
+    statement: InsertStatement, schema: TableSchema, servers: Servers, data: BinaryIO, cancellation: Cancellation
+) -> Generator[pa.Table]:
+    if not isinstance(statement, InsertSelect):
+        yield from statement.blocks(schema, data)
+        return
+    context = statement.query.context
+    with result_of(statement.query, servers, cancellation).staged() as (connection, sql):
+        settings, strict = engine_settings(context.settings), context.profile.strict_input
+        yield from selected_blocks(connection, sql, schema, statement.listed(schema), settings, strict=strict)
 
 
-def _scan(query: Query, name: TableName, client: EndpointClient) -> Scan:
-    if name.database == SYSTEM:
-        return client.scan(name.database, name.table, paths=query.znode_paths), None
-    schema = schema_of(client, name.database, name.table)
-    rows = client.scan(
-        name.database, name.table, query.needed(schema), sequential_consistency=query.sequential_consistency
-    )
-    return rows, schema
+def result_of(query: Query, servers: Servers, cancellation: Cancellation) -> QueryResult:
+    return QueryResult(query.sql, query.context, ClusterSource(servers, query.sequential_consistency), cancellation)
 
 
-def optimize(statement: Optimization, client: EndpointClient) -> Answer:
-    """Assign the merges on one replica and wait until it has done them: the new parts, or why there are none."""
+def answer(query: Query, client: Replica) -> Answer:
+    """Run a query over the tables of one replica."""
+    return result_of(query, OneServer(client), Cancellation()).answer()
+
+
+def optimize(statement: Optimization, client: Replica) -> Answer:
+    """Assign merges and wait until this replica has run them. Return each new part, or why there is none."""
+    rows = client.execute(optimize_command(statement, client))
+    return Answer(OPTIMIZE_COLUMNS, tuple(tuple(row[column] for column in OPTIMIZE_COLUMNS) for row in rows))
+
+
+def optimize_command(statement: Optimization, client: Replica) -> OptimizeTable:
     command = statement.command
-    if statement.all_but is not None:
-        command = statement.over(schema_of(client, command.database, command.table))
-    columns = ("partition_id", "new_part", "reason")
-    return Answer(columns, tuple(tuple(row[column] for column in columns) for row in client.execute(command)))
+    if statement.all_but is None and not statement.matchers:
+        return command
+    return statement.over(schema_of(client, command.database, command.table))
 
 
-def show_tables(database: str, client: EndpointClient) -> Answer:
-    """The names of a database's tables."""
+def show_tables(database: str, client: Replica) -> Answer:
+    """Return the names of a database's tables."""
     names = sorted(row["name"] for row in client.execute(ListTables()) if row["database"] == database)
     return Answer(("name",), tuple((name,) for name in names))
 
 
-def exists(statement: ExistsTable, client: EndpointClient) -> Answer:
-    """Whether the server has the table: 1 or 0."""
-    wanted = (statement.database, statement.table)
-    found = any((row["database"], row["name"]) == wanted for row in client.execute(ListTables()))
-    return Answer(("result",), ((int(found),),))
+def exists(statement: ExistsTable, client: Replica) -> Answer:
+    """Return 1 if the server has the table, and 0 otherwise."""
+    return Answer(("result",), ((int(has_table(client, statement.database, statement.table)),),))
 
 
-def describe(statement: DescribeTable | ShowCreateTable, client: EndpointClient) -> Answer:
-    """The columns of a table, one a row; or the one row of SHOW CREATE TABLE."""
+def has_table(client: Replica, database: str, table: str) -> bool:
+    return any((row["database"], row["name"]) == (database, table) for row in client.execute(ListTables()))
+
+
+def describe(statement: DescribeTable | ShowCreateTable, client: Replica) -> Answer:
+    """Return one row for each column of a table, or the one row of SHOW CREATE."""
     rows = client.execute(statement)
     return Answer(tuple(rows[0]), tuple(tuple(row.values()) for row in rows))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from typing import Any, Protocol
 
@@ -46,6 +46,14 @@ class Member:
     address: str = ""
     shard: str = "01"
 
+    @property
+    def host(self) -> str:
+        return self.address.rpartition(":")[0]
+
+    @property
+    def port(self) -> int:
+        return int(self.address.rpartition(":")[2] or 0)
+
 
 class Servers(Protocol):
     """The cluster as one client sees it."""
@@ -59,3 +67,19 @@ class Servers(Protocol):
         ...
 
     def connect(self, member: Member) -> AbstractContextManager[Replica]: ...
+
+
+@dataclass(frozen=True, slots=True)
+class OneServer:
+    """The cluster as seen through a single connection."""
+
+    replica: Replica
+
+    def local(self) -> Member:
+        return Member("localhost", "localhost:0")
+
+    def members(self) -> Sequence[Member]:
+        return [self.local()]
+
+    def connect(self, member: Member) -> AbstractContextManager[Replica]:
+        return nullcontext(self.replica)

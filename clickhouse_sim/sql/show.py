@@ -1,12 +1,21 @@
-"""SHOW and EXISTS: from their tokens to what they ask."""
+"""SHOW, DESCRIBE and EXISTS."""
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 
-from clickhouse_sim.sql.tokens import Cursor
-from replica.api.commands import ShowCreateTable
+from clickhouse_sim.sql.context import Context, name_at
+from clickhouse_sim.sql.query.system_views import CLUSTERS, ENGINE_TABLES, SETTINGS
+from clickhouse_sim.sql.query_settings import canonical_name
+from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.select import Query, query_of
+from replica.api.commands import DescribeTable, ShowCreateTable
 from replica.api.errors import NotImplementedInModel
+from replica.protocol.quoting import string_literal
+from replica.sql_engine.syntax import Node, children, formatted, name_parts, parse, to_sql
+
+_ABOUT_ONE_OBJECT = re.compile(r"((?:DESCRIBE|EXISTS|SHOW CREATE) (?:TABLE|VIEW|DATABASE)|SHOW SETTING) (.*)", re.S)
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,30 +33,92 @@ class ExistsTable:
     table: str
 
 
-def parse_show(cursor: Cursor) -> ShowTables | ShowCreateTable:
-    """SHOW TABLES or SHOW CREATE TABLE. Raises SqlSyntaxError, and NotImplementedInModel for any other SHOW."""
-    cursor.expect_words("SHOW")
-    if cursor.take_words("TABLES"):
-        has_database = cursor.take_words("FROM") or cursor.take_words("IN")
-        return ShowTables(cursor.name("the name of a database") if has_database else "default")
-    if cursor.take_words("CREATE"):
-        _refuse_other_than_table(cursor, "SHOW CREATE")
-        return ShowCreateTable(*cursor.table_name())
-    raise NotImplementedInModel(
-        f"SHOW {' '.join(cursor.words())}: only SHOW TABLES and SHOW CREATE TABLE are supported"
-    )
+@dataclass(frozen=True, slots=True)
+class DescribeQuery:
+    """DESCRIBE of a subquery or table function."""
+
+    select: str
 
 
-def parse_exists(cursor: Cursor) -> ExistsTable:
-    """Raises SqlSyntaxError, and NotImplementedInModel for what else can exist."""
-    cursor.expect_words("EXISTS")
-    _refuse_other_than_table(cursor, "EXISTS")
-    return ExistsTable(*cursor.table_name())
+Question = Query | ShowTables | ShowCreateTable | ExistsTable | DescribeTable | DescribeQuery
 
 
-def _refuse_other_than_table(cursor: Cursor, what: str) -> None:
-    """Step over TABLE or VIEW, which may be left out."""
-    words = cursor.words(2)
-    if cursor.take_words("TABLE") or (len(words) == 2 and cursor.take_words("VIEW")) or len(words) < 2:
-        return
-    raise NotImplementedInModel(f"{what} {words[0]}: only {what} TABLE and {what} VIEW are supported")
+def object_query_tree(sql: str) -> Node:
+    """Return a tree for a statement that the engine parses but cannot return as JSON. Raises NotImplementedInModel.
+
+    What follows the keywords has the grammar of a FROM clause, so it is parsed as one.
+    """
+    canonical = formatted(sql)
+    found = _ABOUT_ONE_OBJECT.fullmatch(canonical)
+    if found is None:
+        keywords = re.split(r"[^A-Z ]", canonical)[0].strip()
+        raise NotImplementedInModel(f"{keywords} is not supported")
+    tree = parse(f"SELECT * FROM {found[2]}")
+    (select,) = children(tree, "list_of_selects")
+    if "settings" in select:
+        tree["settings_ast"] = select.pop("settings")
+    return {**tree, "type": "ObjectQuery", "keywords": found[1]}
+
+
+def parse_object_query(tree: Node, context: Context) -> Question:
+    (select,) = children(tree, "list_of_selects")
+    named = children(select, "tables")[0]["table_expression"].get("database_and_table_name")
+    if named is None:
+        return DescribeQuery(to_sql(select))
+    database, name = [context.database, *name_parts(named)][-2:]
+    match tree["keywords"]:
+        case "DESCRIBE TABLE" if TableName(database, name) in (*ENGINE_TABLES, CLUSTERS, SETTINGS):
+            return DescribeQuery(to_sql(select))
+        case "DESCRIBE TABLE":
+            return DescribeTable(database, name)
+        case "EXISTS TABLE" | "EXISTS VIEW":
+            return ExistsTable(database, name)
+        case "SHOW CREATE DATABASE":
+            return ShowCreateTable(name, "")
+        case "EXISTS DATABASE":
+            sql = f"SELECT count() > 0 AS result FROM system.databases WHERE name = {string_literal(name)}"
+        case "SHOW SETTING":
+            sql = f"SELECT value FROM system.settings WHERE name = {string_literal(canonical_name(name))}"
+        case _:
+            return ShowCreateTable(database, name)
+    return query_of(parse(sql), context)
+
+
+def parse_show(tree: Node, context: Context) -> ShowTables | Query:
+    """Translate a listing to a SELECT (InterpreterShowTablesQuery.cpp, InterpreterShowColumnsQuery.cpp)."""
+    if not any(value for key, value in tree.items() if key not in ("type", "from")):
+        return ShowTables(name_at(tree, "from") or context.database)
+    sql, key = _listing(tree, context)
+    if "like" in tree:
+        operator = "NOT " * bool(tree.get("not_like")) + ("ILIKE" if tree.get("case_insensitive_like") else "LIKE")
+        sql += f" AND {key} {operator} {string_literal(tree['like'])}"
+    if "where_expression" in tree:
+        sql += f" AND ({to_sql(tree['where_expression'])})"
+    limit = f" LIMIT {to_sql(tree['limit_length'])}" if "limit_length" in tree else ""
+    return query_of(parse(f"{sql} ORDER BY {key}{limit}"), context)
+
+
+def _listing(tree: Node, context: Context) -> tuple[str, str]:
+    """Return a SELECT that ends in a WHERE clause, and the column to match and sort by."""
+    if tree["type"] == "ShowColumnsQuery":
+        database, table = map(string_literal, context.table_of(tree))
+        return (
+            "SELECT name AS field, type, if(match(type, '^(LowCardinality.)?Nullable'), 'YES', 'NO') AS `null`, "
+            "trim(if(is_in_primary_key, 'PRI', '') || if(is_in_sorting_key, ' SOR', '')) AS key, "
+            "nullIf(default_expression, '') AS default, '' AS extra "
+            f"FROM system.columns WHERE database = {database} AND table = {table}"
+        ), "field"
+    if tree.get("databases"):
+        return "SELECT name FROM system.databases WHERE 1", "name"
+    if tree.get("clusters"):
+        return "SELECT DISTINCT cluster FROM system.clusters WHERE 1", "cluster"
+    if "cluster_str" in tree:
+        columns = "cluster, shard_num, replica_num, host_name, host_address, port"
+        return f"SELECT {columns} FROM system.clusters WHERE 1", "replica_num"
+    if tree.get("settings"):
+        return f"SELECT name, type, value FROM system.settings WHERE {'changed' if tree.get('changed') else 1}", "name"
+    if other := [key for key in ("dictionaries", "merges", "caches", "temporary") if tree.get(key)]:
+        raise NotImplementedInModel(f"SHOW {other[0].upper()} is not supported")
+    database = string_literal(name_at(tree, "from") or context.database)
+    columns = "name, engine" if tree.get("full") else "name"
+    return f"SELECT {columns} FROM system.tables WHERE database = {database}", "name"

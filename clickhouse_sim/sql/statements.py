@@ -1,144 +1,130 @@
-"""A text of SQL statements to what each of them asks."""
+"""Turn SQL text into the statements that the dispatcher runs."""
 
 from __future__ import annotations
 
-import textwrap
-from dataclasses import replace
-from typing import TypeVar
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
 
-from clickhouse_sim.sql.alter import parse_alter
-from clickhouse_sim.sql.alter_partition import parse_truncate
-from clickhouse_sim.sql.create import parse_create
-from clickhouse_sim.sql.drop import parse_drop
-from clickhouse_sim.sql.grammar import nesting_checked
-from clickhouse_sim.sql.inline_data import without_inline_data
-from clickhouse_sim.sql.insert import InsertFormat, InsertStatement, parse_insert
+from clickhouse_sim.sql.alter import parse_alter, parse_truncate
+from clickhouse_sim.sql.context import Context, name_at
+from clickhouse_sim.sql.ddl.create import DerivedCreate, parse_create
+from clickhouse_sim.sql.ddl.drop import parse_drop
+from clickhouse_sim.sql.insert import InsertStatement, parse_insert
 from clickhouse_sim.sql.optimize import Optimization, parse_optimize
-from clickhouse_sim.sql.select import Query, parse_select
-from clickhouse_sim.sql.show import ExistsTable, ShowTables, parse_exists, parse_show
+from clickhouse_sim.sql.parameters import substitute
+from clickhouse_sim.sql.references import identifier
+from clickhouse_sim.sql.script import StatementText, split_script
+from clickhouse_sim.sql.select import query_of
+from clickhouse_sim.sql.session import ContextChange, parse_change
+from clickhouse_sim.sql.show import Question, object_query_tree, parse_object_query, parse_show
 from clickhouse_sim.sql.system import parse_system
-from clickhouse_sim.sql.tokens import Cursor, split_statements
-from replica.api.commands import (
-    AlterCommand,
-    Definition,
-    DescribeTable,
-    DropTable,
-    PartitionCommand,
-    ShowCreateTable,
-    SystemCommand,
-)
-from replica.api.errors import ClickHouseError, NotImplementedInModel, SqlSyntaxError
+from clickhouse_sim.sql.table_name import parse_table_name
+from replica.api.commands import Command
+from replica.api.errors import BadArguments, ClickHouseError, NotImplementedInModel, SqlSyntaxError
+from replica.sql_engine.guard import check_access
+from replica.sql_engine.syntax import Node, children, name_parts, parse, to_sql
 
-T = TypeVar("T")
+__all__ = [
+    "Parsed",
+    "Question",
+    "Statement",
+    "first_words",
+    "parse_script",
+    "parse_statement",
+    "parse_statements",
+    "parse_table_name",
+]
 
-_BEGINNING = 40
+Statement = Command | DerivedCreate | InsertStatement | Question | Optimization | ContextChange
 
-Ddl = Definition | DropTable | AlterCommand
-Question = Query | ShowTables | ShowCreateTable | ExistsTable | DescribeTable
-Statement = Ddl | PartitionCommand | InsertStatement | Question | Optimization | SystemCommand
 
-# First words of statements that ClickHouse has and the model has not.
-_ABSENT = frozenset(
-    (
-        *("ATTACH", "BACKUP", "CHECK", "DELETE", "DETACH", "EXCHANGE", "EXPLAIN", "GRANT"),
-        *("KILL", "MOVE", "RENAME", "RESTORE", "REVOKE", "SET", "UNDROP", "UPDATE"),
-        *("USE", "WATCH"),
-    )
-)
+@dataclass(frozen=True, slots=True)
+class Parsed:
+    """One SQL statement: its steps, and the clauses that statements of all kinds share.
+
+    `context` includes the SETTINGS clause. `format` is empty without a FORMAT clause. With `if_exists`, a missing
+    table is not an error.
+    """
+
+    steps: Sequence[Statement]
+    context: Context
+    format: str = ""
+    on_cluster: bool = False
+    if_exists: bool = False
 
 
 def parse_statements(text: str) -> list[Statement]:
-    """The statements, in order; all of them are read before any is run.
-
-    Raises SqlSyntaxError for an empty text or one that cannot be read, and what the parsers of the statements
-    raise.
-    """
-    text, data = without_inline_data(text)
-    cursors = split_statements(text)
-    if not cursors:
-        raise SqlSyntaxError("there is no statement")
-    statements = [_parse_one_of(cursors, number) for number in range(len(cursors))]
-    if data is not None and isinstance(statements[-1], InsertFormat):
-        statements[-1] = replace(statements[-1], data=data)
-    return statements
+    """Return the steps of a script, with the defaults of `chsim sql`. Raises as `parse_script`."""
+    return [step for parsed in parse_script(text, Context()) for step in parsed.steps]
 
 
 def first_words(text: str) -> list[str]:
-    """How each of the statements begins, to name it by."""
-    return [_beginning(cursor) for cursor in split_statements(without_inline_data(text)[0])]
+    """Return the beginning of each statement, for messages."""
+    return [each.beginning for each in split_script(text)]
 
 
-def parse_table_name(text: str) -> tuple[str, str]:
-    """Database and table of `[database.]table`, quoted or not; of a text that is not that, the table is all of it."""
+def parse_script(text: str, context: Context) -> list[Parsed]:
+    """Parse all statements, each in the context left by earlier SET and USE. Raises ClickHouseError."""
+    texts = split_script(text)
+    if not texts:
+        raise SqlSyntaxError("there is no statement")
+    script = []
+    for number, each in enumerate(texts, start=1):
+        try:
+            script.append(parse_statement(each, context))
+        except ClickHouseError as error:
+            if len(texts) == 1:
+                raise
+            which = f"statement {number} of {len(texts)} ({each.beginning})"
+            raise type(error)(f"{which}: {error.message}; none was run") from None
+        for step in script[-1].steps:
+            context = step.applied_to(context) if isinstance(step, ContextChange) else context
+    return script
+
+
+def parse_statement(text: StatementText, context: Context) -> Parsed:
+    """Raises SqlSyntaxError, AccessDenied, NotImplementedInModel and the errors of settings and parameters."""
+    sql = substitute(text.sql, context.parameters)
     try:
-        cursors = split_statements(text)
-        if len(cursors) == 1:
-            name = cursors[0].table_name()
-            _expect_end(cursors[0])
-            return name
-    except SqlSyntaxError:
-        pass
-    return "default", text
+        tree = parse(sql)
+    except BadArguments:
+        tree = object_query_tree(sql)
+    check_access(tree)
+    context = parse_change(tree.pop("settings_ast", {})).applied_to(context)
+    output_format = tree.pop("format_ast", {}).get("name", "")
+    on_cluster = isinstance(tree.get("cluster"), str) and bool(tree.pop("cluster"))
+    return Parsed(_steps(tree, context, text.data), context, output_format, on_cluster, bool(tree.get("if_exists")))
 
 
-def _parse_one_of(cursors: list[Cursor], number: int) -> Statement:
-    """What is wrong with one of several is told with its number."""
-    try:
-        return _parse(cursors[number])
-    except ClickHouseError as error:
-        if len(cursors) == 1:
-            raise
-        which = f"statement {number + 1} of {len(cursors)} ({_beginning(cursors[number])})"
-        raise type(error)(f"{which}: {error.message}; none was run") from None
+def _steps(tree: Node, context: Context, data: str | None) -> Sequence[Statement]:
+    match tree["type"]:
+        case "SelectWithUnionQuery" | "ExplainQuery":
+            return [query_of(tree, context)]
+        case "InsertQuery":
+            return [parse_insert(tree, context, data)]
+        case "CreateQuery":
+            return [parse_create(tree, context)]
+        case "DropQuery":
+            parse_one = parse_truncate if tree["kind"] == "Truncate" else parse_drop
+            return [parse_one(each, context) for each in _for_each_table(tree)]
+        case "AlterQuery":
+            return parse_alter(tree, context)
+        case "OptimizeQuery":
+            return [parse_optimize(tree, context)]
+        case "SystemQuery":
+            return parse_system(tree, context)
+        case "SetQuery" | "UseQuery":
+            return [parse_change(tree)]
+        case "ShowTablesQuery" | "ShowColumnsQuery":
+            return [parse_show(tree, context)]
+        case "ObjectQuery":
+            return [parse_object_query(tree, context)]
+    raise NotImplementedInModel(f"{re.split('[^A-Z ]', to_sql(tree))[0].strip()} is not supported")
 
 
-def _beginning(cursor: Cursor) -> str:
-    whole = cursor.statement
-    return textwrap.shorten(whole, _BEGINNING, placeholder=" …") if " " in whole[:_BEGINNING] else whole[:_BEGINNING]
-
-
-@nesting_checked()
-def _parse(cursor: Cursor) -> Statement:
-    first = (cursor.words() or ("",))[0]
-    if first == "CREATE":
-        return parse_create(cursor)
-    if first == "INSERT":
-        return parse_insert(cursor)
-    if first in ("SELECT", "WITH") or cursor.statement.startswith("("):
-        return parse_select(cursor.statement)
-    if first == "OPTIMIZE":
-        return parse_optimize(cursor)
-    if first == "DROP":
-        return parse_drop(cursor)
-    if first == "ALTER":
-        return parse_alter(cursor)
-    if first == "TRUNCATE":
-        return parse_truncate(cursor)
-    if first == "SYSTEM":
-        return parse_system(cursor)
-    if first in ("DESCRIBE", "DESC"):
-        return _parse_describe(cursor)
-    if first == "SHOW":
-        return _whole(cursor, parse_show(cursor))
-    if first == "EXISTS":
-        return _whole(cursor, parse_exists(cursor))
-    if first in _ABSENT:
-        raise NotImplementedInModel(f"{first} is not supported")
-    raise cursor.error("CREATE, ALTER, DROP or OPTIMIZE TABLE, INSERT, SELECT, SYSTEM, SHOW, EXISTS or DESCRIBE")
-
-
-def _parse_describe(cursor: Cursor) -> DescribeTable:
-    cursor.position += 1
-    cursor.take_words("TABLE")
-    return _whole(cursor, DescribeTable(*cursor.table_name()))
-
-
-def _whole(cursor: Cursor, question: T) -> T:
-    """The question, unless something follows it."""
-    _expect_end(cursor)
-    return question
-
-
-def _expect_end(cursor: Cursor) -> None:
-    if not cursor.at_end:
-        raise cursor.error("the end of the statement")
+def _for_each_table(tree: Node) -> list[Node]:
+    """Split `DROP TABLE a, b` into one statement for each table."""
+    names = [[name_at(tree, "database"), *name_parts(each)][-2:] for each in children(tree, "database_and_tables")]
+    tree.pop("database_and_tables", None)
+    return [{**tree, "database": db, "table": table, "table_ast": identifier(table)} for db, table in names] or [tree]

@@ -1,35 +1,39 @@
-"""The query engine of materialized views: DuckDB, over the one block that a view is given."""
+"""Run the SELECT of a materialized view over one inserted block."""
 
 from __future__ import annotations
 
-from functools import lru_cache
+from collections.abc import Mapping
 
-import duckdb
 import pyarrow as pa
 
-from clickhouse_sim.sql.select import SHUT_IN, TableName, parse_select
-from clickhouse_sim.sql.selected import Selected
-from replica.api.errors import NotImplementedInModel
-from replica.schema import TableSchema
+from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.query.result import QueryResult
+from clickhouse_sim.sql.query.sources import GivenSource
+from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.selected import selected_rows
+from replica.schema import Column, TableSchema, parse_type
+from replica.sql_engine.rows import describe
 
 
-class DuckDbEngine:
-    """One DuckDB for all views. A SELECT runs on a cursor of its own, on one thread so that rows keep an order."""
-
-    def __init__(self) -> None:
-        self._duckdb = duckdb.connect(config={**SHUT_IN, "threads": "1"})
+class ViewEngine:
+    """The adapter of `replica.runtime.environment.QueryEngine`."""
 
     def select(
-        self, select: str, source: tuple[str, str], rows: pa.Table, schema: TableSchema, target: TableSchema
+        self,
+        select: str,
+        source: tuple[str, str],
+        rows: pa.Table,
+        schema: TableSchema,
+        target: TableSchema,
+        others: Mapping[tuple[str, str], tuple[pa.Table, TableSchema]] | None = None,
     ) -> pa.Table:
-        """See `replica.runtime.environment.QueryEngine`."""
-        query = _parsed(select)
-        table = TableName(*source)
-        if query.tables != (table,):
-            raise NotImplementedInModel(f"the SELECT of a view can read only its source, {table}: {select}")
-        selected = Selected.by(query, {table: (rows.select(query.needed(schema)), schema)}, self._duckdb)
-        return selected.into(target, selected.rows.column_names)
+        tables = {TableName(*name): each for name, each in {**(others or {}), source: (rows, schema)}.items()}
+        with QueryResult(select, Context(source[0]), GivenSource(tables)).staged() as (connection, sql):
+            columns = tuple(
+                Column(name, target.column(name).type if name in target else parse_type(text))
+                for name, text in describe(connection, sql)
+            )
+            return selected_rows(connection, sql, TableSchema(columns))
 
 
-_parsed = lru_cache(maxsize=100)(parse_select)
-"""Views are few, and their SELECTs run often."""
+DuckDbEngine = ViewEngine  # the name in 0.1.0

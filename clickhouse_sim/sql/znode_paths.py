@@ -1,68 +1,62 @@
-"""Which znodes a query over system.zookeeper lists: its WHERE must name them, as in ClickHouse.
-
-ClickHouse: StorageSystemZooKeeper.cpp, `extractPath`.
-"""
+"""The conditions that choose which znodes system.zookeeper lists (StorageSystemZooKeeper.cpp, `extractPath`)."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from sqlglot import exp
-
+from clickhouse_sim.sql.references import Reference, TableName
 from replica.api.errors import BadArguments
+from replica.sql_engine.syntax import Node, children, name_parts, string_of, subtrees
 
-DATABASE, TABLE = "system", "zookeeper"
-
-
-def znode_paths(tree: exp.Expr) -> tuple[str, ...]:
-    """The paths that the query names, sorted; none if it does not read system.zookeeper.
-
-    Of every SELECT from it, one condition that must hold is `path = '…'` or `path IN ('…', …)`. Raises BadArguments
-    if there is none.
-    """
-    paths: set[str] = set()
-    for table in tree.find_all(exp.Table):
-        if (table.db, table.name) == (DATABASE, TABLE):
-            paths.update(_paths_of(table))
-    return tuple(sorted(paths))
+ZOOKEEPER = TableName("system", "zookeeper")
 
 
-def _paths_of(table: exp.Table) -> list[str]:
-    select = table.find_ancestor(exp.Select)
-    where = select.args.get("where") if select is not None else None
-    names = ("", table.alias or table.name)
-    paths = [path for each in _conjuncts(where.this) for path in _named(each, names)] if where is not None else []
-    if not paths:
+def path_expressions(reference: Reference) -> list[Node]:
+    """Return the expressions and subqueries in the conditions `path = …` and `path IN …`. Raises BadArguments."""
+    constants = {each["alias"] for each in children(reference.select, "with") if "alias" in each}
+    where = reference.select.get("where", {"type": ""})
+    found = [
+        value
+        for values in _compared(where, reference.node.get("alias", ZOOKEEPER.table))
+        if all(_is_path(each, constants) for each in values)
+        for value in values
+    ]
+    if not found:
         raise BadArguments(
             "SELECT from system.zookeeper needs a path condition in WHERE: path = '/like/this' or path IN (…)"
         )
-    return paths
+    return found
 
 
-def _conjuncts(condition: exp.Expr) -> Iterator[exp.Expr]:
-    condition = condition.unnest()
-    if isinstance(condition, exp.And):
-        yield from _conjuncts(condition.left)
-        yield from _conjuncts(condition.right)
-    else:
-        yield condition
+def _compared(condition: Node, table: str) -> Iterator[list[Node]]:
+    arguments = children(condition, "arguments")
+    match condition.get("name"), arguments:
+        case "and", _:
+            for each in arguments:
+                yield from _compared(each, table)
+        case "or", _ if all(branches := [list(_compared(each, table)) for each in arguments]):
+            yield [value for branch in branches for value in branch[0]]
+        case "equals", [value, column] if _is_path_column(column, table):
+            yield [value]
+        case "equals" | "in", [column, value] if _is_path_column(column, table):
+            yield _elements(value)
 
 
-def _named(condition: exp.Expr, tables: tuple[str, ...]) -> list[str]:
-    """The paths that the condition allows; none if it is no condition of that form."""
-    match condition:
-        case exp.EQ() if _is_path(condition.left, tables):
-            values = [condition.right]
-        case exp.EQ() if _is_path(condition.right, tables):
-            values = [condition.left]
-        case exp.In() if _is_path(condition.this, tables):
-            values = condition.expressions
-        case _:
-            return []
-    literals = [value.unnest() for value in values]
-    return [each.name for each in literals] if all(each.is_string for each in literals) else []
+def _elements(node: Node) -> list[Node]:
+    if node["type"] == "Literal" and isinstance(node["value"].get("value"), list):
+        return [{"type": "Literal", "value": each} for each in node["value"]["value"]]
+    return children(node, "arguments") if node.get("name") in ("tuple", "array") else [node]
 
 
-def _is_path(node: exp.Expr, tables: tuple[str, ...]) -> bool:
-    node = node.unnest()
-    return isinstance(node, exp.Column) and node.name == "path" and node.table in tables
+def _is_path_column(node: Node, table: str) -> bool:
+    return node["type"] == "Identifier" and name_parts(node)[-2:] in (["path"], [table, "path"])
+
+
+def _is_path(node: Node, constants: set[str]) -> bool:
+    return string_of(node) is not None if node["type"] == "Literal" else _is_constant(node, constants)
+
+
+def _is_constant(node: Node, constants: set[str]) -> bool:
+    if node["type"] == "Identifier":
+        return node["name"] in constants
+    return node["type"] == "Subquery" or all(_is_constant(each, constants) for each in subtrees(node))

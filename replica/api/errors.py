@@ -464,7 +464,7 @@ class StdException(ClickHouseError):
 
 
 _BY_NAME: dict[str, type[ClickHouseError]] = {
-    kind.name: kind for kind in (ClickHouseError, *ClickHouseError.__subclasses__())
+    kind.name: kind for kind in [ClickHouseError, *ClickHouseError.__subclasses__()]
 }
 
 

@@ -8,12 +8,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import pairwise
 
-from sqlglot import Token, TokenType, exp
+from sqlglot import Token, TokenType
 from sqlglot.parsers.clickhouse import ClickHouseParser
 
 from replica.api.errors import SqlSyntaxError
 
-MAX_TREE_DEPTH = 256
 MAX_TYPE_CALL_DEPTH = 8
 
 
@@ -32,16 +31,6 @@ def check_type_calls(tokens: Sequence[Token]) -> None:
                 )
         elif token.token_type is TokenType.R_PAREN and len(depths) > 1:
             depths.pop()
-
-
-def check_tree_depth(tree: exp.Expr) -> None:
-    """Raise SqlSyntaxError if the tree is too deep. Each operator in a chain such as `a + b + c` adds a level."""
-    level = [tree]
-    for _ in range(MAX_TREE_DEPTH):
-        level = [child for node in level for child in node.iter_expressions()]
-        if not level:
-            return
-    raise SqlSyntaxError(f"The expression is nested too deeply: the limit is {MAX_TREE_DEPTH} levels.")
 
 
 def parser_problem(description: str) -> str:

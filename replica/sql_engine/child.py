@@ -10,6 +10,7 @@ import threading
 from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -32,8 +33,7 @@ def main(control: int, seconds: int, memory_bytes: int) -> None:
     watcher = threading.Thread(target=_exit_with_parent, args=(scratch,), daemon=True)
     watcher.start()  # before the restriction, which would keep it from removing the folder
     sys.modules.update(dict.fromkeys(("pyarrow", "pandas", "numpy")))  # type: ignore[arg-type]  # slow and unused
-    from chdb import _chdb
-
+    _chdb = import_module("chdb._chdb")
     configuration = write_configuration(scratch, Limits(seconds, memory_bytes))
     restrict(_READABLE, str(scratch))
     connect = partial(_chdb.connect, f"file:data?config-file={configuration.name}")

@@ -34,6 +34,7 @@ def write_configuration(folder: Path, limits: Limits) -> Path:
         "allow_python_table_function": 0,
         "max_execution_time": limits.seconds,
         "max_memory_usage": limits.memory_bytes,
+        "max_query_size": 2**28,  # parameters and views are expanded into the text
         "fsync_metadata": 0,
         "implicit_select": 0,
         "allow_introspection_functions": 0,

@@ -9,7 +9,7 @@ import re
 
 from replica.api.errors import AccessDenied
 from replica.sql_engine.configuration import FILE_SETTINGS
-from replica.sql_engine.syntax import Node, children, settings_of, walk
+from replica.sql_engine.syntax import Node, children, settings_of, string_of, walk
 
 CLUSTER_FUNCTIONS = ("cluster", "clusterallreplicas")
 _TABLE_FUNCTIONS = frozenset(
@@ -40,6 +40,13 @@ def _external(node: Node) -> str:
     for key in ("table_function", "as_table_function"):
         if key in node and node[key]["name"].lower() not in _TABLE_FUNCTIONS:
             return f"Table function {node[key]['name']}"
+    if (call := node.get("table_function", {})).get("name", "").lower() == "format":
+        names = [
+            string_of(each) or (each["type"] == "Identifier" and each["name"])
+            for each in children(call, "arguments")[:1]
+        ]
+        if not all(name and name.lower() != "values" for name in names):  # its data may hold unchecked expressions
+            return "Table function format with Values or a computed format"
     for name in _called(node):
         if _FUNCTIONS.fullmatch(name):
             return f"Function {name}"

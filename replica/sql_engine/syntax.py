@@ -102,8 +102,6 @@ def _call(function: str, text: str) -> str:
 
 def _evaluate(function: str, text: str) -> str:
     sql = f"SELECT {function}({{text:String}}) AS result"
-    if len(text) > _CACHED_CHARACTERS:
-        sql += " SETTINGS max_query_size = 0"
     try:
         with connect() as connection:
             return connection.query(sql, "RawBLOB", {"text": escape(text)}).text

@@ -9,7 +9,14 @@ import pyarrow as pa
 from replica.api.errors import NoSuchDataPart
 from replica.protocol.part_name import PartName
 from replica.runtime.environment import PartFiles
+from replica.schema import Column, TableSchema, parse_type
 from replica.state.stored_table import StoredTable
+
+VIRTUAL_COLUMNS = (
+    Column("_part", parse_type("LowCardinality(String)")),
+    Column("_partition_id", parse_type("LowCardinality(String)")),
+    Column("_part_offset", parse_type("UInt64")),
+)
 
 Readable = Callable[[Sequence[PartName]], Sequence[PartName]]
 
@@ -20,20 +27,33 @@ def everything(parts: Sequence[PartName]) -> Sequence[PartName]:
 
 
 async def scan_parts(table: StoredTable, columns: list[str] | None, readable: Readable = everything) -> pa.Table:
-    """The rows of all parts that are active now, in order of part name; of all columns when none are named.
+    """Return the rows of the active parts in order of part name; by default, of all stored columns.
 
-    `readable` says which of the active parts count. Raises what it raises, NoSuchColumnInTable, CorruptedData,
-    ChecksumDoesntMatch and NoSuchDataPart.
+    `columns` may name `VIRTUAL_COLUMNS`. `readable` chooses among the active parts. Raises what it raises,
+    NoSuchColumnInTable, CorruptedData, ChecksumDoesntMatch and NoSuchDataPart.
     """
-    schema = table.structure.schema
+    stored = table.structure.schema.stored
+    virtual = [each for each in VIRTUAL_COLUMNS if each.name in (columns or ()) and each.name not in stored]
+    schema = TableSchema((*stored.columns, *virtual)) if virtual else stored
     names = list(schema.names) if columns is None else [schema.column(name).name for name in columns]
     empty = schema.arrow_schema.empty_table().select(names)
     parts, files = await _files_of_active_parts(table, readable)
+
+    def rows_of(part: PartName, content: PartFiles) -> pa.Table:
+        rows = table.store.decode(content)
+        for column in virtual:
+            rows = rows.append_column(schema.arrow_schema.field(column.name), _virtual(column, part, rows.num_rows))
+        return rows.select(names)
+
     with table.reading(*parts):
-        tables = await table.environment.workers.run(
-            "scan", lambda: [table.store.decode(each).select(names) for each in files]
-        )
+        tables = await table.environment.workers.run("scan", lambda: list(map(rows_of, parts, files)))
     return pa.concat_tables([empty, *tables])
+
+
+def _virtual(column: Column, part: PartName, rows: int) -> pa.Array:
+    if column.name == "_part_offset":
+        return pa.arange(0, rows).cast(column.type.arrow)
+    return pa.repeat(pa.scalar(str(part) if column.name == "_part" else part.partition_id, column.type.arrow), rows)
 
 
 async def _files_of_active_parts(table: StoredTable, readable: Readable) -> tuple[list[PartName], list[PartFiles]]:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pyarrow as pa
 
-from clickhouse_sim.sql.view_select import DuckDbEngine
+from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.api import Session
 from coordinator.clients import delivery
 from coordinator.clients.delivery import Message
@@ -128,7 +128,7 @@ class Cluster:
             workers=ThreadWorkers(2),
             clock=WallClock(),
             chance=SystemChance(),
-            query_engine=DuckDbEngine(),
+            query_engine=ViewEngine(),
         )
 
     async def start(self, name: str) -> Replica:

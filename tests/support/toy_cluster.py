@@ -20,12 +20,14 @@ from clickhouse_sim.cli.main import main
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.processes import ProcessId, start_of
 from clickhouse_sim.cluster.settings import COORDINATOR, Settings
+from clickhouse_sim.sql.query.readable_tables import typed_rows
 from coordinator.service.server import CoordinatorServer
 from replica.api.commands import (
     AlterSettings,
     BlockOutcome,
     Command,
     CreateTable,
+    DescribeStorage,
     DescribeTable,
     DropReplica,
     DropTable,
@@ -102,6 +104,13 @@ class ToyServer:
                 self.tables[command.table] = command
                 self.blocks.setdefault(command.table, [])
                 return []
+            case DescribeStorage():
+                return [{"engine": str(self.tables[command.table].engine), "select": ""}]
+            case DescribeTable(database="system"):
+                return [
+                    {"name": each.name, "type": each.type.text, "default_type": "", "default_expression": ""}
+                    for each in typed_rows(self._system(command.table))[1].columns
+                ]
             case DescribeTable():
                 return [
                     {
@@ -163,7 +172,8 @@ class ToyServer:
         sequential_consistency: bool = False,
     ) -> pa.Table:
         if database == "system":
-            return self._system(table)
+            rows = self._system(table)
+            return rows.select(columns or rows.column_names)
         schema = self._schema(table).arrow_schema
         rows = pa.concat_tables([schema.empty_table(), *self.blocks[table]])
         return rows if columns is None else rows.select(columns)

@@ -16,7 +16,7 @@ from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.runtime import Condition
 from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.pending_quorums import PendingQuorum, pending_quorums
-from clickhouse_sim.sql.statements import parse_table_name
+from clickhouse_sim.sql.table_name import parse_table_name
 from coordinator.api import CoordinationError, Session
 from replica.api.errors import BadArguments, UnknownTable
 

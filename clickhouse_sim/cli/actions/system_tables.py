@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from clickhouse_sim.client.flight import EndpointClient
-from clickhouse_sim.sql.select import scanned
+from replica.schema import readable
 
 PATIENCE_SECONDS = 30.0
 
@@ -16,5 +16,5 @@ def system_rows(address: str, table: str, seconds: float = PATIENCE_SECONDS) -> 
     Raises NetworkError when it does not answer in time.
     """
     with EndpointClient(address, seconds) as client:
-        rows: list[dict[str, Any]] = scanned(client.scan("system", table)).to_pylist()
+        rows: list[dict[str, Any]] = readable(client.scan("system", table)).to_pylist()
     return rows

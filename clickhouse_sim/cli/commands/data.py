@@ -39,12 +39,21 @@ def sql(text: str | None, file: IO[str] | None, replica: str | None, folder: Pat
     chsim sql -f schema.sql
     echo "SELECT 1" | chsim sql --format csv
 
-    Separate statements with semicolons. If TEXT is omitted or is -, they are read from standard input.
+    Separate statements with semicolons. If TEXT is omitted or is -, they are read from standard input; on a
+    terminal, that opens an interactive shell.
     """
-    from clickhouse_sim.cli.actions.sql import run_sql
+    from replica.sql_engine.engine import ENGINE
 
     if text is not None and file is not None:
         raise click.UsageError("Give the statements as TEXT or with --file, not both.")
+    ENGINE.start()  # it loads while the modules below are imported
+    if text in (None, "-") and file is None and standard_text().isatty() and sys.stdout.isatty():
+        from clickhouse_sim.cli.actions.shell import run_shell
+
+        run_shell(folder, replica, renderer)
+        return
+    from clickhouse_sim.cli.actions.sql import run_sql
+
     if text is None or text == "-":
         text = _read_statements(file or standard_text())
     run_sql(text, folder, replica, renderer)

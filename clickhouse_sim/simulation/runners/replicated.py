@@ -37,7 +37,7 @@ from clickhouse_sim.simulation.workloads.cast import Cast
 from clickhouse_sim.simulation.workloads.operator import lose_tree, restore
 from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.tape import Tape
-from clickhouse_sim.sql.view_select import DuckDbEngine
+from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.api import Session
 from coordinator.clients.local_service import Exchange
 from coordinator.core.processor import Transaction
@@ -112,7 +112,7 @@ class _History:
                 insert_keeper_max_retries=self._tape.choose("retries of inserts", RETRIES),
             ),
             targets=self._targets,
-            query_engine=DuckDbEngine() if self._plan.views else None,
+            query_engine=ViewEngine() if self._plan.views else None,
         )
         self._world = self._cluster.world
         self._world.trace.on_mark = self._sometimes.see

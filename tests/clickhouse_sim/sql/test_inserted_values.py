@@ -14,7 +14,7 @@ import pytest
 
 from clickhouse_sim.sql.run import blocks_of
 from clickhouse_sim.sql.statements import parse_statements
-from clickhouse_sim.sql.view_select import DuckDbEngine
+from clickhouse_sim.sql.view_select import ViewEngine
 from replica.api.commands import ColumnDefinition, DescribeTable
 from replica.api.errors import NotImplementedInModel
 from replica.schema import TableSchema, conform
@@ -114,7 +114,7 @@ def test_so_does_a_view(case: Case) -> None:
     )
     tables = Tables(case)
     for rows in (0, None):  # over none it is tried when it is created
-        selected = DuckDbEngine().select(case.statement, ("default", "s"), tables.scan()[:rows], source, target)
+        selected = ViewEngine().select(case.statement, ("default", "s"), tables.scan()[:rows], source, target)
         assert conform(selected, target) == tables.block(f"t VALUES {case.means}")[:rows]
 
 

@@ -1,0 +1,38 @@
+"""The replicas of a cluster folder, as the dispatcher sees them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext
+
+from clickhouse_sim.client.flight import EndpointClient
+from clickhouse_sim.cluster.cluster import Cluster
+from clickhouse_sim.sql.servers import Member, Replica
+
+
+class FlightServers:
+    """Implements `Servers` for one statement. The local server is `replica`, or else the first running one.
+
+    Raises UnknownMember and ClusterUnreachable.
+    """
+
+    def __init__(self, cluster: Cluster, replica: str | None) -> None:
+        self._cluster = cluster
+        self._local = Member(*cluster.chosen_replica(replica))
+        self._clients: dict[str, EndpointClient] = {}
+
+    def local(self) -> Member:
+        return self._local
+
+    def members(self) -> Sequence[Member]:
+        running = {**self._cluster.living_replicas(), self._local.name: self._local.address}
+        return [Member(name, running.get(name, "")) for name in self._cluster.folder.settings().replica_names]
+
+    def connect(self, member: Member) -> AbstractContextManager[Replica]:
+        if member.address not in self._clients:
+            self._clients[member.address] = EndpointClient(member.address)
+        return nullcontext(self._clients[member.address])
+
+    def close(self) -> None:
+        for client in self._clients.values():
+            client.close()

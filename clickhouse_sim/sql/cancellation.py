@@ -1,0 +1,38 @@
+"""Stop a running statement from another thread."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from replica.api.errors import QueryWasCancelled
+from replica.sql_engine.engine import connect
+from replica.sql_engine.port import Connection
+
+
+class Cancellation:
+    """Interrupts a SELECT, and ends an INSERT before its next block. A command that was sent still completes."""
+
+    def __init__(self) -> None:
+        self._cancelled = False
+        self._connections: list[Connection] = []
+
+    def cancel(self) -> None:
+        self._cancelled = True
+        for connection in list(self._connections):
+            connection.cancel()
+
+    def check(self) -> None:
+        if self._cancelled:
+            raise QueryWasCancelled("Query was cancelled")
+
+    @contextmanager
+    def connect(self) -> Iterator[Connection]:
+        """Open a connection to the engine that `cancel` interrupts."""
+        with connect() as connection:
+            self._connections.append(connection)
+            try:
+                self.check()
+                yield connection
+            finally:
+                self._connections.remove(connection)

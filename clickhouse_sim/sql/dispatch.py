@@ -1,0 +1,202 @@
+"""Run parsed statements on a cluster. The CLI and the network endpoints share this path."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from contextlib import AbstractContextManager, ExitStack, closing, suppress
+from dataclasses import dataclass, field, replace
+from typing import BinaryIO
+
+from clickhouse_sim.sql import run
+from clickhouse_sim.sql.cancellation import Cancellation
+from clickhouse_sim.sql.columns import select_columns
+from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.ddl.create import DerivedCreate
+from clickhouse_sim.sql.insert import InsertSelect, InsertStatement, parse_insert
+from clickhouse_sim.sql.optimize import Optimization
+from clickhouse_sim.sql.profiles import CLI
+from clickhouse_sim.sql.query.result import QueryResult
+from clickhouse_sim.sql.query.sources import SYSTEM, GivenSource
+from clickhouse_sim.sql.query.system_views import constant_select
+from clickhouse_sim.sql.results import Executed, ExecutedOnCluster, PendingInsert, Result
+from clickhouse_sim.sql.select import Answer, Query
+from clickhouse_sim.sql.servers import Member, Replica, Servers
+from clickhouse_sim.sql.session import ContextChange, Session
+from clickhouse_sim.sql.show import DescribeQuery, ExistsTable, Question, ShowTables
+from clickhouse_sim.sql.small_insert import queued_only_if_small
+from clickhouse_sim.sql.statements import Parsed, Statement
+from replica.api.commands import (
+    AlterSettings,
+    Command,
+    CreateDatabase,
+    CreateTable,
+    CreateView,
+    Definition,
+    DescribeStorage,
+    DescribeTable,
+    DropDatabase,
+    DropDetached,
+    DropTable,
+    OptimizeTable,
+    PartitionCommand,
+    ShowCreateTable,
+)
+from replica.api.errors import Readonly, UnknownDatabase, UnknownTable, error_class
+from replica.schema import TableSchema
+from replica.sql_engine.syntax import parse
+
+CatalogChange = Definition | DropTable | AlterSettings | CreateDatabase | DropDatabase
+"""Commands that change one server's catalog and are never replicated."""
+
+Logged = PartitionCommand | OptimizeTable
+"""Commands that reach the other replicas of a replicated table through its log."""
+
+_DESCRIBE_COLUMNS = ("name", "type", "default_type", "default_expression", "comment", "codec_expression", "ttl_expression")
+
+
+@dataclass(frozen=True, slots=True)
+class Dispatcher:
+    """`data` supplies the rows of an INSERT without inline data. With `pinned`, ON CLUSTER is never implied."""
+
+    servers: Servers
+    session: Session
+    data: BinaryIO
+    cancellation: Cancellation = field(default_factory=Cancellation)
+    pinned: bool = False
+
+    def execute(self, parsed: Parsed) -> Generator[Result]:
+        """Run each step as its result is requested. Raises ClickHouseError."""
+        _check_permissions(parsed, self.session.context)
+        for step in parsed.steps:
+            self.cancellation.check()
+            with suppress(*((UnknownTable, UnknownDatabase) if parsed.if_exists else ())):
+                yield from self._step(step, parsed)
+
+    def require_database(self, name: str) -> None:
+        """Raises UnknownDatabase."""
+        if name not in ("default", SYSTEM, "information_schema", "INFORMATION_SCHEMA"):
+            with self._local() as replica:
+                replica.execute(ShowCreateTable(name, ""))
+
+    def _local(self) -> AbstractContextManager[Replica]:
+        return self.servers.connect(self.servers.local())
+
+    def _step(self, step: Statement, parsed: Parsed) -> Iterator[Result]:
+        if isinstance(step, ContextChange):
+            self.require_database(step.database or "default")
+            self.session.context = step.applied_to(self.session.context)
+        elif isinstance(step, Query):
+            yield run.result_of(step, self.servers, self.cancellation)
+        elif isinstance(step, Question):
+            found = self._answer(step, parsed)
+            columns = ", ".join(f"{name} {'UInt8' if name == 'result' else 'String'}" for name in found.columns)
+            yield QueryResult(constant_select(columns, found.rows), parsed.context, GivenSource({}))
+        elif isinstance(step, InsertStatement):
+            yield from self._insert(step)
+        elif isinstance(step, DerivedCreate):
+            yield from self._create_derived(step, parsed)
+        elif isinstance(step, Optimization):
+            yield self._optimize(step, parsed)
+        else:
+            yield self._command(step, parsed)
+
+    def _answer(
+        self, step: ShowTables | ExistsTable | DescribeQuery | DescribeTable | ShowCreateTable, parsed: Parsed
+    ) -> Answer:
+        with self._local() as replica:
+            match step:
+                case ShowTables():
+                    self.require_database(step.database)
+                    return run.show_tables(step.database, replica)
+                case ExistsTable():
+                    return run.exists(step, replica)
+                case DescribeQuery():
+                    columns = select_columns(step.select, parsed.context, replica)
+                    return Answer(_DESCRIBE_COLUMNS, tuple((each.name, each.type, *[""] * 5) for each in columns))
+                case DescribeTable() if parsed.format or parsed.context.profile is not CLI:
+                    return run.describe(replace(step, full=True), replica)
+            return run.describe(step, replica)
+
+    def _insert(self, step: InsertStatement) -> Iterator[PendingInsert]:
+        with self._local() as replica:
+            schema = run.schema_of(replica, step.database, step.table)
+            with closing(run.inserted_blocks(step, schema, self.servers, self.data, self.cancellation)) as blocks:
+                yield PendingInsert(replica, step.database, step.table, *queued_only_if_small(step.options, blocks))
+
+    def _create_derived(self, step: DerivedCreate, parsed: Parsed) -> Iterator[Result]:
+        with self._local() as replica:
+            definition = step.resolve(replica)
+            name = (definition.database, definition.table)
+            fills = step.fill_select and not (definition.if_not_exists and run.has_table(replica, *name))
+            selected = select_columns(step.fill_select, parsed.context, replica) if fills else []
+        if not fills:
+            yield self._command(definition, parsed)
+            return
+        insert = parse_insert({"select": parse(step.fill_select)}, parsed.context)
+        assert isinstance(insert, InsertSelect)
+        schema = TableSchema.from_definitions(getattr(definition, "columns", ()) or selected)
+        # Select first: a failure then creates nothing, and OR REPLACE may read the table that it replaces.
+        blocks = list(run.inserted_blocks(insert, schema, self.servers, self.data, self.cancellation))
+        yield self._command(definition, parsed)
+        members = [self.servers.local()] if self._is_replicated(*name) else self._scope(definition, parsed)
+        for member in filter(lambda each: each.address, members):
+            with self.servers.connect(member) as replica:
+                yield PendingInsert(replica, *name, insert.options, iter(blocks))
+
+    def _optimize(self, step: Optimization, parsed: Parsed) -> Result:
+        with self._local() as replica:
+            result = self._command(run.optimize_command(step, replica), parsed)
+        must_merge = parsed.context.is_on("optimize_throw_if_noop")
+        if must_merge and isinstance(result, Executed) and not any(row["new_part"] for row in result.rows):
+            reasons = "; ".join(row["reason"] for row in result.rows) or "the table is empty"
+            raise error_class(388, "CANNOT_ASSIGN_OPTIMIZE")(f"Cannot select parts for optimization: {reasons}")
+        return result
+
+    def _command(self, command: Command, parsed: Parsed) -> Executed | ExecutedOnCluster:
+        if not parsed.on_cluster and not (parsed.context.profile.ddl_on_cluster and isinstance(command, CatalogChange)):
+            with self._local() as replica:
+                return Executed(command, replica.execute(command))
+        members = self._scope(command, parsed)
+        with ExitStack() as stack:
+            clients = {each.name: stack.enter_context(self.servers.connect(each)) for each in members if each.address}
+            outcomes = run.create(command, clients) if isinstance(command, Definition) else run.run_on_each(command, clients)
+        errors = [each.error for each in outcomes if each.error is not None]
+        if len(errors) == len(outcomes):
+            raise errors[0]
+        return ExecutedOnCluster(command, outcomes, [each.name for each in members if not each.address])
+
+    def _scope(self, command: Command, parsed: Parsed) -> list[Member]:
+        """Return the servers that run a command (DDLWorker.cpp, `taskShouldBeExecutedOnLeader`)."""
+        local = self.servers.local()
+        if not parsed.on_cluster and (self.pinned or not parsed.context.profile.ddl_on_cluster):
+            return [local]
+        if (
+            isinstance(command, Logged)
+            and not isinstance(command, DropDetached)
+            and self._is_replicated(command.database, command.table)
+        ):
+            return [local]
+        return list(self.servers.members())
+
+    def _is_replicated(self, database: str, table: str) -> bool:
+        with self._local() as replica:
+            return bool(replica.execute(DescribeStorage(database, table))[0]["engine"].startswith("Replicated"))
+
+
+def is_read_only(parsed: Parsed) -> bool:
+    return all(isinstance(step, Question | ContextChange) for step in parsed.steps)
+
+
+def _check_permissions(parsed: Parsed, session: Context) -> None:
+    """Enforce `readonly` and `allow_ddl`. A statement cannot lift the restrictions of its session."""
+    contexts = (session, parsed.context)
+    if any(each.is_on("readonly") for each in contexts) and not is_read_only(parsed):
+        raise Readonly("Cannot execute query in readonly mode")
+    for step in parsed.steps:
+        if isinstance(step, ContextChange):
+            if session.is_on("readonly") and not step.applied_to(session).is_on("readonly"):
+                raise Readonly("Cannot modify 'readonly' setting in readonly mode")
+        elif not isinstance(step, Question | InsertStatement | Optimization) and not all(
+            each.is_on("allow_ddl", default=True) for each in contexts
+        ):
+            raise error_class(392, "QUERY_IS_PROHIBITED")("Cannot execute query. DDL queries are prohibited")

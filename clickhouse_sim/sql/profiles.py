@@ -1,0 +1,26 @@
+"""The two sets of defaults: ClickHouse's for network clients, and those of `chsim sql` and `chsim insert`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, eq=False)
+class Profile:
+    """Defaults that a session starts with.
+
+    `insert_settings` override the defaults of `InsertOptions`. With `strict_input`, out-of-range values are refused
+    and data is cut into blocks by row count alone. With `ddl_on_cluster`, ON CLUSTER is implied for CREATE, DROP and
+    changes of table settings.
+    """
+
+    insert_settings: Mapping[str, str]
+    strict_input: bool
+    ddl_on_cluster: bool
+
+
+CLICKHOUSE = Profile(
+    {"async_insert": "1", "max_partitions_per_insert_block": "100"}, strict_input=False, ddl_on_cluster=False
+)
+CLI = Profile({"async_insert": "0"}, strict_input=True, ddl_on_cluster=True)

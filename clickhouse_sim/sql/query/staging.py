@@ -1,0 +1,202 @@
+"""Copy the tables that a query reads into temporary tables of the engine, and rewrite the query to use them."""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from collections.abc import Sequence
+from copy import deepcopy
+
+import pyarrow as pa
+
+from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.query import system_views
+from clickhouse_sim.sql.query.server_functions import keep_column_names, replace_call, server_calls, value_of
+from clickhouse_sim.sql.query.sources import Source, Storage
+from clickhouse_sim.sql.query.temporary_table import (
+    LOADING,
+    copied_columns,
+    declaration,
+    hidden,
+    is_merge_tree,
+    merge_tree_engine,
+)
+from clickhouse_sim.sql.query.usage import mentioned_names, takes_all_columns
+from clickhouse_sim.sql.query_settings import engine_settings
+from clickhouse_sim.sql.references import Reference, TableName, identifier, references
+from clickhouse_sim.sql.servers import Member
+from clickhouse_sim.sql.session import parse_change
+from clickhouse_sim.sql.znode_paths import ZOOKEEPER, path_expressions
+from replica.api.errors import NotImplementedInModel, TooDeepRecursion, UnknownDatabase, UnknownTable, error_class
+from replica.protocol.quoting import backquote
+from replica.schema import Column, TableSchema, parse_type
+from replica.sql_engine.guard import check_access
+from replica.sql_engine.port import Connection
+from replica.sql_engine.rows import create_table, insert_rows
+from replica.sql_engine.syntax import Node, children, name_parts, parse, string_node, string_of, to_sql, walk
+
+_MAX_VIEW_DEPTH = 32
+_ONE = TableName("system", "one")
+_ONE_STORAGE = Storage(TableSchema((Column("dummy", parse_type("UInt8")),)), {})
+
+
+def stage(connection: Connection, sql: str, context: Context, source: Source) -> str:
+    """Prepare the connection for a query, and return the SQL to run on it. Raises ClickHouseError."""
+    if context.database != "default":  # for currentDatabase()
+        database = backquote(context.database)
+        connection.query(f"CREATE DATABASE IF NOT EXISTS {database} ENGINE = Memory; USE {database}")
+    tree = _Staging(connection, context, source).rewritten(parse(sql))
+    connection.set(engine_settings(context.settings))  # last, because settings such as `limit` would affect loading
+    return to_sql(tree)
+
+
+class _Staging:
+    def __init__(self, connection: Connection, context: Context, source: Source) -> None:
+        self._connection = connection
+        self._context = context
+        self._source = source
+        self._taken: set[str] = set()
+
+    def rewritten(self, tree: Node, depth: int = 0) -> Node:
+        if depth > _MAX_VIEW_DEPTH:
+            raise TooDeepRecursion("Views refer to each other in a cycle or are nested too deeply: drop one of them")
+        check_access(tree)
+        self._taken |= {node["name"] for node in walk(tree) if node["type"] == "WithElement"}
+        groups: dict[tuple[TableName, bool], list[Reference]] = defaultdict(list)
+        for each in references(tree, self._context.database):
+            groups[each.name, each.all_replicas].append(each)
+        remote = [each.select for (_, all_replicas), group in groups.items() if all_replicas for each in group]
+        for select in [node for node in walk(tree) if node["type"] == "SelectQuery"]:
+            _restrict_settings(select)
+            keep_column_names(select)
+            for call in () if any(select is each for each in remote) else server_calls(select):
+                replace_call(call, string_node(value_of(call, self._context, self._source, None)))
+        paths = [path for (name, _), group in groups.items() if name == ZOOKEEPER for path in self._paths(group)]
+        mentioned, whole = mentioned_names(tree), takes_all_columns(tree)
+        _drop_database_qualifiers(tree, {name for name, _ in groups})
+        for (name, _), group in groups.items():
+            found = self._resolve(name, group, depth)
+            if isinstance(found, Storage):
+                self._copy(group, found, mentioned, paths, whole=whole)
+            elif found is not None:
+                for each in group:
+                    each.replace({"type": "Subquery", "children": [found]}, name.table)
+        return tree
+
+    def _resolve(self, name: TableName, group: list[Reference], depth: int) -> Storage | Node | None:
+        """Return a table to copy, a query to read in its place, or None to leave the name to the engine."""
+        first = group[0]
+        if name == _ONE and first.all_replicas:
+            return _ONE_STORAGE
+        found: Storage | Node | None = None
+        if name in system_views.ENGINE_TABLES:
+            for each in group:
+                each.replace(identifier(name.database, name.table))
+        elif name == system_views.SETTINGS:
+            found = parse(system_views.settings_select(self._context))
+        elif name == system_views.CLUSTERS:
+            found = parse(system_views.clusters_select(self._source.servers))
+        elif select := system_views.information_schema_select(name):
+            found = self.rewritten(parse(select), depth + 1)
+        else:
+            try:
+                found = self._source.describe(name)
+            except (UnknownTable, UnknownDatabase):
+                if name.database == "system" or any(each.table_expression for each in group):
+                    raise
+                return None  # a column after IN
+            if select := found.clauses.get("select", ""):
+                found = self.rewritten(parse(select), depth + 1)
+        if not isinstance(found, Storage) and first.all_replicas:
+            raise NotImplementedInModel(f"clusterAllReplicas is not supported for {name}: query each replica")
+        return found
+
+    def _paths(self, group: list[Reference]) -> list[str]:
+        paths: list[str] = []
+        for reference in group:
+            constants = ", ".join(map(to_sql, children(reference.select, "with")))
+            for value in path_expressions(reference):
+                if (path := string_of(value)) is not None:
+                    paths.append(path)
+                    continue
+                select = f"SELECT {'* FROM ' if value['type'] == 'Subquery' else ''}{to_sql(value)}"
+                tree = self.rewritten(parse(f"WITH {constants} {select}" if constants else select))
+                for line in self._connection.query(to_sql(tree), "JSONCompactEachRow").text.split("\n")[:-1]:
+                    found = json.loads(line)[0]
+                    paths += map(str, found if isinstance(found, list) else [found])
+        return paths
+
+    def _copy(
+        self, group: list[Reference], storage: Storage, mentioned: frozenset[str], paths: list[str], *, whole: bool
+    ) -> None:
+        name, all_replicas = group[0].name, group[0].all_replicas
+        is_sorted = is_merge_tree(storage) and any(map(_needs_merge_tree, group))
+        whole = whole or is_sorted or not all(each.table_expression for each in group)
+        columns = copied_columns(storage, mentioned, whole=whole)
+        calls = self._calls_as_columns(group) if all_replicas else {}
+        schema = TableSchema((*columns.columns, *(hidden(Column(each, parse_type("String"))) for each in calls)))
+        # Under its own name, the table keeps its qualified columns and appears as expected in messages.
+        table = self._unused(name.table)
+        engine = merge_tree_engine(storage.clauses) if is_sorted else "Memory"
+        self._connection.set(LOADING)
+        create_table(self._connection, table, ", ".join(map(declaration, schema.columns)), engine)
+        for member in self._all_members() if all_replicas else [None]:
+            if storage is _ONE_STORAGE:
+                rows = pa.table([[0]], storage.schema.arrow_schema)
+            elif name == ZOOKEEPER and not paths:
+                continue
+            else:
+                rows = self._source.scan(name, columns.stored, paths, member)
+            for column, call in calls.items():
+                value = pa.scalar(value_of(call, self._context, self._source, member), pa.large_binary())
+                rows = rows.append_column(column, pa.repeat(value, rows.num_rows))
+            insert_rows(self._connection, table, rows, schema)
+        for each in group:
+            each.replace(identifier(table), "" if table == name.table else name.table)
+
+    def _calls_as_columns(self, group: list[Reference]) -> dict[str, Node]:
+        """Make calls such as hostName() read a column, which holds the value of each row's own server."""
+        columns: dict[str, Node] = {}
+        for reference in group:
+            for call in server_calls(reference.select):
+                bare = {key: deepcopy(value) for key, value in call.items() if key != "alias"}
+                column = f"_{to_sql(bare)}"
+                columns[column] = bare
+                replace_call(call, identifier(column))
+        return columns
+
+    def _all_members(self) -> Sequence[Member]:
+        members = self._source.servers.members()
+        stopped = [each.name for each in members if not each.address]
+        if stopped and not self._context.is_on("skip_unavailable_shards"):
+            raise error_class(279, "ALL_CONNECTION_TRIES_FAILED")(
+                f"Cannot read from {', '.join(stopped)}: not running. Start it, or set skip_unavailable_shards = 1"
+            )
+        return [each for each in members if each.address]
+
+    def _unused(self, name: str) -> str:
+        while name in self._taken:
+            name += "_"
+        self._taken.add(name)
+        return name
+
+
+def _needs_merge_tree(reference: Reference) -> bool:
+    clauses = reference.table_expression or {}
+    return bool(clauses.get("final")) or "sample_size" in clauses or "prewhere" in reference.select
+
+
+def _restrict_settings(select: Node) -> None:
+    """Apply the rules for session settings to the SETTINGS clause of a subquery or view."""
+    if settings := engine_settings(parse_change(select.pop("settings", {})).settings):
+        changes = [{"name": name, "value": string_node(value)["value"]} for name, value in settings.items()]
+        select["settings"] = {"type": "SetQuery", "changes": changes}
+
+
+def _drop_database_qualifiers(tree: Node, tables: set[TableName]) -> None:
+    """Change `db.t.column` to `t.column`, since a temporary table has no database."""
+    for node in walk(tree):
+        name, shortest = (node["qualifier"], 2) if "qualifier" in node else (node, 3)
+        parts = name_parts(name) if name["type"] == "Identifier" else []
+        if len(parts) >= shortest and TableName(*parts[:2]) in tables:
+            name.update(identifier(*parts[1:]))

@@ -1,0 +1,95 @@
+"""System tables that do not come from a replica: the engine's own, and those defined by a SELECT."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Sequence
+
+from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.query.sources import SYSTEM
+from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.sql.servers import Servers
+from replica.protocol.quoting import string_literal
+
+ENGINE_TABLES = frozenset(
+    TableName(SYSTEM, name)
+    for name in (
+        *("one", "numbers", "numbers_mt", "zeros", "zeros_mt", "primes", "functions", "formats", "time_zones"),
+        *("keywords", "collations", "codecs", "data_type_families", "aggregate_function_combinators"),
+        *("settings_changes", "build_options", "contributors", "licenses", "table_engines", "table_functions"),
+    )
+)
+"""Tables that do not depend on a server's state."""
+
+CLUSTERS = TableName(SYSTEM, "clusters")
+SETTINGS = TableName(SYSTEM, "settings")
+
+_CLUSTER_COLUMNS = (
+    "cluster String, shard_num UInt32, shard_weight UInt32, internal_replication UInt8, replica_num UInt32, "
+    "host_name String, host_address String, port UInt16, is_local UInt8, user String, default_database String, "
+    "errors_count UInt32, slowdowns_count UInt32, estimated_recovery_time UInt32, is_active Nullable(UInt8)"
+)
+_INFORMATION_SCHEMA = {
+    "schemata": ("databases", {"catalog_name": "name", "schema_name": "name"}),
+    "tables": (
+        "tables",
+        {
+            "table_catalog": "database",
+            "table_schema": "database",
+            "table_name": "name",
+            "table_type": "if(engine LIKE '%View', 'VIEW', 'BASE TABLE')",
+            "table_comment": "comment",
+        },
+    ),
+    "columns": (
+        "columns",
+        {
+            "table_catalog": "database",
+            "table_schema": "database",
+            "table_name": "table",
+            "column_name": "name",
+            "ordinal_position": "position",
+            "column_default": "default_expression",
+            "is_nullable": "toString(type LIKE 'Nullable(%')",
+            "data_type": "type",
+            "column_comment": "comment",
+        },
+    ),
+}
+
+
+def constant_select(columns: str, rows: Iterable[Sequence[object]]) -> str:
+    """Return a SELECT of these rows. `columns` is `name Type, …`."""
+    data = "\n".join(json.dumps(list(row), ensure_ascii=False) for row in rows)
+    return f"SELECT * FROM format(JSONCompactEachRow, {string_literal(columns)}, {string_literal(data)})"
+
+
+def clusters_select(servers: Servers) -> str:
+    local = servers.local().name
+    rows = [
+        (
+            *("default", 1, 1, 1, number, each.name, each.host, each.port, int(each.name == local)),
+            *("default", "", 0, 0, 0, int(bool(each.address))),
+        )
+        for number, each in enumerate(servers.members(), start=1)
+    ]
+    return constant_select(_CLUSTER_COLUMNS, rows)
+
+
+def settings_select(context: Context) -> str:
+    """Return the session's settings, without those that we set for our own use of the engine."""
+    values = {**context.insert_settings, **context.settings}
+    names, texts, given = (f"[{', '.join(map(string_literal, each))}]" for each in (values, values.values(), context.settings))
+    name = "if(alias_for = '', name, alias_for)"
+    value = f"transform({name}, {names}, {texts}, default)"
+    changed = f"has({given}, {name}) OR {value} != default"
+    return f"SELECT * REPLACE ({value} AS value, ({changed}) AS changed) FROM system.settings"
+
+
+def information_schema_select(name: TableName) -> str:
+    """Return the definition of a view of information_schema, or an empty string for any other name."""
+    if name.database.lower() != "information_schema" or name.table.lower() not in _INFORMATION_SCHEMA:
+        return ""
+    table, columns = _INFORMATION_SCHEMA[name.table.lower()]
+    listed = (f"{value} AS {spelled(each)}" for spelled in (str.lower, str.upper) for each, value in columns.items())
+    return f"SELECT {', '.join(listed)} FROM system.{table}"

@@ -1,0 +1,117 @@
+"""Validate query settings, and choose those that the SQL engine applies.
+
+The engine knows every name and type. A setting of SELECT or of a format takes effect there. A setting of storage or
+replication is either modelled, cannot affect results, or is listed in `_NOT_MODELLED`.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cache, lru_cache
+
+from clickhouse_sim.sql.settings import INSERT_SETTINGS
+from replica.api.errors import AccessDenied, ClickHouseError, NotImplementedInModel, UnknownSetting
+from replica.protocol.quoting import abbreviated, did_you_mean, string_literal
+from replica.sql_engine.configuration import FILE_SETTINGS
+from replica.sql_engine.engine import ENGINE, connect
+
+_NOT_MODELLED = frozenset(
+    """
+    additional_table_filters allow_settings_after_format_in_insert alter_partition_verbose_result
+    apply_deleted_mask apply_mutations_on_fly create_replicated_merge_tree_fault_injection_probability dialect
+    force_data_skipping_indexes force_index_by_date force_optimize_projection force_optimize_projection_name
+    force_primary_key ignore_drop_queries_probability ignore_materialized_views_with_dropped_target_table
+    implicit_table_at_top_level implicit_transaction insert_keeper_fault_injection_probability
+    insert_keeper_max_retries materialized_views_ignore_errors max_partitions_to_read
+    min_free_disk_bytes_to_perform_insert min_free_disk_ratio_to_perform_insert
+    min_insert_block_size_bytes_for_materialized_views min_insert_block_size_rows_for_materialized_views
+    optimize_skip_merged_partitions parts_to_throw_insert
+    additional_result_filter select order sort filter page database format input_format output_format compression
+    """.split()  # noqa: SIM905
+)
+"""Only the default value is accepted. The last line would change a statement after it has been checked."""
+
+_FREE_TEXT = ("insert_deduplication_token", "log_comment")
+_WITHHELD = ("log_comment", "readonly", "allow_ddl", "use_query_cache", "send_logs_level", "workload")
+"""Enforced by the dispatcher, or without effect on results. In the engine they would disturb our own statements."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Setting:
+    name: str  # for an alias, the name that it stands for
+    default: str
+
+
+def canonical_name(name: str) -> str:
+    """Resolve an alias. Raises UnknownSetting."""
+    if name not in _known():
+        raise UnknownSetting(f"Unknown setting {abbreviated(name)}.{did_you_mean(name, _known())}")
+    return _known()[name].name
+
+
+def checked_settings(settings: Mapping[str, str]) -> dict[str, str]:
+    """Return the settings with canonical names and values.
+
+    Raises UnknownSetting, AccessDenied, NotImplementedInModel, and the engine's error for an invalid value.
+    """
+    return dict((name, value) if name in _FREE_TEXT else _checked(name, value) for name, value in settings.items())
+
+
+@lru_cache(maxsize=1024)
+def _checked(given: str, value: str) -> tuple[str, str]:
+    name = canonical_name(given)
+    if name in FILE_SETTINGS:
+        raise AccessDenied(f"Setting {name} is not allowed: SQL cannot use files or the network")
+    default = _known()[name].default
+    if name in _NOT_MODELLED:
+        if {"false": "0", "true": "1", "0.0": "0"}.get(value.lower(), value) != default:
+            raise NotImplementedInModel(f"Setting {name} is not supported: leave it at its default, {default!r}")
+        return name, default
+    try:
+        with connect() as connection:
+            connection.set({name: value})
+    except ClickHouseError as error:
+        raise type(error)(f"Invalid value {abbreviated(value)!r} for setting {given}: {error.message}") from None
+    return name, value
+
+
+def engine_settings(settings: Mapping[str, str]) -> dict[str, str]:
+    """Return the checked settings that the engine may apply. A client can lower the limits but not raise them."""
+    limits = {"max_execution_time": ENGINE.limits.seconds, "max_memory_usage": ENGINE.limits.memory_bytes}
+    return {
+        name: value
+        for name, value in settings.items()
+        if name not in _WITHHELD
+        and name not in _NOT_MODELLED
+        and (name not in limits or 0 < amount(value) <= limits[name])
+    }
+
+
+def amount(value: str) -> float:
+    """Return a number that may have a size suffix such as `G` or `Mi`; 0 if it is neither."""
+    number = value.rstrip("kKMGTi")
+    suffix = value[len(number) :].upper()
+    try:
+        return float(number) * float((1024 if "I" in suffix else 1000) ** " KMGT".index(suffix[:1]))
+    except ValueError:
+        return 0
+
+
+@lru_cache(maxsize=16)
+def insert_defaults_of(version: str) -> Mapping[str, str]:
+    """Return the INSERT settings that `compatibility = version` changes."""
+    names = ", ".join(map(string_literal, INSERT_SETTINGS))
+    with connect() as connection:
+        connection.set({"compatibility": version})
+        sql = f"SELECT name, value FROM system.settings WHERE changed AND name IN ({names})"
+        return dict(map(json.loads, connection.query(sql, "JSONCompactEachRow").data.splitlines()))
+
+
+@cache
+def _known() -> dict[str, _Setting]:
+    with connect() as connection:
+        listed = connection.query("SELECT name, alias_for, default FROM system.settings", "JSONCompactColumns")
+    columns = json.loads(listed.data)
+    return {name: _Setting(alias or name, default) for name, alias, default in zip(*columns, strict=True)}

@@ -1,0 +1,173 @@
+"""Run one request of a network client, and produce the output that ClickHouse would (executeQuery.cpp)."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Generator, Mapping
+from contextlib import closing
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Any, BinaryIO
+
+import pyarrow as pa
+
+from clickhouse_sim.sql.cancellation import Cancellation
+from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.dispatch import Dispatcher, is_read_only
+from clickhouse_sim.sql.query.result import QueryResult
+from clickhouse_sim.sql.query.sources import GivenSource
+from clickhouse_sim.sql.query.system_views import constant_select
+from clickhouse_sim.sql.query_settings import amount, checked_settings
+from clickhouse_sim.sql.results import ExecutedOnCluster, PendingInsert
+from clickhouse_sim.sql.script import StatementText, next_statement, tokens
+from clickhouse_sim.sql.servers import BlockSink, Servers
+from clickhouse_sim.sql.session import ContextChange, Session
+from clickhouse_sim.sql.statements import parse_statement
+from replica.api.errors import Readonly, SqlSyntaxError, TimeoutExceeded
+
+_LARGEST_QUERY_BYTES = 2**26
+_HOST_COLUMNS = (
+    "host String, port UInt16, status Int64, error String, num_hosts_remaining UInt64, num_hosts_active UInt64"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """`source` is a buffered stream of one statement and any data. The other fields apply to this request only."""
+
+    source: BinaryIO
+    settings: Mapping[str, str] = field(default_factory=dict)
+    parameters: Mapping[str, str] = field(default_factory=dict)
+    database: str = ""
+    default_format: str = "TabSeparated"
+    readonly: bool = False
+    query_id: str = ""
+    user: str = "default"
+
+
+@dataclass(slots=True)
+class Summary:
+    """The progress so far."""
+
+    read_rows: int = 0
+    read_bytes: int = 0
+    written_rows: int = 0
+    written_bytes: int = 0
+    result_rows: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Response:
+    """A query runs as `chunks` is consumed, which may raise ClickHouseError. `format` is empty without output."""
+
+    format: str
+    chunks: Generator[bytes]
+    summary: Summary
+    timezone: str
+    is_read_only: bool
+
+
+def run_request(
+    request: Request, session: Session, servers: Servers, cancellation: Cancellation | None = None
+) -> Response:
+    """Run a statement to its end, or prepare a query. Raises ClickHouseError."""
+    change = ContextChange(request.database, checked_settings(request.settings), request.parameters)
+    context = replace(change.applied_to(session.context), user=request.user, query_id=request.query_id)
+    sql, data = _read_statement(request.source, context)
+    parsed = parse_statement(StatementText(sql), context)
+    if (request.readonly or context.is_on("readonly")) and not is_read_only(parsed):
+        advice = ". For queries over HTTP, method GET implies readonly: use POST" * request.readonly
+        raise Readonly(f"Cannot execute query in readonly mode{advice}")
+    dispatcher = Dispatcher(servers, session, data, cancellation or Cancellation())
+    dispatcher.require_database(request.database or "default")
+    summary, rows = Summary(), None
+    with closing(dispatcher.execute(parsed)) as results:
+        for result in results:
+            if isinstance(result, PendingInsert):
+                result.run(partial(_send, summary, dispatcher.cancellation))
+            elif isinstance(result, ExecutedOnCluster):
+                rows = _host_statuses(result, servers, parsed.context)
+            elif isinstance(result, QueryResult):
+                rows = result
+    settings = (rows or parsed).context.settings
+    name = (parsed.format or settings.get("default_format") or request.default_format) if rows else ""
+    timezone = settings.get("session_timezone") or "UTC"
+    return Response(name, _chunks(rows, name, summary), summary, timezone, is_read_only(parsed))
+
+
+def _read_statement(source: BinaryIO, context: Context) -> tuple[str, BinaryIO]:
+    wanted = int(amount(context.settings.get("max_query_size", "262144")))
+    limit = min(wanted or _LARGEST_QUERY_BYTES, _LARGEST_QUERY_BYTES)
+    head = source.read(limit + 1)
+    text = head.decode("utf-8", "surrogateescape")
+    try:
+        sql, end, data_format = next_statement(text)
+    except SqlSyntaxError:
+        if len(head) <= limit:
+            raise
+        sql, end, data_format = "", len(text), ""
+    if len(head) > limit and (not data_format or end == len(text)):
+        raise SqlSyntaxError(f"Max query size exceeded ({limit} bytes): raise the setting max_query_size")
+    if not sql:
+        raise SqlSyntaxError("Empty query")
+    if not data_format and any(token[0] != ";" for token in tokens(text, end)):
+        raise SqlSyntaxError("Multi-statements are not allowed: send one statement in each request")
+    rest = io.BytesIO(head[len(text[:end].encode("utf-8", "surrogateescape")) :])
+    return sql, rest if len(head) <= limit else io.BufferedReader(_Joined(rest, source))
+
+
+class _Joined(io.RawIOBase):
+    def __init__(self, first: BinaryIO, second: BinaryIO) -> None:
+        self._first, self._second = first, second
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        data = self._first.read(len(buffer)) or self._second.read(len(buffer))
+        buffer[: len(data)] = data
+        return len(data)
+
+
+def _send(summary: Summary, cancellation: Cancellation, sink: BlockSink, block: pa.Table) -> None:
+    cancellation.check()
+    if error := sink.send(block).failure():
+        raise error
+    # As in ClickHouse, rows count as written even if they are deduplicated.
+    summary.read_rows = summary.result_rows = summary.written_rows = summary.written_rows + block.num_rows
+    summary.read_bytes = summary.written_bytes = summary.written_bytes + block.nbytes
+
+
+def _host_statuses(result: ExecutedOnCluster, servers: Servers, context: Context) -> QueryResult | None:
+    """Return the result of ON CLUSTER, or raise, as `distributed_ddl_output_mode` asks."""
+    mode = context.settings.get("distributed_ddl_output_mode", "throw")
+    for each in result.outcomes:
+        if each.error is not None and mode != "never_throw":
+            raise type(each.error)(f"There was an error on [{each.replica}]: {each.error.message}")
+    if result.absent and mode in ("throw", "none"):
+        raise TimeoutExceeded(
+            f"The statement ran on all servers except {', '.join(result.absent)}: not running. It is not queued, "
+            "so repeat it there after the restart"
+        )
+    if mode.startswith("none"):
+        return None
+    errors = {each.replica: each.error for each in result.outcomes}
+    done = [each for each in servers.members() if each.address]
+    rows = []
+    for number, member in enumerate(done, start=1):
+        error = errors.get(member.name)
+        status = (0, "") if error is None else (error.code, error.message)
+        rows.append((member.name, member.port, *status, len(done) + len(result.absent) - number, 0))
+    return QueryResult(constant_select(_HOST_COLUMNS, rows), context, GivenSource({}))
+
+
+def _chunks(rows: QueryResult | None, format: str, summary: Summary) -> Generator[bytes]:
+    if rows is None:
+        return
+    with closing(rows.formatted(format)) as outputs:
+        for output in outputs:
+            summary.read_rows += output.read_rows
+            summary.read_bytes += output.read_bytes
+            summary.result_rows += output.rows
+            if output.data:
+                yield output.data

@@ -1,0 +1,54 @@
+"""What the dispatcher returns. The CLI and the endpoints each present these in their own way."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import chain
+from typing import Any
+
+import pyarrow as pa
+
+from clickhouse_sim.sql.query.result import QueryResult
+from clickhouse_sim.sql.run import DdlOutcome
+from clickhouse_sim.sql.servers import BlockSink, Replica
+from replica.api.commands import Command, InsertOptions
+
+
+@dataclass(frozen=True, slots=True)
+class Executed:
+    """A command that ran on the local server, and the rows that it reported."""
+
+    command: Command
+    rows: Sequence[dict[str, Any]]
+
+
+@dataclass(frozen=True, slots=True)
+class ExecutedOnCluster:
+    """A command that was sent to each running server. It may have failed on some. `absent` are the other servers."""
+
+    command: Command
+    outcomes: Sequence[DdlOutcome]
+    absent: Sequence[str]
+
+
+@dataclass(frozen=True, slots=True)
+class PendingInsert:
+    """An INSERT that the caller must run before it takes the next result."""
+
+    replica: Replica
+    database: str
+    table: str
+    options: InsertOptions
+    blocks: Iterator[pa.Table]
+
+    def run(self, send: Callable[[BlockSink, pa.Table], None]) -> None:
+        """Call `send` for each block. It passes the block to the sink, and raises if the outcome is a failure."""
+        first = next(self.blocks, None)
+        if first is not None:
+            with self.replica.insert(self.database, self.table, first.schema, self.options) as sink:
+                for block in chain([first], self.blocks):
+                    send(sink, block)
+
+
+Result = QueryResult | PendingInsert | Executed | ExecutedOnCluster

@@ -1,0 +1,109 @@
+"""Split SQL text into statements and inline data. The engine's parser takes only one statement, without data."""
+
+from __future__ import annotations
+
+import re
+import textwrap
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from replica.api.errors import SqlSyntaxError
+
+_QUOTED = r"""'(?:[^'\\]++|\\.|'')*+'|`(?:[^`\\]++|\\.|``)*+`|"(?:[^"\\]++|\\.|"")*+\""""
+_TOKEN = re.compile(
+    r"(?P<comment>(?:--|//|#[ !])[^\n]*|\ufeff)"
+    r"|(?P<parameter>\{\s*\w+\s*:\s*[A-Za-z](?:[^{}']|'(?:[^'\\]|\\.)*+')*+\})"
+    rf"|{_QUOTED}|\$(?P<tag>\w*)\$.*?\$(?P=tag)\$|(?P<open>/\*|['`\"])|[\w$]+|\S",
+    re.DOTALL,
+)
+_COMMENT_MARK = re.compile(r"/\*|\*/")
+_BEFORE_DATA = re.compile(r"[ \t\r]*\n?")
+_JSON_DATA = re.compile(r'(?:[^";]++|"(?:[^"\\]++|\\.)*+"?)*+', re.DOTALL)
+_BEFORE_NAME = ("INTO", "TABLE", ".")
+_BEGINNING = 40
+
+
+@dataclass(frozen=True, slots=True)
+class StatementText:
+    """One statement. For INSERT, `sql` ends with VALUES or the format's name, and `data` is what follows."""
+
+    sql: str
+    data: str | None = None
+
+    @property
+    def beginning(self) -> str:
+        """The first words, for messages."""
+        text = f"{self.sql} {self.data or ''}" if self.sql.upper().endswith("VALUES") else self.sql
+        if " " not in text[:_BEGINNING]:
+            return text[:_BEGINNING]
+        return textwrap.shorten(text[: 20 * _BEGINNING], _BEGINNING, placeholder=" …")
+
+
+def tokens(text: str, position: int = 0) -> Iterator[re.Match[str]]:
+    """Yield the tokens other than comments. Raises SqlSyntaxError for an unclosed quote or comment."""
+    while token := _TOKEN.search(text, position):
+        position = token.end()
+        if token["open"]:
+            position = _end_of_comment(token)
+        elif not token["comment"]:
+            yield token
+
+
+def _end_of_comment(opening: re.Match[str]) -> int:
+    text, start, depth = opening.string, opening.start(), 0
+    is_comment = opening[0] == "/*"
+    for mark in _COMMENT_MARK.finditer(text, start) if is_comment else ():
+        depth += 1 if mark[0] == "/*" else -1
+        if depth == 0:
+            return mark.end()
+    line, column = text.count("\n", 0, start) + 1, start - text.rfind("\n", 0, start)
+    raise SqlSyntaxError(
+        f"a {'comment' if is_comment else 'quote'} ({opening[0]}) is opened at line {line}, column {column}, "
+        "and never closed"
+    )
+
+
+def next_statement(text: str, position: int = 0) -> tuple[str, int, str]:
+    """Return the next statement, the position after it, and the format in upper case if data begins there."""
+    start = end = depth = 0
+    previous, first, takes_data, in_select, names_format = "", "", False, False, False
+    for token in tokens(text, position):
+        word = token[0].upper()
+        if word == ";":
+            return text[start:end], token.end(), ""
+        if not first:
+            start, first, takes_data = token.start(), word, word == "INSERT"
+        end = token.end()
+        depth += (word == "(") - (word == ")")
+        is_keyword = depth == 0 and previous not in _BEFORE_NAME
+        if names_format or (takes_data and is_keyword and word == "VALUES" and not in_select):
+            skipped = _BEFORE_DATA.match(text, end)
+            return text[start:end], skipped.end() if skipped else end, word
+        if is_keyword and word in ("SELECT", "WITH") and not in_select:
+            takes_data, in_select = False, True
+        takes_data = takes_data or (first == "INSERT" and (previous, word) == ("INPUT", "("))
+        names_format = takes_data and is_keyword and word == "FORMAT"
+        previous = word
+    return text[start:end], len(text), ""
+
+
+def split_script(text: str) -> list[StatementText]:
+    """Return the statements. Values and JSON data end at a semicolon; other data extends to the end of the text."""
+    statements, position = [], 0
+    while position < len(text):
+        sql, position, data_format = next_statement(text, position)
+        data = ""
+        if data_format:
+            end = _end_of_data(text, position, data_format)
+            data, position = text[position:end], end
+        if sql:
+            statements.append(StatementText(sql, None if data.strip() in ("", ";") else data))
+    return statements
+
+
+def _end_of_data(text: str, position: int, data_format: str) -> int:
+    if data_format == "VALUES":
+        return next((token.start() for token in tokens(text, position) if token[0] == ";"), len(text))
+    if "JSON" in data_format and (data := _JSON_DATA.match(text, position)):
+        return data.end()
+    return len(text)

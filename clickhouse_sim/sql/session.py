@@ -1,0 +1,47 @@
+"""A client's session, and the SET and USE statements that change it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+
+from clickhouse_sim.sql.context import Context, name_at
+from clickhouse_sim.sql.profiles import CLICKHOUSE, Profile
+from clickhouse_sim.sql.query_settings import canonical_name, checked_settings
+from replica.sql_engine.syntax import Node, settings_of
+
+
+class Session:
+    """Holds the context between statements. For one statement at a time."""
+
+    def __init__(self, profile: Profile = CLICKHOUSE) -> None:
+        self.context = Context(profile=profile)
+
+
+@dataclass(frozen=True, slots=True)
+class ContextChange:
+    """SET, USE or a SETTINGS clause. The settings in `reset` return to their defaults."""
+
+    database: str = ""
+    settings: Mapping[str, str] = field(default_factory=dict)
+    parameters: Mapping[str, str] = field(default_factory=dict)
+    reset: tuple[str, ...] = ()
+
+    def applied_to(self, context: Context) -> Context:
+        kept = {name: value for name, value in context.settings.items() if name not in self.reset}
+        return replace(
+            context,
+            database=self.database or context.database,
+            settings={**kept, **self.settings},
+            parameters={**context.parameters, **self.parameters},
+        )
+
+
+def parse_change(node: Node) -> ContextChange:
+    """Raises as `checked_settings`."""
+    return ContextChange(
+        name_at(node, "database"),
+        checked_settings(settings_of(node)),
+        {each["name"]: each["value"] for each in node.get("query_parameters", ())},
+        tuple(map(canonical_name, node.get("default_settings", ()))),
+    )
