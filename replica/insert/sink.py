@@ -16,7 +16,7 @@ from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, Part
 from replica.api.errors import ClickHouseError, InsertWasDeduplicated, TooManyParts, UnknownStatusOfInsert
 from replica.dedup.chunk_number import chunk_number
 from replica.dedup.info import DeduplicationInfo
-from replica.dedup.tokens import SourceToken
+from replica.dedup.tokens import SourceToken, ViewStep
 from replica.expression import rows_to_store
 from replica.insert.batch_outcomes import shares_of
 from replica.insert.dependents import DIRECT, Dependent, Route
@@ -24,11 +24,12 @@ from replica.insert.partition_limit import partition_limit, with_partition_warni
 from replica.insert.piece import Piece, Recipe, data_files_hash, pieces_of
 from replica.insert.piece_commit import PieceCommit
 from replica.insert.table_kinds import begin_quorum, commit_of
-from replica.insert.view_pieces import Produced, view_pieces
+from replica.insert.view_pieces import Produced, view_pieces, view_rows
 from replica.metadata.table_structure import TableStructure
 from replica.quorum.insert_quorum import InsertQuorum
 from replica.runtime.environment import PartCodec
 from replica.schema import conform
+from replica.state.memory import MemoryTable
 from replica.state.stored_table import StoredTable
 from replica.storage.file_names import INSERT_PREFIX
 from replica.storage.part_store import TemporaryPart
@@ -81,8 +82,8 @@ async def insert_tokens(
     tokens = [replace(token, source_id=route.source_id) for token in tokens]
     source_number = max(token.source_number for token in tokens)
     if source_number == 0:
-        for each in (table, *(dependent.state for dependent in route.dependents)):
-            _refuse_too_many_parts(each)
+        for each in (table, *route.stored_targets):
+            refuse_too_many_parts(each)
     started = table.now()
     deduplication = table.deduplication(options, is_async=is_async)
     quorum = await begin_quorum(table, options, is_async=is_async)
@@ -118,7 +119,7 @@ async def insert_tokens(
     return await push_to_views(outcome, route.dependents, prepared.info, prepared.stored, options)
 
 
-def _refuse_too_many_parts(table: StoredTable) -> None:
+def refuse_too_many_parts(table: StoredTable) -> None:
     """An INSERT does not begin while a partition has `parts_to_throw_insert` parts; one that has begun goes on."""
     limit = table.structure.settings.parts_to_throw_insert
     count, partition_id = table.store.most_active_parts()
@@ -178,9 +179,12 @@ async def push_to_views(
         if dependent.views[:-1] in ends:
             error = "skipped because the upstream table may not have the rows"
             view = ViewOutcome(dependent.views, dependent.state.full_name, error=error)
+        elif isinstance(dependent.state, MemoryTable):
+            view = await _push_to_memory(dependent.state, dependent, produced)
         else:
-            info = dependent.info(source)
-            view = await _push(dependent, info, produced, options)
+            version = dependent.state.structure.settings.insert_deduplication_version
+            info = source.passed(tuple(map(ViewStep, dependent.views)), version)
+            view = await _push(dependent.state, dependent, info, produced, options)
             computations += info.computations
         views.append(view)
         if view.error or _may_be_missing(view.parts):
@@ -192,10 +196,18 @@ def _may_be_missing(parts: Sequence[PartOutcome]) -> bool:
     return any(part.status in (InsertStatus.NOT_STORED, InsertStatus.UNKNOWN) for part in parts)
 
 
+async def _push_to_memory(table: MemoryTable, dependent: Dependent, produced: Produced) -> ViewOutcome:
+    outcome = ViewOutcome(dependent.views, table.full_name, deduplication=str(table.deduplication))
+    try:
+        rows = await table.workers.run("prepare insert", partial(view_rows, dependent, produced))
+    except ClickHouseError as problem:
+        return replace(outcome, error=f"{problem.message} ({problem.name})", error_code=problem.code)
+    return replace(outcome, parts=table.append(rows))
+
+
 async def _push(
-    dependent: Dependent, info: DeduplicationInfo, produced: Produced, options: InsertOptions
+    table: StoredTable, dependent: Dependent, info: DeduplicationInfo, produced: Produced, options: InsertOptions
 ) -> ViewOutcome:
-    table = dependent.state
     deduplication = table.deduplication(options, is_async=info.is_async).in_view(options)
     started = table.now()
     job = partial(
@@ -203,6 +215,7 @@ async def _push(
         dependent,
         info,
         produced,
+        table.structure,
         table.environment.codec,
         deduplicated=deduplication.enabled,
         max_partitions=partition_limit(options),

@@ -10,6 +10,7 @@ import pyarrow as pa
 from replica.dedup.info import DeduplicationInfo
 from replica.insert.dependents import Dependent, Passage
 from replica.insert.piece import Piece, Recipe, pieces_of
+from replica.metadata.table_structure import TableStructure
 from replica.runtime.environment import PartCodec
 
 Produced = dict[tuple[str, ...], pa.Table]
@@ -19,25 +20,31 @@ Each view runs once, so a later view sees the same now() or rand() that its sour
 """
 
 
+def view_rows(dependent: Dependent, produced: Produced) -> pa.Table:
+    """Run the last view of a chain over the rows of the one before, and add the result to `produced`."""
+    produced[dependent.views] = rows = dependent.passages[-1].rows(produced[dependent.views[:-1]])
+    return rows
+
+
 def view_pieces(
     dependent: Dependent,
     info: DeduplicationInfo,
     produced: Produced,
+    structure: TableStructure,
     codec: PartCodec,
     *,
     deduplicated: bool,
     max_partitions: int = 0,
 ) -> list[Piece]:
     """Return the parts as `pieces_of` does, and add to `produced`. Raises as `Passage.rows`."""
+    view_rows(dependent, produced)
     views, anchor = dependent.views, 0
     for length, passage in enumerate(dependent.passages, start=1):
-        if views[:length] not in produced:
-            produced[views[:length]] = passage.rows(produced[views[: length - 1]])
         if passage.through_alias:
             info, anchor = info.reanchored(produced[views[:length]]), length
     source = produced[views[:anchor]]
     derive = partial(_derive, dependent.passages[anchor:], source, produced[views])
-    recipe = Recipe(dependent.state.structure, codec, derive, row_by_row=False)
+    recipe = Recipe(structure, codec, derive, row_by_row=False)
     return pieces_of(recipe, info, deduplicated=deduplicated, max_partitions=max_partitions, rows=source)
 
 

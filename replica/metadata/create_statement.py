@@ -1,75 +1,58 @@
-"""The CREATE TABLE statement that makes a table again, as ClickHouse prints it (ASTCreateQuery.cpp).
-
-Types, defaults and keys come in the canonical words of the table's structure. Macros are not filled in, and the UUID
-is left out: each CREATE has its own.
-"""
+"""The CREATE TABLE statement of a table, as ClickHouse prints it: with macros unexpanded and without the UUID."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from dataclasses import replace
 
-from replica.api.commands import CreateTable, Engine
+from replica.api.commands import ColumnDefinition, CreateTable, TableDefinition
+from replica.api.errors import SqlSyntaxError
 from replica.expression import Key
+from replica.metadata.clauses import comment_clause, elements_text, engine_full, qualified, words
 from replica.metadata.table_structure import TableStructure
-from replica.protocol.quoting import backquote, backquote_if_needed, string_literal
-from replica.schema import Column
+from replica.sql_engine.syntax import formatted
 
 
-def create_statement(definition: CreateTable, structure: TableStructure) -> str:
-    """On lines of its own for each column and clause: what SHOW CREATE TABLE tells."""
-    columns = ",\n".join(f"    {_column(each)}" for each in structure.schema.columns)
-    return "\n".join(
-        [_head(definition), f"(\n{columns}\n)", f"ENGINE = {_engine(definition)}", *_clauses(definition, structure)]
+def canonical(definition: CreateTable, structure: TableStructure) -> CreateTable:
+    """Return the definition with the compiled spelling of its types, defaults and keys."""
+    declared = {each.name: each for each in definition.columns}
+    columns = tuple(
+        replace(declared.get(each.name, ColumnDefinition(each.name, "")), type=each.type.text, default=each.default)
+        for each in structure.schema.columns
+    )
+    return replace(
+        definition,
+        columns=columns,
+        partition_by=_key(structure.partition_key.key) if structure.partition_key.key else "",
+        primary_key=definition.primary_key and _key(structure.primary_key),
+        order_by=_key(structure.sorting_key),
+        settings={**definition.settings, "index_granularity": str(structure.settings.index_granularity)},
     )
 
 
-def create_table_query(definition: CreateTable, structure: TableStructure) -> str:
-    """The same on one line: the column of system.tables."""
-    columns = ", ".join(map(_column, structure.schema.columns))
-    return f"{_head(definition)} ({columns}) ENGINE = {engine_full(definition, structure)}"
+def create_table_query(definition: TableDefinition) -> str:
+    """Return the statement on one line."""
+    head = f"CREATE TABLE {qualified(definition.database, definition.table)} {elements_text(definition)}"
+    return words(head, f"ENGINE = {engine_full(definition)}", comment_clause(definition.comment))
 
 
-def engine_full(definition: CreateTable, structure: TableStructure) -> str:
-    """The engine with what follows it: the column of system.tables."""
-    return " ".join([_engine(definition), *_clauses(definition, structure)])
+def create_statement(definition: CreateTable, structure: TableStructure) -> str:
+    """Return the statement as SHOW CREATE TABLE does. Blocks."""
+    return laid_out(create_table_query(canonical(definition, structure)))
 
 
-def _head(definition: CreateTable) -> str:
-    return f"CREATE TABLE {backquote_if_needed(definition.database)}.{backquote_if_needed(definition.table)}"
-
-
-def _column(column: Column) -> str:
-    default = "" if column.default is None else f" DEFAULT {column.default}"
-    return f"{backquote(column.name)} {column.type.text}{default}"
-
-
-def _engine(definition: CreateTable) -> str:
-    if definition.engine is Engine.MERGE_TREE:
-        return str(definition.engine)
-    arguments = (definition.zookeeper_path, definition.replica_name)
-    return f"{definition.engine}({', '.join(map(string_literal, arguments))})"
-
-
-def _clauses(definition: CreateTable, structure: TableStructure) -> Iterator[str]:
-    if structure.partition_key.key:
-        yield f"PARTITION BY {_key(structure.partition_key.key)}"
-    if definition.primary_key:
-        yield f"PRIMARY KEY {_key(structure.primary_key)}"
-    yield f"ORDER BY {_key(structure.sorting_key)}"
-    settings = {**definition.settings}
-    settings.setdefault("index_granularity", str(structure.settings.index_granularity))
-    yield f"SETTINGS {', '.join(f'{name} = {_value(text)}' for name, text in settings.items())}"
+def laid_out(query: str) -> str:
+    """Break a CREATE statement into lines with the SQL engine. Blocks."""
+    try:
+        return formatted(query, one_line=False)
+    except SqlSyntaxError:
+        return query  # an earlier release stored it, whose parser accepted other dialects too
 
 
 def _key(key: Key) -> str:
     match key.expressions:
         case ():
             return "tuple()"
-        case (one,):
-            return one.text
+        case (_,):
+            return key.text
         case _:
             return f"({key.text})"
-
-
-def _value(text: str) -> str:
-    return text if text.isdigit() else string_literal(text)

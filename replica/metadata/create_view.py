@@ -1,55 +1,23 @@
-"""The CREATE statements of materialized views and aliases, as ClickHouse prints them (ASTCreateQuery.cpp).
-
-The SELECT of a view stays on the line that it was written on.
-"""
+"""The CREATE statements of views, Alias and Distributed tables, as ClickHouse prints them (ASTCreateQuery.cpp)."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from replica.api.commands import ColumnDefinition, CreateAlias, CreateView, Dependent
-from replica.protocol.quoting import backquote, backquote_if_needed, string_literal
-
-
-def create_dependent_statement(definition: Dependent, columns: Sequence[ColumnDefinition]) -> str:
-    """On lines of its own for each column and clause; an alias whose target is missing has no columns."""
-    listed = ["(\n" + ",\n".join(f"    {_column(each)}" for each in columns) + "\n)"] if columns else []
-    return "\n".join([_head(definition), *listed, _tail(definition)])
+from replica.api.commands import ColumnDefinition, CreatePlainView, CreateView, Dependent
+from replica.metadata.clauses import column_text, comment_clause, elements_text, engine_full, qualified, words
 
 
 def create_dependent_query(definition: Dependent, columns: Sequence[ColumnDefinition]) -> str:
-    """The same on one line: the column of system.tables."""
-    listed = [f"({', '.join(map(_column, columns))})"] if columns else []
-    return " ".join([_head(definition), *listed, _tail(definition)])
-
-
-def engine_of(definition: Dependent) -> str:
-    """The name of its engine."""
-    return "MaterializedView" if isinstance(definition, CreateView) else "Alias"
-
-
-def alias_engine(definition: CreateAlias) -> str:
-    """The engine with its arguments."""
-    return f"Alias({', '.join(map(string_literal, definition.arguments))})"
-
-
-def _head(definition: Dependent) -> str:
-    name = _name(definition.database, definition.table)
-    if isinstance(definition, CreateView):
-        return f"CREATE MATERIALIZED VIEW {name} TO {_name(definition.target_database, definition.target_table)}"
-    return f"CREATE TABLE {name}"
-
-
-def _tail(definition: Dependent) -> str:
-    if isinstance(definition, CreateView):
-        return f"AS {definition.select}"
-    return f"ENGINE = {alias_engine(definition)}"
-
-
-def _name(database: str, table: str) -> str:
-    return f"{backquote_if_needed(database)}.{backquote_if_needed(table)}"
-
-
-def _column(column: ColumnDefinition) -> str:
-    default = "" if column.default is None else f" DEFAULT {column.default}"
-    return f"{backquote(column.name)} {column.type}{default}"
+    """Return the statement on one line. An Alias without a target has no columns."""
+    name, comment = qualified(definition.database, definition.table), comment_clause(definition.comment)
+    listed = f"({', '.join(map(column_text, columns))})" if columns else ""
+    if isinstance(definition, CreatePlainView):
+        return words("CREATE VIEW", name, listed, comment, "AS", definition.select)
+    if not isinstance(definition, CreateView):
+        return words("CREATE TABLE", name, listed, "ENGINE =", engine_full(definition), comment)
+    if definition.inner is None:
+        target = words("TO", qualified(definition.target_database, definition.target_table), listed)
+    else:
+        target = f"{elements_text(definition.inner)} ENGINE = {engine_full(definition.inner)}"
+    return words("CREATE MATERIALIZED VIEW", name, target, comment, "AS", definition.select)

@@ -7,7 +7,7 @@ simulated ones in `clickhouse_sim/simulation/`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
@@ -137,16 +137,26 @@ class Workers(Protocol):
     async def run(self, label: str, job: Callable[[], T]) -> T: ...
 
 
+OtherTables = Mapping[tuple[str, str], tuple[pa.Table, TableSchema]]
+"""The rows and schemas of joined tables, by database and name."""
+
+
 class QueryEngine(Protocol):
     """The SELECTs of materialized views. Equal rows give equal rows, in the same order."""
 
     def select(
-        self, select: str, source: tuple[str, str], rows: pa.Table, schema: TableSchema, target: TableSchema
+        self,
+        select: str,
+        source: tuple[str, str],
+        rows: pa.Table,
+        schema: TableSchema,
+        target: TableSchema,
+        others: OtherTables,
     ) -> pa.Table:
         """What the SELECT gives when the table `source`, database and name, has these rows and no others.
 
         Its columns are ready to be conformed to those of their names in `target`.
-        A pure job for the workers. Raises the ClickHouseError of a SELECT that cannot be run over that table alone.
+        A pure job for the workers. Raises the ClickHouseError of a SELECT that cannot be run over these tables.
         """
         ...
 

@@ -1,19 +1,36 @@
-"""Which tables this server has: their definitions, kept on its disk across restarts.
+"""The definitions of a server's databases, tables and views, stored in `metadata/<database>/`.
 
-One JSON file a table, `metadata/<database>/<table>.json`; ClickHouse keeps the CREATE statement there. The file of a
-table that is dropped ends in `.dropped` until everything else of it is gone.
+    .database.json    the database, unless it is built in
+    <table>.json      a table or view
+    <table>.dropped   a dropped table whose data or znodes are still to be removed
+    <table>.new.json  the replacement of a table; it takes effect once `<table>.json` is gone
+
+Dots in names are escaped. Older releases read every `.json` file, so they refuse what they do not understand.
 """
 
 from __future__ import annotations
 
-from replica.api.commands import CreateTable, Definition, Dependent
+from dataclasses import dataclass, field
+
+from replica.api.commands import CreateDatabase, CreateTable, Definition
 from replica.runtime.environment import Disk
-from replica.service.catalog_format import decode_definition, encode_definition
+from replica.service.catalog_format import Entry, decode_definition, encode_definition
 from replica.storage.file_names import escape_for_file_name, make_durable_folder
 
 _FOLDER = "metadata"
 _SUFFIX = ".json"
 _DROPPED_SUFFIX = ".dropped"
+_STAGED_SUFFIX = ".new.json"
+
+
+@dataclass(slots=True)
+class Contents:
+    """All entries of a catalog, each list sorted by name."""
+
+    databases: list[CreateDatabase] = field(default_factory=list)
+    definitions: list[Definition] = field(default_factory=list)
+    staged: list[Definition] = field(default_factory=list)
+    dropped: list[CreateTable] = field(default_factory=list)
 
 
 class Catalog:
@@ -24,31 +41,52 @@ class Catalog:
 
     async def load(self) -> list[Definition]:
         """Return all definitions, sorted by name. Raises CorruptedData and UnknownFormatVersion."""
-        return await self._load(_SUFFIX)
+        return (await self.contents()).definitions
 
     async def load_dropped(self) -> list[CreateTable]:
-        """Those of tables whose drop is not finished. Raises CorruptedData."""
-        return [each for each in await self._load(_DROPPED_SUFFIX) if isinstance(each, CreateTable)]
+        """Return the tables whose drop is not finished. Raises as `load`."""
+        return (await self.contents()).dropped
 
-    async def _load(self, suffix: str) -> list[Definition]:
+    async def contents(self) -> Contents:
+        """Raises as `load`."""
         await make_durable_folder(self._disk, _FOLDER)
-        definitions = []
+        found = Contents()
         for database in await self._disk.list(_FOLDER):
             for file_name in await self._disk.list(f"{_FOLDER}/{database}"):
-                if file_name.endswith(suffix):
-                    definitions.append(await self._read(f"{_FOLDER}/{database}/{file_name}"))
-        return definitions
+                if not file_name.endswith((_SUFFIX, _DROPPED_SUFFIX)):
+                    continue
+                entry = await self._read(f"{_FOLDER}/{database}/{file_name}")
+                if isinstance(entry, CreateDatabase):
+                    found.databases.append(entry)
+                elif file_name.endswith(_SUFFIX):
+                    (found.staged if file_name.endswith(_STAGED_SUFFIX) else found.definitions).append(entry)
+                elif isinstance(entry, CreateTable):
+                    found.dropped.append(entry)
+        return found
 
-    async def add(self, definition: Definition) -> None:
-        """Durable when this returns."""
-        folder, path = _folder(definition), f"{_stem(definition)}{_SUFFIX}"
+    async def add(self, definition: Entry) -> None:
+        """Store or overwrite an entry, atomically and durably."""
+        await self._write(definition, _SUFFIX)
+
+    async def stage(self, definition: Definition) -> None:
+        """Store the replacement of a table."""
+        await self._write(definition, _STAGED_SUFFIX)
+
+    async def unstage(self, definition: Definition) -> None:
+        """Remove the replacement stored under this name, if any."""
+        if await self._disk.exists(path := f"{_stem(definition)}{_STAGED_SUFFIX}"):
+            await self._disk.remove(path)
+            await self._disk.fsync_folder(_folder(definition))
+
+    async def _write(self, definition: Entry, suffix: str) -> None:
+        folder, path = _folder(definition), f"{_stem(definition)}{suffix}"
         await make_durable_folder(self._disk, folder)
         await self._disk.write(f"{path}.tmp", encode_definition(definition))
         await self._disk.fsync(f"{path}.tmp")
         await self._disk.rename(f"{path}.tmp", path, fsync=True)
 
-    async def remove(self, definition: Dependent) -> None:
-        """Of a view or an alias nothing else is left."""
+    async def remove(self, definition: Entry) -> None:
+        """Remove an entry that has neither data nor znodes."""
         await self._disk.remove(f"{_stem(definition)}{_SUFFIX}")
         await self._disk.fsync_folder(_folder(definition))
 
@@ -62,13 +100,14 @@ class Catalog:
         await self._disk.remove(f"{_stem(definition)}{_DROPPED_SUFFIX}")
         await self._disk.fsync_folder(_folder(definition))
 
-    async def _read(self, path: str) -> Definition:
+    async def _read(self, path: str) -> Entry:
         return decode_definition(await self._disk.read(path), path)
 
 
-def _folder(definition: Definition) -> str:
+def _folder(definition: Entry) -> str:
     return f"{_FOLDER}/{escape_for_file_name(definition.database)}"
 
 
-def _stem(definition: Definition) -> str:
-    return f"{_folder(definition)}/{escape_for_file_name(definition.table)}"
+def _stem(definition: Entry) -> str:
+    name = ".database" if isinstance(definition, CreateDatabase) else escape_for_file_name(definition.table)
+    return f"{_folder(definition)}/{name}"

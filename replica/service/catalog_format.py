@@ -1,53 +1,63 @@
-"""The stored form of a table, view or alias definition.
+"""The stored form of a database, table or view definition.
 
 Kinds and keys are listed here, so that a change to the command classes cannot silently change the format.
+Version 2 added kinds and keys; a key that version 1 lacks gets its default.
 """
 
 from __future__ import annotations
 
-from typing import Any
+from dataclasses import asdict
 
-from replica.api.commands import ColumnDefinition, CreateAlias, CreateTable, CreateView, Definition, Engine
+from replica.api.commands import (
+    CreateAlias,
+    CreateDatabase,
+    CreateDistributed,
+    CreateMemoryTable,
+    CreatePlainView,
+    CreateTable,
+    CreateView,
+    Definition,
+)
+from replica.api.commands.serialization import definition_fields
 from replica.api.errors import CorruptedData, UnknownFormatVersion
 from replica.storage import versioned_json
 
-FORMAT_VERSION = 1
+FORMAT_VERSION = 2
 
-_COMMON = ("database", "table", "if_not_exists", "uuid")
+Entry = Definition | CreateDatabase
+
+_DATABASE = ("database", "if_not_exists", "uuid", "comment")
+_COMMON = (*_DATABASE, "table", "or_replace", "must_exist")
 _TARGET = ("target_database", "target_table")
 _STORAGE = ("engine", "zookeeper_path", "replica_name", "order_by", "partition_by", "primary_key", "settings")
-_KINDS: dict[str, tuple[type[Definition], tuple[str, ...]]] = {
-    "CreateTable": (CreateTable, (*_COMMON, *_STORAGE, "columns")),
-    "CreateView": (CreateView, (*_COMMON, *_TARGET, "source_database", "source_table", "select", "columns")),
+_CLAUSES = ("merging_mode", "merging_columns", "sample_by", "ttl", "indices", "projections", "constraints")
+_QUERY = ("select", "columns", "joined")
+_KINDS: dict[str, tuple[type[Entry], tuple[str, ...]]] = {
+    "CreateDatabase": (CreateDatabase, _DATABASE),
+    "CreateTable": (CreateTable, (*_COMMON, *_STORAGE, *_CLAUSES, "columns")),
+    "CreateMemoryTable": (CreateMemoryTable, (*_COMMON, "columns", "discards", "constraints")),
+    "CreateView": (CreateView, (*_COMMON, *_TARGET, *_QUERY, "source_database", "source_table", "inner")),
+    "CreatePlainView": (CreatePlainView, (*_COMMON, *_QUERY)),
     "CreateAlias": (CreateAlias, (*_COMMON, *_TARGET, "arguments")),
+    "CreateDistributed": (CreateDistributed, (*_COMMON, *_TARGET, "columns", "engine_full")),
 }
 
 
-def encode_definition(definition: Definition) -> bytes:
+def encode_definition(definition: Entry) -> bytes:
     kind, keys = next((kind, keys) for kind, (cls, keys) in _KINDS.items() if isinstance(definition, cls))
-    record: dict[str, Any] = {"kind": kind, **{key: getattr(definition, key) for key in keys}}
-    if "columns" in record:
-        record["columns"] = [
-            {"name": each.name, "type": each.type, "default": each.default} for each in record["columns"]
-        ]
-    return versioned_json.encode(record, FORMAT_VERSION)
+    values = asdict(definition)
+    return versioned_json.encode({"kind": kind, **{key: values[key] for key in keys}}, FORMAT_VERSION)
 
 
-def decode_definition(data: bytes, path: str) -> Definition:
+def decode_definition(data: bytes, path: str) -> Entry:
     """Parse the file at `path`. Raises UnknownFormatVersion and CorruptedData."""
     try:
         record = versioned_json.decode(data, FORMAT_VERSION)
         cls, _ = _KINDS[record.pop("kind")]
-        if "columns" in record:
-            record["columns"] = tuple(ColumnDefinition(**column) for column in record["columns"])
-        if "engine" in record:
-            record["engine"] = Engine(record["engine"])
-        if "arguments" in record:
-            record["arguments"] = tuple(record["arguments"])
-        return cls(**record)
+        return cls(**definition_fields(record))
     except versioned_json.NewerFormat as problem:
         raise UnknownFormatVersion(f"{path} {problem}") from None
-    except (ValueError, KeyError, TypeError) as problem:
+    except (ValueError, KeyError, TypeError, AttributeError) as problem:
         reason = problem if isinstance(problem, ValueError) else "it has unknown or missing keys"
         raise CorruptedData(
             f"{path} is corrupted ({reason}). Nothing was changed. Restore the file from a "

@@ -39,10 +39,10 @@ class Drops:
         self._unfinished: dict[tuple[str, str], asyncio.Task[None]] = {}
         self._problem = "the coordinator is not responding"
 
-    def begin(self, definition: CreateTable) -> None:
-        """Finish in the background what `Catalog.mark_dropped` has begun."""
+    def begin(self, definition: CreateTable, *, replaced: bool = False) -> None:
+        """Finish a marked drop in the background. If `replaced`, the folder is a new table's."""
         name = (definition.database, definition.table)
-        self._unfinished[name] = finishing = self._tasks.create_task(self._finish(definition))
+        self._unfinished[name] = finishing = self._tasks.create_task(self._finish(definition, replaced))
         finishing.add_done_callback(lambda _: self._unfinished.pop(name))
 
     async def wait(self, database: str, table: str) -> None:
@@ -60,10 +60,12 @@ class Drops:
                 "retried in the background"
             )
 
-    async def _finish(self, definition: CreateTable) -> None:
+    async def _finish(self, definition: CreateTable, replaced: bool) -> None:
         seconds = 0.5
         while True:
             try:
+                if not replaced:
+                    await self.remove_data(definition.database, definition.table)
                 await self._remove(definition)
                 return
             except (ClickHouseError, CoordinationError, OSError) as problem:
@@ -72,11 +74,13 @@ class Drops:
                 await asyncio.sleep(seconds)
                 seconds = min(2 * seconds, _LONGEST_RETRY_SECONDS)
 
-    async def _remove(self, definition: CreateTable) -> None:
-        disk, folder = self._server.environment.disk, table_folder(definition.database, definition.table)
+    async def remove_data(self, database: str, table: str) -> None:
+        disk, folder = self._server.environment.disk, table_folder(database, table)
         with contextlib.suppress(FileNotFoundError):
             await disk.remove(folder)
         await disk.fsync_folder(folder.rpartition("/")[0])  # or a loss of power brings old parts into a new table
+
+    async def _remove(self, definition: CreateTable) -> None:
         if definition.engine is Engine.REPLICATED_MERGE_TREE:
             await self._unregister(definition)
         await self._catalog.forget_dropped(definition)

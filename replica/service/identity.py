@@ -22,7 +22,7 @@ class ServerConfig:
 
     @property
     def macros(self) -> dict[str, str]:
-        return {"shard": self.shard, "replica": self.name}
+        return {"cluster": "default", "layer": "01", "shard": self.shard, "replica": self.name}
 
 
 async def load_server_uuid(environment: Environment) -> str:

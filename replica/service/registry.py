@@ -1,24 +1,32 @@
-"""The tables and views that are loaded on a server: lookup by name, DESCRIBE and SHOW."""
+"""The databases, tables and views that are loaded on a server: lookup by name, DESCRIBE and SHOW."""
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 from replica.api.commands import (
+    ColumnDefinition,
+    CreateDatabase,
+    CreatePlainView,
+    CreateTable,
+    CreateView,
+    Definition,
+    DescribeStorage,
     DescribeTable,
     ShowCreateTable,
+    TableDefinition,
 )
-from replica.api.errors import (
-    BadArguments,
-    CannotGetCreateTableQuery,
-    NotImplementedInModel,
-    UnknownTable,
-)
+from replica.api.errors import BadArguments, CannotGetCreateTableQuery, NotImplementedInModel, UnknownTable
 from replica.engines.replicated_merge_tree import ReplicatedTable
-from replica.engines.views import Table, Views
-from replica.metadata.create_statement import create_statement
-from replica.metadata.create_view import create_dependent_statement, engine_of
+from replica.engines.views import Forwarder, Name, Table, Views
+from replica.metadata.clauses import comment_clause, engine_name, words
+from replica.metadata.create_statement import canonical, create_table_query
+from replica.metadata.create_view import create_dependent_query
+from replica.metadata.inner_table import inner_name
+from replica.protocol.quoting import backquote_if_needed
 from replica.runtime.environment import QueryEngine
+from replica.state.memory import MemoryTable
 from replica.system_tables import SYSTEM_TABLES, system_table
 
 DEFAULT_DATABASE = "default"
@@ -26,20 +34,29 @@ SYSTEM_DATABASE = "system"
 
 
 class TableRegistry:
-    """Tables and views by database and name. `TableLifecycle` adds and removes them."""
+    """Everything that has a name. `tables` are those of the MergeTree family."""
 
     def __init__(self, query_engine: QueryEngine | None) -> None:
-        self.tables: dict[tuple[str, str], Table] = {}
-        self.views = Views(self.tables, query_engine)
+        self.databases = {name: CreateDatabase(name) for name in (DEFAULT_DATABASE, SYSTEM_DATABASE)}
+        self.tables: dict[Name, Table] = {}
+        self.memory: dict[Name, MemoryTable] = {}
+        self.views = Views(self.databases, self.tables, self.memory, query_engine)
+
+    def owned(self, database: str, name: str) -> Name:
+        """Return the inner table of a view, or else the name itself. Raises UnknownDatabase and UnknownTable."""
+        return inner_name(self.views.definition((database, name))) or (database, name)
 
     def table(self, database: str, name: str) -> Table:
-        """Return a table that stores rows. Raises UnknownTable; NotImplementedInModel for a view or an alias."""
-        if (database, name) not in self.tables and (dependent := self.views.get((database, name))) is not None:
+        """Return a table that has parts. Raises as `owned`, and NotImplementedInModel for another engine."""
+        found = self.views.definition(self.owned(database, name))
+        if not isinstance(found, CreateTable):
+            wanted = "a MergeTree table"
+            if isinstance(found, Forwarder):
+                wanted = f"a table, such as {found.target_database}.{found.target_table}"
             raise NotImplementedInModel(
-                f"{database}.{name} is a {engine_of(dependent)}: this statement requires a table, such as "
-                f"{dependent.target_database}.{dependent.target_table}"
+                f"{database}.{name} is a {engine_name(found)}: this statement requires {wanted}"
             )
-        return self.views.storage((database, name))
+        return self.tables[found.database, found.table]
 
     def replicated_table(self, database: str, name: str) -> ReplicatedTable:
         """Raises UnknownTable, and BadArguments for a table of another engine."""
@@ -48,41 +65,67 @@ class TableRegistry:
             raise BadArguments(f"Table {table.state.full_name} ({table.definition.uuid}) is not replicated")
         return table
 
-    def describe(self, command: DescribeTable) -> list[dict[str, Any]]:
-        if command.database == SYSTEM_DATABASE:
-            columns = system_table(command.table).columns.columns
-            return [
-                {"name": each.name, "type": each.type, "default_type": "", "default_expression": ""}
-                for each in columns
-            ]
-        schema = self.views.schema((command.database, command.table))
-        return [
-            {
-                "name": column.name,
-                "type": column.type.text,
-                "default_type": "" if column.default is None else "DEFAULT",
-                "default_expression": column.default or "",
-            }
-            for column in schema.columns
-        ]
+    def shown(self, name: Name) -> Definition:
+        """Return a definition in canonical spelling; that of a view has the current one of its inner table."""
+        definition = self.views.definition(name)
+        table = self.tables.get(self.owned(*name))
+        if table is None:
+            return definition
+        current = canonical(table.definition, table.state.structure)
+        return replace(definition, inner=current) if isinstance(definition, CreateView) else current
 
-    def show_create(self, command: ShowCreateTable) -> str:
+    def describe(self, command: DescribeTable) -> list[dict[str, Any]]:
+        name = (command.database, command.table)
+        if command.database == SYSTEM_DATABASE:
+            columns = tuple(ColumnDefinition(c.name, c.type) for c in system_table(command.table).columns.columns)
+        else:
+            self.views.schema(name)  # raises for an Alias without a target
+            columns = self.views.columns(name)
+        return [_described(column, full=command.full) for column in columns]
+
+    def describe_storage(self, command: DescribeStorage) -> dict[str, str]:
+        row = {"engine": "System", "select": "", "order_by": "", "partition_by": "", "sample_by": ""}
+        if command.database == SYSTEM_DATABASE:
+            system_table(command.table)
+            return row
+        found = self.shown(self.views.chain((command.database, command.table))[-1])
+        if isinstance(found, CreateTable):
+            row.update(order_by=found.order_by, partition_by=found.partition_by, sample_by=found.sample_by)
+        return row | {
+            "engine": engine_name(found),
+            "select": found.select if isinstance(found, CreatePlainView) else "",
+        }
+
+    def create_query(self, command: ShowCreateTable) -> str:
+        """Return the CREATE statement on one line."""
+        name = (command.database, command.table)
+        if not command.table:
+            self.views.check_database(command.database)
+            comment = comment_clause(self.databases[command.database].comment)
+            return words("CREATE DATABASE", backquote_if_needed(command.database), "ENGINE = Atomic", comment)
         if command.database == SYSTEM_DATABASE:
             raise UnknownTable(f"There is no metadata of table {command.table} in database {SYSTEM_DATABASE}")
-        dependent = self.views.get((command.database, command.table))
-        if dependent is not None:
-            return create_dependent_statement(dependent, self.views.columns(dependent))
         try:
-            state = self.table(command.database, command.table).state
+            definition = self.shown(name)
         except UnknownTable as problem:
             raise CannotGetCreateTableQuery(problem.message) from problem
-        return create_statement(state.definition, state.structure)
+        if isinstance(definition, TableDefinition):
+            return create_table_query(definition)
+        return create_dependent_query(definition, self.views.columns(name))
 
     def list_tables(self) -> list[dict[str, Any]]:
-        own = [
-            {"database": database, "name": name, "engine": str(table.definition.engine)}
-            for (database, name), table in sorted(self.tables.items())
-        ]
-        own += [{"database": each.database, "name": each.table, "engine": engine_of(each)} for each in self.views]
+        definitions = [*map(self.views.definition, sorted((*self.tables, *self.memory))), *self.views]
+        own = [{"database": each.database, "name": each.table, "engine": engine_name(each)} for each in definitions]
         system = [{"database": "system", "name": name, "engine": "System"} for name in sorted(SYSTEM_TABLES)]
         return own + system
+
+
+def _described(column: ColumnDefinition, *, full: bool) -> dict[str, str]:
+    row = {
+        "name": column.name,
+        "type": column.type,
+        "default_type": "" if column.default is None else column.default_kind,
+        "default_expression": column.default or "",
+    }
+    codec = column.codec.removeprefix("CODEC(").removesuffix(")")
+    return row | {"comment": column.comment, "codec_expression": codec, "ttl_expression": column.ttl} if full else row

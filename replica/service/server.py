@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 import pyarrow as pa
@@ -15,11 +16,14 @@ from replica.api.commands import (
     AlterSettings,
     BlockOutcome,
     Command,
-    CreateAlias,
-    CreateTable,
-    CreateView,
+    CreateDatabase,
+    DatabaseCommand,
     Definition,
+    Dependent,
+    DescribeStorage,
     DescribeTable,
+    DropDatabase,
+    DropPartition,
     DropReplica,
     DropTable,
     FlushAsyncInserts,
@@ -42,14 +46,19 @@ from replica.api.errors import (
 from replica.async_insert.queue import AsyncInserts
 from replica.dedup.chunk_number import chunk_number
 from replica.dedup.tokens import SourceToken
+from replica.engines.reads import Reads
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Table
+from replica.engines.writes import Writes
 from replica.keeper.session import SessionKeeper
+from replica.metadata.create_statement import laid_out
 from replica.runtime.cancellation import to_the_end
 from replica.runtime.environment import Environment, PartFiles, PartRequest
 from replica.scheduling.pools import Pools
 from replica.schema import conform
 from replica.service.catalog import Catalog
+from replica.service.ddl import Ddl
+from replica.service.drop_table import Drops
 from replica.service.identity import (
     SERVER_UUID_FILE,
     ServerConfig,
@@ -73,6 +82,8 @@ class Server:
         self._registry = TableRegistry(environment.query_engine)
         self._tables = self._registry.tables
         self._views = self._registry.views
+        self._reads = Reads(self._views, environment.workers)
+        self._writes = Writes(self._views, environment.workers)
         self._async_inserts = AsyncInserts(environment.clock, self.insert_together)
         self._share: ServerShare | None = None
         self.started = asyncio.Event()
@@ -82,7 +93,7 @@ class Server:
         environment = self._environment
         # Read first, so that a damaged or newer catalog stops the server before it changes anything.
         catalog = Catalog(environment.disk)
-        stored, dropped = await catalog.load(), await catalog.load_dropped()
+        contents = await catalog.contents()
         server_uuid = await load_server_uuid(environment)
         sessions = SessionKeeper(environment.coordinator, server_uuid, ZooKeeperLog(environment.clock))
         self._share = ServerShare(
@@ -95,7 +106,9 @@ class Server:
                 self._lifecycle = TableLifecycle(
                     self._share, self._config, self._registry, tasks, interserver_address
                 )
-                await self._lifecycle.start(stored, dropped)
+                drops = Drops(self._share, catalog, self._config.macros, tasks)
+                self._ddl = Ddl(environment, self._registry, self._lifecycle, drops)
+                await self._ddl.start(contents)
                 self.started.set()
                 await self._async_inserts.run()
         finally:
@@ -110,10 +123,14 @@ class Server:
 
         A command that creates, drops, alters or restarts a table completes even if it is cancelled.
         """
-        if isinstance(command, Definition | DropTable | AlterSettings | RestartReplica | RestoreReplica):
+        if isinstance(
+            command, Definition | DatabaseCommand | DropTable | AlterSettings | RestartReplica | RestoreReplica
+        ):
             await self.started.wait()
             rows = await to_the_end(self._execute(command))
-            table = self._tables.get((command.database, command.table))
+            if isinstance(command, DatabaseCommand) or self._views.find((command.database, command.table)) is None:
+                return rows
+            table = self._tables.get(self._registry.owned(command.database, command.table))
             if isinstance(table, ReplicatedTable):
                 await table.wait_started()  # so that the next statement can use it
             return rows
@@ -121,14 +138,17 @@ class Server:
 
     async def _execute(self, command: Command) -> list[dict[str, Any]]:
         match command:
-            case CreateTable():
-                await self._lifecycle.create(command)
-                return []
-            case CreateView() | CreateAlias():
-                await self._lifecycle.create_dependent(command)
+            case _ if isinstance(command, Definition):
+                await self._ddl.create(command)
                 return []
             case DropTable():
-                await self._lifecycle.drop(command)
+                await self._ddl.drop(command)
+                return []
+            case CreateDatabase():
+                await self._ddl.create_database(command)
+                return []
+            case DropDatabase():
+                await self._ddl.drop_database(command)
                 return []
             case AlterSettings():
                 await self._lifecycle.alter_settings(command)
@@ -157,16 +177,27 @@ class Server:
             case DescribeTable():
                 return self._registry.describe(command)
             case ShowCreateTable():
-                return [{"statement": self._registry.show_create(command)}]
+                job = partial(laid_out, self._registry.create_query(command))
+                return [{"statement": await self._environment.workers.run("format statement", job)}]
+            case DescribeStorage():
+                return [self._registry.describe_storage(command)]
             case OptimizeTable():
                 return await self.table(command.database, command.table).optimize(command)
             case ListTables():
                 return self._registry.list_tables()
             case _ if isinstance(command, PartitionCommand):
-                await self.table(command.database, command.table).alter_partition(command)
+                await self._alter_partition(command)
                 return []
             case _:
                 raise BadArguments(f"This server does not know the command {command!r}")
+
+    async def _alter_partition(self, command: PartitionCommand) -> None:
+        memory = self._registry.memory.get(self._registry.owned(command.database, command.table))
+        match command:
+            case DropPartition(partition="", partition_id="", detach=False) if memory is not None:
+                memory.truncate()
+            case _:
+                await self.table(command.database, command.table).alter_partition(command)
 
     def _meant(self, command: SwitchAction) -> list[Table]:
         if command.table:
@@ -187,17 +218,15 @@ class Server:
         if options.async_insert and options.row_source is RowSource.DATA and is_first_chunk and block.num_rows:
             listed = conform(block, self._views.schema((database, table)))
             if listed.nbytes < options.async_insert_max_data_size:
-                decided = self._views.storage((database, table)).state.deduplication(options, is_async=True)
+                decided = self._writes.async_deduplication((database, table), options)
                 return await self._async_inserts.insert(database, table, options, listed, decided)
-        route = self._views.route((database, table))
-        return await self._views.storage((database, table)).insert(options, source_number, block, route)
+        return await self._writes.insert((database, table), options, source_number, block)
 
     async def insert_together(
         self, database: str, table: str, options: InsertOptions, tokens: Sequence[SourceToken], block: pa.Table
     ) -> BlockOutcome:
         """Insert a block that asynchronous inserts have put together, as `ReplicatedTable.insert_together`."""
-        route = self._views.route((database, table))
-        return await self._views.storage((database, table)).insert_together(options, tokens, block, route)
+        return await self._writes.insert_together((database, table), options, tokens, block)
 
     async def scan(
         self,
@@ -217,16 +246,25 @@ class Server:
             await self.started.wait()
             rows = await scan_system_table(table, self._asked(paths))
             return rows if columns is None else rows.select(columns)
-        shown = self._views.schema((database, table)).names if columns is None else columns
-        storage = self._views.storage((database, table))
-        return await storage.scan(list(shown), sequential_consistency=sequential_consistency)
+        return await self._reads.scan((database, table), columns, sequential=sequential_consistency)
 
     def _asked(self, paths: Sequence[str]) -> Asked:
         assert self._share is not None
         states = [each.state for _, each in sorted(self._tables.items())]
-        dependents = [(each, self._views.columns(each)) for each in self._views]
+        shown = [self._registry.shown((each.database, each.table)) for each in self._views]
+        dependents = [
+            (each, self._views.columns((each.database, each.table))) for each in shown if isinstance(each, Dependent)
+        ]
         return Asked(
-            self._config.name, self._config.macros, self._share, states, self._async_inserts, paths, dependents
+            self._config.name,
+            self._config.macros,
+            self._share,
+            states,
+            self._async_inserts,
+            paths,
+            dependents,
+            memory=list(self._registry.memory.values()),
+            databases=[each for _, each in sorted(self._registry.databases.items())],
         )
 
     def table(self, database: str, name: str) -> Table:

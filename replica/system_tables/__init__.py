@@ -8,8 +8,11 @@ from replica.api.errors import UnknownTable
 from replica.protocol.quoting import did_you_mean
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.asynchronous_inserts import ASYNCHRONOUS_INSERT_LOG, ASYNCHRONOUS_INSERTS
+from replica.system_tables.data_skipping_indices import DATA_SKIPPING_INDICES
+from replica.system_tables.databases import DATABASES
 from replica.system_tables.detached_parts import DETACHED_PARTS
 from replica.system_tables.events import EVENTS
+from replica.system_tables.macros import MACROS
 from replica.system_tables.merge_tree_settings import MERGE_TREE_SETTINGS
 from replica.system_tables.merges import MERGES
 from replica.system_tables.metrics import METRICS
@@ -18,6 +21,7 @@ from replica.system_tables.parts import PARTS
 from replica.system_tables.replicas import REPLICAS
 from replica.system_tables.replicated_fetches import REPLICATED_FETCHES
 from replica.system_tables.replication_queue import REPLICATION_QUEUE
+from replica.system_tables.table_columns import COLUMNS
 from replica.system_tables.tables import TABLES
 from replica.system_tables.zookeeper import ZOOKEEPER
 from replica.system_tables.zookeeper_log import ZOOKEEPER_LOG
@@ -28,6 +32,10 @@ SYSTEM_TABLES: dict[str, SystemTable] = {
     "detached_parts": DETACHED_PARTS,
     "asynchronous_insert_log": ASYNCHRONOUS_INSERT_LOG,
     "asynchronous_inserts": ASYNCHRONOUS_INSERTS,
+    "columns": COLUMNS,
+    "data_skipping_indices": DATA_SKIPPING_INDICES,
+    "databases": DATABASES,
+    "macros": MACROS,
     "events": EVENTS,
     "merge_tree_settings": MERGE_TREE_SETTINGS,
     "merges": MERGES,

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 
-from replica.api.commands import ColumnDefinition, Dependent
+from replica.api.commands import ColumnDefinition, CreateDatabase, Dependent
 from replica.async_insert.queue import AsyncInserts
+from replica.state.memory import MemoryTable
 from replica.state.replicated import TableState
 from replica.state.stored_table import ServerShare, StoredTable
 from replica.system_tables.columns import Columns, Row
@@ -26,6 +27,8 @@ class Asked:
     async_inserts: AsyncInserts
     paths: Sequence[str] = ()
     dependents: Sequence[tuple[Dependent, Sequence[ColumnDefinition]]] = ()
+    memory: Sequence[MemoryTable] = ()
+    databases: Sequence[CreateDatabase] = ()
 
     @property
     def replicated(self) -> list[TableState]:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
+
+from replica.metadata.clauses import engine_name
 from replica.state.stored_table import StoredTable
+from replica.storage.checksums import PartChecksums
 from replica.storage.file_names import table_folder
 from replica.storage.part_files import FILES_IN_A_PART
 from replica.storage.part_store import PartState, StoredPart
@@ -91,8 +95,21 @@ async def _rows(asked: Asked) -> list[Row]:
     return [_row(table, part) for table in asked.tables for part in table.store.parts()]
 
 
+@lru_cache(maxsize=4096)
+def data_bytes(checksums: bytes) -> tuple[int, int]:
+    """Return the size of a part's data file and that of its uncompressed columns."""
+    parsed = PartChecksums.parse(checksums.decode())
+    return parsed.payload.size, sum(column.size for column in parsed.columns)
+
+
+def marks(table: StoredTable, part: StoredPart) -> int:
+    """Return how many marks ClickHouse would write: one per granule, and a final one."""
+    return part.rows and -(-part.rows // table.structure.settings.index_granularity) + 1
+
+
 def _row(table: StoredTable, part: StoredPart) -> Row:
     name, header = part.name, part.header
+    compressed, uncompressed = data_bytes(part.checksums)
     active = int(part.state is PartState.ACTIVE)
     return {
         "partition": table.structure.partition_key.value_of(name.partition_id),
@@ -100,9 +117,12 @@ def _row(table: StoredTable, part: StoredPart) -> Row:
         "part_type": "Wide",
         "part_storage_type": "Full",
         "active": active,
+        "marks": marks(table, part),
         "rows": part.rows,
         "files": FILES_IN_A_PART,
         "bytes_on_disk": part.bytes_on_disk,
+        "data_compressed_bytes": compressed,
+        "data_uncompressed_bytes": uncompressed,
         "modification_time": int(part.modification_time),
         "remove_time": int(part.remove_time),
         "refcount": 1,
@@ -113,7 +133,7 @@ def _row(table: StoredTable, part: StoredPart) -> Row:
         "data_version": name.data_version,
         "database": table.database,
         "table": table.name,
-        "engine": str(table.definition.engine),
+        "engine": engine_name(table.definition),
         "disk_name": "default",
         "path": f"{table_folder(table.database, table.name)}/{name}/",
         "hash_of_all_files": header.hash_of_all_files.hex(),

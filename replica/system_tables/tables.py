@@ -1,65 +1,119 @@
-"""system.tables: the columns that identify a table, what it is made by, and its keys, in ClickHouse's order."""
+"""system.tables: all tables and views outside the `system` database."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from replica.api.commands import ColumnDefinition, CreateView, Dependent
-from replica.metadata.create_statement import create_table_query, engine_full
-from replica.metadata.create_view import alias_engine, create_dependent_query, engine_of
+from replica.api.commands import ColumnDefinition, CreatePlainView, CreateView, Definition, Dependent
+from replica.metadata.clauses import engine_full, engine_name
+from replica.metadata.create_statement import canonical, create_table_query
+from replica.metadata.create_view import create_dependent_query
+from replica.state.memory import MemoryTable
+from replica.state.stored_table import StoredTable
+from replica.storage.file_names import table_folder
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
+from replica.system_tables.parts import data_bytes, marks
 
 _COLUMNS = Columns.parse("""
     database String
     name String
     uuid UUID
     engine String
+    is_temporary UInt8
+    data_paths Array(String)
+    metadata_modification_time DateTime
+    metadata_version Int32
+    dependencies_database Array(String)
+    dependencies_table Array(String)
     create_table_query String
     engine_full String
     as_select String
     partition_key String
     sorting_key String
     primary_key String
+    sampling_key String
+    storage_policy String
+    total_rows Nullable(UInt64)
+    total_bytes Nullable(UInt64)
+    total_bytes_uncompressed Nullable(UInt64)
+    parts Nullable(UInt64)
+    active_parts Nullable(UInt64)
+    total_marks Nullable(UInt64)
+    lifetime_rows Nullable(UInt64)
+    lifetime_bytes Nullable(UInt64)
+    comment String
+    has_own_data UInt8
+    target_database String
+    target_table String
+    table String
 """)
 
 
 async def _rows(asked: Asked) -> list[Row]:
-    own = _tables(asked) + [_dependent(definition, columns) for definition, columns in asked.dependents]
-    return sorted(own, key=lambda row: (row["database"], row["name"]))
-
-
-def _tables(asked: Asked) -> list[Row]:
-    return [
-        {
-            "database": state.database,
-            "name": state.name,
-            "uuid": state.uuid,
-            "engine": str(state.definition.engine),
-            "create_table_query": create_table_query(state.definition, state.structure),
-            "engine_full": engine_full(state.definition, state.structure),
-            "as_select": "",
-            "partition_key": state.structure.partition_key.text,
-            "sorting_key": state.structure.sorting_key.text,
-            "primary_key": state.structure.primary_key.text,
-        }
-        for state in asked.tables
+    rows = [
+        *map(_merge_tree, asked.tables),
+        *map(_memory, asked.memory),
+        *(_dependent(*each) for each in asked.dependents),
     ]
+    views = [each for each, _ in asked.dependents if isinstance(each, CreateView)]
+    return [_with_views(row, views) for row in sorted(rows, key=lambda row: (row["database"], row["name"]))]
 
 
-def _dependent(definition: Dependent, columns: Sequence[ColumnDefinition]) -> Row:
+def _with_views(row: Row, views: list[CreateView]) -> Row:
+    fed = [view for view in views if (view.source_database, view.source_table) == (row["database"], row["name"])]
+    return {
+        **row,
+        "dependencies_database": [view.database for view in fed],
+        "dependencies_table": [view.table for view in fed],
+    }
+
+
+def _common(definition: Definition, query: str) -> Row:
     return {
         "database": definition.database,
         "name": definition.table,
         "uuid": definition.uuid,
-        "engine": engine_of(definition),
-        "create_table_query": create_dependent_query(definition, columns),
-        "engine_full": "" if isinstance(definition, CreateView) else alias_engine(definition),
-        "as_select": definition.select if isinstance(definition, CreateView) else "",
-        "partition_key": "",
-        "sorting_key": "",
-        "primary_key": "",
+        "engine": engine_name(definition),
+        "create_table_query": query,
+        "engine_full": engine_full(definition),
+        "comment": definition.comment,
+        "table": definition.table,
     }
+
+
+def _merge_tree(table: StoredTable) -> Row:
+    definition, active = canonical(table.definition, table.structure), table.store.active_parts()
+    return {
+        **_common(definition, create_table_query(definition)),
+        "data_paths": [f"{table_folder(table.database, table.name)}/"],
+        "partition_key": table.structure.partition_key.text,
+        "sorting_key": table.structure.sorting_key.text,
+        "primary_key": table.structure.primary_key.text,
+        "sampling_key": definition.sample_by,
+        "storage_policy": definition.settings.get("storage_policy", "default"),
+        "total_rows": sum(part.rows for part in active),
+        "total_bytes": sum(part.bytes_on_disk for part in active),
+        "total_bytes_uncompressed": sum(data_bytes(part.checksums)[1] for part in active),
+        "parts": len(table.store.parts()),
+        "active_parts": len(active),
+        "total_marks": sum(marks(table, part) for part in active),
+        "has_own_data": 1,
+    }
+
+
+def _memory(table: MemoryTable) -> Row:
+    row, rows = _common(table.definition, create_table_query(table.definition)), table.rows()
+    return {**row, "total_rows": rows.num_rows, "total_bytes": rows.nbytes}
+
+
+def _dependent(definition: Dependent, columns: Sequence[ColumnDefinition]) -> Row:
+    row = dict(_common(definition, create_dependent_query(definition, columns)))
+    if isinstance(definition, CreateView | CreatePlainView):
+        row["as_select"] = definition.select
+    if isinstance(definition, CreateView):
+        row.update(target_database=definition.target_database, target_table=definition.target_table)
+    return row
 
 
 TABLES = SystemTable(_COLUMNS, _rows)

@@ -13,7 +13,8 @@ from clickhouse_sim.sql.show import ExistsTable
 from clickhouse_sim.sql.statements import parse_statements
 from replica.api.commands import ColumnDefinition, Command, CreateTable, ShowCreateTable, from_json, to_json
 from replica.api.errors import NotImplementedInModel, SqlSyntaxError
-from replica.metadata.create_statement import create_statement, create_table_query, engine_full
+from replica.metadata.clauses import engine_full
+from replica.metadata.create_statement import canonical, create_statement, create_table_query
 from replica.metadata.table_structure import TableStructure
 
 CREATE = "CREATE TABLE t (a UInt64) ENGINE = ReplicatedMergeTree('/t', '{replica}') ORDER BY a"
@@ -87,10 +88,10 @@ SETTINGS old_parts_lifetime = 7, always_fetch_merged_part = 'true', index_granul
 def test_it_is_what_clickhouse_shows() -> None:
     structure = TableStructure.from_definition(TABLE)
     assert create_statement(TABLE, structure) == SHOWN
-    assert create_table_query(TABLE, structure) == SHOWN.replace("\n    ", "").replace("\n", " ").replace(
+    assert create_table_query(canonical(TABLE, structure)) == SHOWN.replace("\n    ", "").replace("\n", " ").replace(
         "( ", "("
     ).replace(" )", ")").replace(",`", ", `")
-    assert engine_full(TABLE, structure) == SHOWN.partition("ENGINE = ")[2].replace("\n", " ")
+    assert engine_full(canonical(TABLE, structure)) == SHOWN.partition("ENGINE = ")[2].replace("\n", " ")
 
 
 NAMES = st.text("ab `'\\\n\"ж", min_size=1, max_size=6)
@@ -123,7 +124,7 @@ def test_it_makes_the_same_table(
         settings=settings,
     )
     structure = TableStructure.from_definition(made)
-    for text in (create_statement(made, structure), create_table_query(made, structure)):
+    for text in (create_statement(made, structure), create_table_query(canonical(made, structure))):
         (again,) = parse_statements(text)
         assert isinstance(again, CreateTable)
         same = TableStructure.from_definition(again)

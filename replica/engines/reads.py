@@ -1,0 +1,68 @@
+"""Read the rows under a name, whatever kind of table or view it is."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+import pyarrow as pa
+
+from replica.api.commands import CreatePlainView
+from replica.api.errors import TooDeepRecursion
+from replica.engines.views import Name, Views
+from replica.expression.defaults import with_columns
+from replica.runtime.environment import OtherTables, Workers
+from replica.schema import TableSchema, conform
+from replica.state.memory import MemoryTable
+
+
+class Reads:
+    """Methods raise ClickHouseError. A `trail` lists the plain views that are being evaluated."""
+
+    def __init__(self, views: Views, workers: Workers) -> None:
+        self._views = views
+        self._workers = workers
+
+    async def scan(
+        self, name: Name, columns: list[str] | None = None, *, sequential: bool = False, trail: tuple[Name, ...] = ()
+    ) -> pa.Table:
+        """Return the named columns, or all stored ones, with the types that the name declares."""
+        last = self._views.chain(name)[-1]
+        shown, held = self._views.schema(name), self._views.schema(last)
+        names = list(shown.stored.names) if columns is None else columns
+        computed = tuple(each for each in names if each in held and each not in held.stored)
+        converted = [n for n in names if n in shown and n in held and shown.column(n).type != held.column(n).type]
+        read = [*held.stored.names, *(each for each in names if each not in held)] if computed else names
+        rows = await self._stored(last, read, sequential, trail)
+        if not (computed or converted):
+            return rows
+        return await self._workers.run(
+            "scan", lambda: _converted(with_columns(rows, held, computed).select(names), converted, shown)
+        )
+
+    async def snapshots(self, names: Sequence[Name], trail: tuple[Name, ...] = ()) -> OtherTables:
+        """Return the current rows and the schema of each table."""
+        schemas = {name: self._views.schema(name) for name in names}
+        return {name: (await self.scan(name, trail=trail), schema) for name, schema in schemas.items()}
+
+    async def _stored(self, name: Name, columns: list[str], sequential: bool, trail: tuple[Name, ...]) -> pa.Table:
+        schema = self._views.schema(name)
+        if isinstance(view := self._views.get(name), CreatePlainView):
+            if name in trail:
+                raise TooDeepRecursion(f"View {'.'.join(name)} reads itself: drop or replace it")
+            others = await self.snapshots(view.joined, (*trail, name))
+            empty = schema.stored.arrow_schema.empty_table()
+            select = partial(self._views.engine.select, view.select, name, empty, schema, schema, others)
+            rows = await self._workers.run("scan", lambda: conform(select(), schema))
+        elif isinstance(table := self._views.storage(name), MemoryTable):
+            rows = table.rows()
+        else:
+            return await table.scan(columns, sequential_consistency=sequential)
+        return rows.select([schema.column(each).name for each in columns])
+
+
+def _converted(rows: pa.Table, names: list[str], schema: TableSchema) -> pa.Table:
+    for name in names:
+        column = conform(rows.select([name]), schema)
+        rows = rows.set_column(rows.column_names.index(name), column.field(0), column.column(0))
+    return rows

@@ -1,0 +1,88 @@
+"""Check a new view, Alias or Distributed table against the tables of its server."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+
+import pyarrow as pa
+
+from replica.api.commands import (
+    ColumnDefinition,
+    CreateAlias,
+    CreateDistributed,
+    CreatePlainView,
+    CreateView,
+    Dependent,
+)
+from replica.api.errors import BadArguments, NotImplementedInModel, ThereIsNoColumn, TooDeepRecursion
+from replica.engines.views import Name, Views
+from replica.metadata.table_structure import compile_schema
+from replica.protocol.quoting import did_you_mean
+from replica.runtime.environment import Workers
+from replica.schema import TableSchema, conform
+
+
+async def checked(definition: Dependent, views: Views, workers: Workers) -> Dependent:
+    """Return the definition with any omitted columns filled in. Raises ClickHouseError."""
+    name = (definition.database, definition.table)
+    if isinstance(definition, CreatePlainView):
+        if name in _all_read(definition.joined, views):
+            raise TooDeepRecursion(f"View {'.'.join(name)} would read itself: select from the underlying tables")
+        return definition
+    target = (definition.target_database, definition.target_table)
+    if target == name:
+        raise BadArguments(f"Table {'.'.join(name)} cannot refer to itself")
+    match definition, views.get(target):
+        case CreateView() as view, _:
+            return await _checked_view(view, views, workers)
+        case CreateDistributed(columns=()) as table, _:
+            return replace(table, columns=tuple(replace(each, ttl="") for each in views.columns(target)))
+        case CreateAlias(), CreateAlias():
+            raise BadArguments(f"Alias table cannot refer to another Alias table, and {'.'.join(target)} is one")
+        case CreateAlias(), CreateView() | CreatePlainView():
+            raise NotImplementedInModel(f"{'.'.join(target)} is a view, but an Alias must refer to a table")
+    return definition
+
+
+def _all_read(names: tuple[Name, ...], views: Views) -> list[Name]:
+    """Return the names, and those that plain views among them read, directly or not."""
+    found = list(names)
+    for name in found:
+        if isinstance(view := views.get(name), CreatePlainView):
+            found.extend(each for each in view.joined if each not in found)
+    return found
+
+
+async def _checked_view(view: CreateView, views: Views, workers: Workers) -> CreateView:
+    engine, source = views.engine, (view.source_database, view.source_table)
+    for database, table in _all_read((source, *view.joined), views):
+        if database == "system":
+            raise NotImplementedInModel(f"A materialized view cannot read system.{table}: copy its rows to a table")
+    source_schema = views.storage_schema(source)
+    if view.inner is None:
+        views.storage((view.target_database, view.target_table))
+        target = views.storage_schema((view.target_database, view.target_table))
+    else:
+        target = await workers.run("compile table", partial(compile_schema, view.inner))
+    others = {name: (_no_rows(views.schema(name)), views.schema(name)) for name in view.joined}
+    select = partial(engine.select, view.select, source, _no_rows(source_schema), source_schema, target, others)
+    columns = await workers.run("check view", lambda: _columns(view, select().schema, target))
+    return replace(view, columns=view.columns or columns)
+
+
+def _columns(view: CreateView, selected: pa.Schema, target: TableSchema) -> tuple[ColumnDefinition, ...]:
+    for name in selected.names:
+        if name not in target:
+            raise ThereIsNoColumn(
+                f"SELECT query outputs column with name {name!r}, which is not found in the target table "
+                f"{view.target_database}.{view.target_table}.{did_you_mean(name, target.names)} Use AS to match a "
+                "target column"
+            )
+    # A column without chunks would not be converted, so a wrong type would pass.
+    conform(pa.table([pa.chunked_array([pa.array([], each.type)]) for each in selected], schema=selected), target)
+    return tuple(ColumnDefinition(name, target.column(name).type.text) for name in selected.names)
+
+
+def _no_rows(schema: TableSchema) -> pa.Table:
+    return schema.stored.arrow_schema.empty_table()

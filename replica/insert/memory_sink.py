@@ -1,0 +1,49 @@
+"""An insert into a Memory or Null table. The targets of its views still deduplicate by the inserted block."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import pyarrow as pa
+
+from replica.api.commands import BlockOutcome, InsertOptions
+from replica.dedup.info import DeduplicationInfo
+from replica.dedup.tokens import SourceToken
+from replica.expression import rows_to_store
+from replica.insert.dependents import Route
+from replica.insert.sink import push_to_views, refuse_too_many_parts
+from replica.schema import conform
+from replica.state.memory import MemoryTable, accepted
+
+
+async def insert_into_memory(
+    table: MemoryTable,
+    options: InsertOptions,
+    tokens: Sequence[SourceToken],
+    block: pa.Table,
+    route: Route,
+    *,
+    is_async: bool,
+) -> BlockOutcome:
+    """Insert a block and push it to the views. Raises ClickHouseError before anything is written."""
+    tokens = [replace(token, source_id=route.source_id) for token in tokens]
+    source_number = max(token.source_number for token in tokens)
+    for target in route.stored_targets:
+        target.deduplication(options, is_async=is_async)  # raises if the settings cannot be met
+        if source_number == 0:
+            refuse_too_many_parts(target)
+    has_legacy = any(each.structure.settings.insert_deduplication_version.has_legacy for each in route.stored_targets)
+
+    def prepare() -> tuple[DeduplicationInfo, pa.Table]:
+        info = DeduplicationInfo(conform(block, table.schema), table.schema, tokens, is_async=is_async)
+        if has_legacy and not tokens[0].by_user:
+            info.source_parts = [info.data_hash(0)]  # legacy ids hash the source's parts, and there are none
+        return info, rows_to_store(info.block, table.schema)
+
+    info, stored = await table.workers.run("prepare insert", prepare)
+    shares = tuple(accepted(token.rows) for token in tokens) if is_async else ()
+    outcome = BlockOutcome(
+        source_number, block.num_rows, table.append(stored), str(table.deduplication), inserts=shares
+    )
+    return await push_to_views(outcome, route.dependents, info, stored, options) if block.num_rows else outcome

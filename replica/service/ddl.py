@@ -1,0 +1,227 @@
+"""CREATE, REPLACE and DROP, with steps ordered so that a crash leaves the old or the new state."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from dataclasses import replace
+
+from replica.api.commands import (
+    CreateDatabase,
+    CreatePlainView,
+    CreateTable,
+    CreateView,
+    Definition,
+    Dependent,
+    DropDatabase,
+    DropTable,
+    MergingMode,
+)
+from replica.api.errors import (
+    AccessDenied,
+    BadArguments,
+    DatabaseAlreadyExists,
+    IncorrectQuery,
+    NotImplementedInModel,
+    TableAlreadyExists,
+    TableNotEmpty,
+)
+from replica.background.attach import take_force_flag
+from replica.engines.view_checks import checked
+from replica.engines.views import Name
+from replica.metadata.clauses import engine_name
+from replica.metadata.inner_table import inner_name, is_inner, with_inner_name
+from replica.runtime.environment import Environment
+from replica.service.catalog import Catalog, Contents
+from replica.service.drop_table import Drops
+from replica.service.identity import new_uuid
+from replica.service.lifecycle import TableLifecycle
+from replica.service.registry import DEFAULT_DATABASE, SYSTEM_DATABASE, TableRegistry
+from replica.storage.file_names import table_folder
+
+log = logging.getLogger(__name__)
+
+_RETRY_SECONDS = 1.0
+
+
+class Ddl:
+    """Runs one statement at a time, and keeps the catalog and the registry in step. Methods raise ClickHouseError."""
+
+    def __init__(
+        self, environment: Environment, registry: TableRegistry, lifecycle: TableLifecycle, drops: Drops
+    ) -> None:
+        self._environment = environment
+        self._catalog = Catalog(environment.disk)
+        self._registry = registry
+        self._views = registry.views
+        self._lifecycle = lifecycle
+        self._drops = drops
+        self._lock = lifecycle.ddl_lock
+
+    async def start(self, contents: Contents) -> None:
+        """Finish or undo the statements that a crash interrupted, and start what the catalog lists."""
+        self._registry.databases.update({each.database: each for each in contents.databases})
+        stored = {_name(each): each for each in contents.definitions}
+        for staged in contents.staged:
+            if _name(staged) in stored:
+                await self._catalog.unstage(staged)
+            else:
+                await self._finish_replacing(staged)
+                stored[_name(staged)] = staged
+        for table in contents.dropped:
+            self._drops.begin(table, replaced=_name(table) in stored)
+        forced = await take_force_flag(self._environment.disk)
+        # Views come first, so that no insert bypasses one.
+        for definition in sorted(stored.values(), key=lambda each: not isinstance(each, Dependent)):
+            await self._lifecycle.start_stored(definition, forced=forced)
+        await self._drop_orphans()
+
+    async def create_database(self, database: CreateDatabase) -> None:
+        async with self._lock:
+            if database.database in self._registry.databases:
+                if database.if_not_exists:
+                    return
+                raise DatabaseAlreadyExists(f"Database {database.database} already exists")
+            table_folder(database.database, database.database)  # checks the name
+            database = replace(
+                database, if_not_exists=False, uuid=database.uuid or new_uuid(self._environment.chance)
+            )
+            await self._catalog.add(database)
+            self._registry.databases[database.database] = database
+
+    async def drop_database(self, command: DropDatabase) -> None:
+        if command.database in (DEFAULT_DATABASE, SYSTEM_DATABASE):
+            raise AccessDenied(f"Database {command.database} is built in and cannot be dropped")
+        async with self._lock:
+            if command.if_exists and command.database not in self._registry.databases:
+                return
+            self._views.check_database(command.database)
+            names = [name for name in self._views.names() if name[0] == command.database]
+            for name in sorted(names, key=lambda each: self._views.get(each) is None):  # views before their targets
+                await self._remove(self._views.definition(name))
+            await self._catalog.remove(self._registry.databases[command.database])
+            del self._registry.databases[command.database]
+        await self._wait(names)
+
+    async def create(self, definition: Definition) -> None:
+        name = _name(definition)
+        await self._drops.wait(*name)
+        async with self._lock:
+            old = self._existing(definition)
+            if old is not None and definition.if_not_exists:
+                return
+            uuid = definition.uuid or new_uuid(self._environment.chance)
+            definition = replace(definition, if_not_exists=False, or_replace=False, must_exist=False, uuid=uuid)
+            if isinstance(definition, CreateView):
+                definition = with_inner_name(definition)
+            if isinstance(definition, Dependent):
+                definition = await checked(definition, self._views, self._environment.workers)
+            try:
+                if isinstance(definition, CreateView) and definition.inner is not None:
+                    await self._add(definition.inner, self._existing(definition.inner))
+                await self._add(definition, old)
+            finally:
+                orphans = await self._drop_orphans()
+        await self._wait([name, *orphans])
+
+    async def drop(self, command: DropTable) -> None:
+        name = (command.database, command.table)
+        async with self._lock:
+            if command.if_exists and self._views.find(name) is None:
+                return
+            definition = self._views.definition(name)
+            if command.only_view and not isinstance(definition, CreateView | CreatePlainView):
+                raise IncorrectQuery(f"Table {'.'.join(name)} is not a View: use DROP TABLE")
+            if command.if_empty and self._has_rows(self._registry.owned(*name)):
+                raise TableNotEmpty(f"Table {'.'.join(name)} is not empty")
+            await self._remove(definition)
+            orphans = await self._drop_orphans()
+        await self._wait([name, *orphans])
+
+    def _existing(self, definition: Definition) -> Definition | None:
+        """Return what has the name now. Raises if the statement does not allow for that."""
+        name = _name(definition)
+        self._views.check_database(definition.database)
+        if definition.database == SYSTEM_DATABASE:
+            raise AccessDenied(f"Database {SYSTEM_DATABASE} is read-only: create the table in another one")
+        if not definition.table:
+            raise BadArguments("A table needs a name")
+        old = self._views.definition(name) if definition.must_exist else self._views.find(name)
+        if old is not None and not definition.if_not_exists:
+            if not definition.or_replace:
+                raise TableAlreadyExists(f"Table {'.'.join(name)} already exists")
+            if old.uuid == definition.uuid:
+                raise TableAlreadyExists(f"Table {'.'.join(name)} already has UUID {old.uuid}: omit the UUID")
+        return old
+
+    def _has_rows(self, name: Name) -> bool:
+        if name in self._registry.memory:
+            return bool(self._registry.memory[name].rows().num_rows)
+        table = self._registry.tables.get(name)
+        return table is not None and any(part.rows for part in table.state.store.active_parts())
+
+    async def _add(self, definition: Definition, old: Definition | None) -> None:
+        _refuse_unimplemented_merges(definition)
+        await self._drops.wait(*_name(definition))  # a drop may have begun while this waited for the lock
+        instance = await self._lifecycle.prepare(definition)
+        if isinstance(old, CreateTable):
+            await self._catalog.stage(definition)
+            await self._catalog.mark_dropped(old)  # the commit point
+            await self._lifecycle.stop(_name(old))
+            await self._finish_replacing(definition)
+            self._drops.begin(old, replaced=True)
+        else:
+            await self._catalog.add(definition)
+        await self._lifecycle.start(instance)
+
+    async def _finish_replacing(self, staged: Definition) -> None:
+        """Both tables use the same folder. The old one is gone for good, so disk errors are retried."""
+        while True:
+            try:
+                await self._drops.remove_data(*_name(staged))
+                await self._catalog.add(staged)
+                await self._catalog.unstage(staged)
+                return
+            except OSError as problem:
+                log.warning("%s.%s cannot be replaced yet: %s", *_name(staged), problem)
+            await asyncio.sleep(_RETRY_SECONDS)
+
+    async def _remove(self, definition: Definition) -> None:
+        await self._drops.wait(*_name(definition))  # for a table that this one replaced
+        await self._catalog.unstage(definition)  # or a failed REPLACE would take effect at the next start
+        if isinstance(definition, CreateTable):
+            await self._catalog.mark_dropped(definition)
+            await self._lifecycle.stop(_name(definition))
+            self._drops.begin(definition)
+        else:
+            await self._catalog.remove(definition)
+            await self._lifecycle.stop(_name(definition))
+
+    async def _drop_orphans(self) -> list[Name]:
+        """Drop the inner tables that have no view. They are created before their view and dropped after it."""
+        owned = {inner_name(view) for view in self._views}
+        orphans = [
+            name for name in self._views.names() if is_inner(self._views.definition(name)) and name not in owned
+        ]
+        for name in orphans:
+            await self._remove(self._views.definition(name))
+        return orphans
+
+    async def _wait(self, names: list[Name]) -> None:
+        for name in names:
+            await self._drops.wait(*name)
+
+
+def _name(definition: Definition) -> Name:
+    return definition.database, definition.table
+
+
+def _refuse_unimplemented_merges(definition: Definition) -> None:
+    if not isinstance(definition, CreateTable):
+        return
+    if definition.merging_mode is not MergingMode.ORDINARY:
+        raise NotImplementedInModel(
+            f"Table engine {engine_name(definition)} is not supported: use {definition.engine}"
+        )
+    if definition.ttl or any(column.ttl for column in definition.columns):
+        raise NotImplementedInModel("TTL is not supported: remove it from the table and its columns")

@@ -1,0 +1,88 @@
+"""system.columns: the columns of all tables and views outside the `system` database."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+from replica.api.commands import ColumnDefinition, Definition
+from replica.metadata.create_statement import canonical
+from replica.state.stored_table import StoredTable
+from replica.system_tables.asked import Asked, SystemTable
+from replica.system_tables.columns import Columns, Row
+
+_COLUMNS = Columns.parse("""
+    database String
+    table String
+    name String
+    type String
+    position UInt64
+    default_kind String
+    default_expression String
+    data_compressed_bytes UInt64
+    data_uncompressed_bytes UInt64
+    marks_bytes UInt64
+    comment String
+    is_in_partition_key UInt8
+    is_in_sorting_key UInt8
+    is_in_primary_key UInt8
+    is_in_sampling_key UInt8
+    compression_codec String
+    character_octet_length Nullable(UInt64)
+    numeric_precision Nullable(UInt64)
+    numeric_precision_radix Nullable(UInt64)
+    numeric_scale Nullable(UInt64)
+    datetime_precision Nullable(UInt64)
+""")
+
+
+async def _rows(asked: Asked) -> list[Row]:
+    rows = [row for table in asked.tables for row in _of_merge_tree(table)]
+    rows += [row for table in asked.memory for row in _declared(table.definition, table.definition.columns)]
+    rows += [row for definition, columns in asked.dependents for row in _declared(definition, columns)]
+    return sorted(rows, key=lambda row: (row["database"], row["table"]))
+
+
+def _of_merge_tree(table: StoredTable) -> Iterator[Row]:
+    structure = table.structure
+    keys = {
+        "is_in_partition_key": structure.partition_key.key.expressions,
+        "is_in_sorting_key": structure.sorting_key.expressions,
+        "is_in_primary_key": structure.primary_key.expressions,
+        "is_in_sampling_key": [
+            each for each in structure.primary_key.expressions if each.text == structure.sample_by
+        ],
+    }
+    for row in _declared(table.definition, canonical(table.definition, structure).columns):
+        yield {**row, **{flag: int(any(row["name"] in each.columns for each in key)) for flag, key in keys.items()}}
+
+
+def _declared(table: Definition, columns: Sequence[ColumnDefinition]) -> Iterator[Row]:
+    for position, column in enumerate(columns, start=1):
+        yield {
+            "database": table.database,
+            "table": table.table,
+            "name": column.name,
+            "type": column.type,
+            "position": position,
+            "default_kind": "" if column.default is None else column.default_kind,
+            "default_expression": column.default or "",
+            "comment": column.comment,
+            "compression_codec": column.codec,
+            **_precision(column.type.removeprefix("Nullable(")),
+        }
+
+
+def _precision(data_type: str) -> Row:
+    if found := re.match(r"U?Int(\d+)|Bool", data_type):
+        return {"numeric_precision": int(found[1] or 8), "numeric_precision_radix": 2, "numeric_scale": 0}
+    if found := re.match(r"Decimal\((\d+), (\d+)", data_type):
+        return {"numeric_precision": int(found[1]), "numeric_precision_radix": 10, "numeric_scale": int(found[2])}
+    if found := re.match(r"Date(?:Time64\((\d))?", data_type):
+        return {"datetime_precision": int(found[1] or 0)}
+    if found := re.match(r"FixedString\((\d+)", data_type):
+        return {"character_octet_length": int(found[1])}
+    return {}
+
+
+COLUMNS = SystemTable(_COLUMNS, _rows)
