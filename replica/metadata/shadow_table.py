@@ -24,7 +24,7 @@ _T = TypeVar("_T", bound=TableDefinition)
 _LENIENT = {
     f"allow_suspicious_{name}": "1" for name in ("low_cardinality_types", "fixed_string_types", "variant_types")
 }
-_KEY_SETTINGS = ("allow_nullable_key", "allow_floating_point_partition_key")
+KEY_SETTINGS = ("allow_nullable_key", "allow_floating_point_partition_key")
 
 
 def normalised(definition: _T, statement: str = "", settings: Mapping[str, str] | None = None) -> _T:
@@ -63,7 +63,7 @@ def _local(definition: TableDefinition) -> TableDefinition:
     settings = {
         name: text
         for name, text in definition.settings.items()
-        if name in _KEY_SETTINGS or not (name in SETTINGS or name in UNCHECKED)
+        if name in KEY_SETTINGS or not (name in SETTINGS or name in UNCHECKED)
     }
     return replace(definition, engine=Engine.MERGE_TREE, settings=settings)
 

@@ -75,7 +75,7 @@ def table_definition(tree: Node, database: str, table: str) -> TableDefinition:
 
 
 def columns_of(tree: Node) -> tuple[ColumnDefinition, ...]:
-    return tuple(map(_column, children(tree.get("columns_list", {}), "columns")))
+    return tuple(map(column_of, children(tree.get("columns_list", {}), "columns")))
 
 
 def comment_of(node: Node) -> str:
@@ -87,7 +87,7 @@ def text_at(node: Node, key: str) -> str:
     return to_sql(node[key]) if key in node else ""
 
 
-def _column(node: Node) -> ColumnDefinition:
+def column_of(node: Node) -> ColumnDefinition:
     kind, data_type = node.get("default_specifier", "DEFAULT"), text_at(node, "data_type")
     if kind == "AUTO_INCREMENT" or "collation" in node:
         clause = "COLLATE" if "collation" in node else kind
