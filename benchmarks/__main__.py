@@ -13,7 +13,7 @@ from benchmarks import machine
 from benchmarks.processes import NotMeasured
 from benchmarks.report import Row, show
 
-_NAMES = ("hash", "cli", "simulate", "dedupe", "broker", "insert", "catch-up")
+_NAMES = ("hash", "cli", "simulate", "dedupe", "broker", "insert", "http", "catch-up")
 
 
 @click.command()
@@ -23,7 +23,7 @@ _NAMES = ("hash", "cli", "simulate", "dedupe", "broker", "insert", "catch-up")
     type=click.IntRange(min=1),
     default=100,
     show_default=True,
-    help="insert: one-row blocks per client and round.",
+    help="insert, http: one-row blocks per client and round.",
 )
 @click.option(
     "--absent-for",
@@ -86,6 +86,10 @@ def _bench(name: str, inserts: int, absent_for: int) -> Callable[[], list[Row]]:
             from benchmarks.insert import insert
 
             return lambda: insert(inserts)
+        case "http":
+            from benchmarks.http_interface import http_interface
+
+            return lambda: http_interface(inserts)
         case _:
             from benchmarks.catch_up import catch_up
 

@@ -54,6 +54,9 @@ class ClickHousePair:
     def connect(self, replica: int) -> InsertConnection:
         return InsertConnection(self._servers[replica].http_port)
 
+    def http_port(self, replica: int) -> int:
+        return self._servers[replica].http_port
+
     def rows(self, replica: int) -> int:
         return int(self._servers[replica].query("SELECT count() FROM default.t"))
 

@@ -69,6 +69,9 @@ class OurPair:
     def connect(self, replica: int) -> FlightConnection:
         return FlightConnection(self._endpoint(_NAMES[replica]))
 
+    def http_port(self, replica: int) -> int:
+        return int(self._endpoint(_NAMES[replica], "http").rpartition(":")[2])
+
     def rows(self, replica: int) -> int:
         with EndpointClient(self._endpoint(_NAMES[replica])) as client:
             parts = client.scan("system", "parts")
@@ -105,9 +108,9 @@ class OurPair:
             raise
         return process
 
-    def _endpoint(self, member: str) -> str:
+    def _endpoint(self, member: str, kind: str = "endpoint") -> str:
         ready = json.loads((self._folder / member / "ready.json").read_text())
-        return str(ready["addresses"]["endpoint"])
+        return str(ready["addresses"][kind])
 
     def _create(self) -> None:
         statement = CreateTable(

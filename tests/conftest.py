@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import logging
+import os
 import signal
 import socket
 import subprocess
@@ -20,6 +21,9 @@ pytest_plugins = ["tests.support.cluster_fixtures", "tests.support.coordinators"
 # How long an example takes says how busy the machine is.
 settings.register_profile("untimed", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("untimed")
+
+# Parallel clusters must not compete for port 8123.
+os.environ.update(CHSIM_HTTP_PORT="0", CHSIM_HTTP_R1="", CHSIM_HTTP_R2="", CHSIM_HTTP_R3="")
 
 _ZOOKEEPER_JARS = Path("/usr/share/java")
 _ZOOKEEPER_CONFIG = """\

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from clickhouse_sim.cluster.coordination import KEEPER_PORT, ZOOKEEPER_PORT
+from clickhouse_sim.cluster.http_ports import HTTP_PORT
 from clickhouse_sim.cluster.member_command import service_arguments
 from clickhouse_sim.cluster.settings import COORDINATOR, Settings
 
@@ -55,7 +56,9 @@ def container_plan(settings: Settings, member: str) -> ContainerPlan:
     if member == COORDINATOR:
         return _ours(settings, member, settings.coordinator_port)
     if member in settings.replica_names:
-        return _ours(settings, member, REPLICA_PORT, "--interserver-host", member)
+        http = ("--http", f"0.0.0.0:{HTTP_PORT}", "--http-insecure")  # the port is published on loopback only
+        peers = (f"--peer={name}={name}:{REPLICA_PORT}" for name in settings.replica_names)
+        return _ours(settings, member, REPLICA_PORT, "--interserver-host", member, *http, *peers)
     return _keeper(settings, member) if settings.keeper else _zookeeper(settings, member)
 
 

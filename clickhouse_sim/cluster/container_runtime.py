@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from clickhouse_sim.access.credentials import USER_VARIABLE, Credentials
 from clickhouse_sim.access.secret import SECRET_VARIABLE, secret_from
 from clickhouse_sim.cluster import engine, runtime, zookeeper
 from clickhouse_sim.cluster.container_plan import (
@@ -25,6 +26,7 @@ from clickhouse_sim.cluster.container_plan import (
 from clickhouse_sim.cluster.engine import told_as_cluster_errors
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
 from clickhouse_sim.cluster.folder import ClusterFolder, Link, Ready
+from clickhouse_sim.cluster.http_ports import HTTP_PORT, assign_ports, listen_on_own_port
 from clickhouse_sim.cluster.runtime import Condition, MemberState
 from clickhouse_sim.cluster.settings import COORDINATOR, LOOPBACK, Backend, Settings
 
@@ -65,6 +67,7 @@ class ContainerRuntime:
             for _, image in sorted(images.items()):
                 engine.require_image(self.client, image)
             self._require_names(self.settings.members)
+        assign_ports([self.folder.data(name) for name in self.settings.replica_names])
 
     def start(self, members: Sequence[str]) -> list[Ready]:
         with told_as_cluster_errors():
@@ -124,7 +127,7 @@ class ContainerRuntime:
             container = self._container(member)
             if container is None:
                 return MemberState(member, Condition.STOPPED, pid=None, endpoint="", interserver="", log="")
-            endpoint = self._published(container, member)
+            endpoint, http = _published(container, self._plan(member).port), _published(container, HTTP_PORT)
             condition = self._condition(container, member, endpoint)
             is_there = condition in (Condition.SERVES, Condition.PAUSED)
             return MemberState(
@@ -134,6 +137,7 @@ class ContainerRuntime:
                 endpoint=endpoint if is_there else "",
                 interserver="",
                 log=f"docker logs {container.name}",
+                http=f"http://{http}" if http and is_there else "",
             )
 
     def log(self, member: str, lines: int, follow: bool) -> Iterator[str]:
@@ -256,7 +260,11 @@ class ContainerRuntime:
         network = self._network()
         volume = self.client.volumes.create(name, labels=labels)
         is_our_image = plan.image is OUR_IMAGE
-        secret = {SECRET_VARIABLE: secret_from() or ""} if is_our_image else {}
+        secret = (
+            {SECRET_VARIABLE: secret_from() or "", USER_VARIABLE: Credentials.configured().user}
+            if is_our_image
+            else {}
+        )
         container = self.client.containers.create(
             plan.image.name,
             list(plan.command) or None,
@@ -265,7 +273,7 @@ class ContainerRuntime:
             labels=labels,
             environment={**plan.environment, **secret},
             init=True,
-            ports={f"{plan.port}/tcp": (LOOPBACK, None)},
+            ports={f"{plan.port}/tcp": (LOOPBACK, None), **self._http_port(member)},
             volumes={volume.name: {"bind": plan.data, "mode": "rw"}},
             network=network.name,
             networking_config={network.name: self.client.api.create_endpoint_config(aliases=[member])},
@@ -298,16 +306,18 @@ class ContainerRuntime:
             return Condition.SERVES if health == "healthy" else Condition.STARTING
         return Condition.SERVES if endpoint and zookeeper.answers(endpoint) else Condition.STARTING
 
-    def _published(self, container: Any, member: str) -> str:
-        """Where the member's port is on this machine; empty when it is not."""
-        found = container.ports.get(f"{self._plan(member).port}/tcp")
-        return f"{LOOPBACK}:{found[0]['HostPort']}" if found else ""
+    def _http_port(self, member: str) -> dict[str, tuple[str, int]]:
+        """Name the published port, because Docker would choose a new one at every start."""
+        if member not in self.settings.replica_names:
+            return {}
+        with listen_on_own_port(self.folder.data(member)) as free:
+            return {f"{HTTP_PORT}/tcp": free.getsockname()}
 
     def _wait_ready(self, member: str, deadline: float) -> Ready:
         while True:
             state = self.state(member)
             if state.running:
-                return Ready(state.pid or 0, {"endpoint": state.endpoint})
+                return Ready(state.pid or 0, {"endpoint": state.endpoint, "http": state.http})
             if state.condition is Condition.STOPPED:
                 raise ClusterError(self._with_log(member, f"{member} exited during startup"))
             if time.monotonic() >= deadline:
@@ -358,6 +368,12 @@ def _remove_network(network: Any) -> None:
             f"disconnect {network.name} {others[0]}, then repeat this command"
         )
     network.remove()
+
+
+def _published(container: Any, port: int) -> str:
+    """Return the address of a container's port on this machine, or an empty string."""
+    found = container.ports.get(f"{port}/tcp")
+    return f"{LOOPBACK}:{found[0]['HostPort']}" if found else ""
 
 
 def _is_up(container: Any) -> bool:

@@ -51,7 +51,7 @@ class ElsewhereRuntime:
     def state(self, member: str) -> MemberState:
         """Whether somebody listens at its address."""
         address = self.settings.endpoints[member]
-        condition = Condition.SERVES if _is_listened_to(address) else Condition.STOPPED
+        condition = Condition.SERVES if accepts_connections(address) else Condition.STOPPED
         return MemberState(member, condition, pid=None, endpoint=address, interserver="", log="")
 
     def log(self, member: str, lines: int, follow: bool) -> Iterator[str]:
@@ -64,7 +64,7 @@ class ElsewhereRuntime:
         raise ClusterError("the members of this cluster run elsewhere, so chsim cannot control them")
 
 
-def _is_listened_to(address: str) -> bool:
+def accepts_connections(address: str) -> bool:
     host, _, port = address.rpartition(":")
     try:
         socket.create_connection((host, int(port)), timeout=_ANSWER_SECONDS).close()

@@ -14,6 +14,7 @@ import clickhouse_sim
 from clickhouse_sim.cluster import network_process, runtime, zookeeper
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import NETWORK, ClusterFolder, Link, Ready
+from clickhouse_sim.cluster.http_ports import assign_ports
 from clickhouse_sim.cluster.member_command import service_arguments
 from clickhouse_sim.cluster.processes import ProcessId, spawn
 from clickhouse_sim.cluster.runtime import Condition, MemberState
@@ -33,6 +34,8 @@ def member_command(folder: ClusterFolder, settings: Settings, member: str) -> li
     if member in settings.coordinator_names and settings.zookeeper:
         return zookeeper.server_command(folder.data(member))
     arguments = service_arguments(settings, member, str(folder.data(member)))
+    if member in settings.replica_names:
+        arguments += ["--cluster-dir", str(folder.root)]
     if member == COORDINATOR:
         arguments += ["--listen", settings.coordinator_address]
     elif settings.partitionable and (network := folder.ready(NETWORK)):
@@ -54,7 +57,8 @@ class ProcessRuntime:
         """What is left of processes lies in the folder, where it is found as their state."""
 
     def prepare(self) -> None:
-        """Nothing must be there before; ZooKeeper servers of our own get their configuration."""
+        """Assign HTTP ports, and configure the cluster's own ZooKeeper servers."""
+        assign_ports([self.folder.data(name) for name in self.settings.replica_names])
         names = self.settings.coordinator_names
         if self.settings.zookeeper and names:
             folders = [self.folder.data(name) for name in names]
@@ -141,6 +145,7 @@ class ProcessRuntime:
             endpoint=addresses.get("endpoint", ""),
             interserver=addresses.get("interserver", ""),
             log=str(self.folder.log(member)),
+            http=addresses.get("http", ""),
         )
 
     def log(self, member: str, lines: int, follow: bool) -> Iterator[str]:

@@ -36,6 +36,7 @@ class MemberState:
     endpoint: str
     interserver: str
     log: str
+    http: str = ""
 
     @property
     def running(self) -> bool:

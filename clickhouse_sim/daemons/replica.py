@@ -5,14 +5,24 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import resource
 import signal
-from dataclasses import dataclass, replace
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
+from clickhouse_sim.access.credentials import Credentials
 from clickhouse_sim.access.secret import exposure_warning, secret_from
 from clickhouse_sim.cluster.folder import hold, write_ready
 from clickhouse_sim.daemons.ports import free_port
 from clickhouse_sim.daemons.process_log import log_to_stderr
+from clickhouse_sim.endpoints.http.listener import HttpListener
+from clickhouse_sim.endpoints.peers import listed_peers, peers_in_folder
+from clickhouse_sim.endpoints.running_queries import RunningQueries
+from clickhouse_sim.endpoints.servers import EndpointServers, LocalReplica
+from clickhouse_sim.endpoints.service import Service
+from clickhouse_sim.sql.servers import Member
 from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.clients.kazoo_client import KazooCoordinator
 from replica.api.errors import CorruptedData, UnknownFormatVersion
@@ -23,11 +33,15 @@ from replica.runtime.randomness import SystemChance
 from replica.runtime.workers import ThreadWorkers
 from replica.service.flight_endpoint import Endpoint
 from replica.service.server import Server, ServerConfig
+from replica.sql_engine.engine import ENGINE
+from replica.sql_engine.port import Limits
 from replica.storage.disk import LocalDisk
 from replica.storage.part_codec import ParquetCodec
 from replica.transfer.flight_transfer import FlightTransfer
 
 _log = logging.getLogger(__name__)
+
+_FILES_PER_QUERY = 4  # the client's socket, channels to the SQL engine and a response buffer
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +62,10 @@ class ReplicaOptions:
     settings: ServerSettings
     interserver_host: str = ""
     proxy: str = ""
+    http: tuple[str, int] | None = None
+    http_insecure: bool = False
+    peers: dict[str, str] = field(default_factory=dict)
+    cluster_folder: Path | None = None
 
 
 def serve(options: ReplicaOptions) -> None:
@@ -56,6 +74,7 @@ def serve(options: ReplicaOptions) -> None:
     Raises ClusterError when another process serves from the folder, or the address is taken.
     """
     log_to_stderr()
+    _apply_limits(options.settings)
     options.folder.mkdir(parents=True, exist_ok=True)
     with hold(options.folder / "lock", f"another process is using {options.folder}"):
         (options.folder / "ready.json").unlink(missing_ok=True)  # of a life that ended by force
@@ -72,6 +91,7 @@ async def _serve(options: ReplicaOptions) -> None:
     host, secret = options.listen[0], secret_from()
     if warning := exposure_warning(f"Replica {options.name}", host, secret):
         _log.warning("%s", warning)
+    http = HttpListener(options.folder, options.http, insecure=options.http_insecure)
     port = free_port(*options.listen)  # other replicas are told it before the endpoint listens on it
     workers, merge_workers = (ThreadWorkers(os.cpu_count() or 1) for _ in range(2))
 
@@ -90,12 +110,14 @@ async def _serve(options: ReplicaOptions) -> None:
     running = asyncio.create_task(server.run())
     started = asyncio.create_task(server.started.wait())
     stopping = asyncio.create_task(told_to_stop.wait())
+    serving: list[asyncio.Task[None]] = []
     try:
         await asyncio.wait([running, started, stopping], return_when=asyncio.FIRST_COMPLETED)
         if started.done():
-            write_ready(options.folder, endpoint=f"{host}:{port}", interserver=transfer.address)
-            _log.info("%s is listening on %s:%d", options.name, host, port)
-            await asyncio.wait([running, stopping], return_when=asyncio.FIRST_COMPLETED)
+            serving.append(asyncio.create_task(http.serve(_service(options, server, endpoint))))
+            write_ready(options.folder, endpoint=f"{host}:{port}", interserver=transfer.address, http=http.url)
+            _log.info("%s is listening on %s:%d and %s", options.name, host, port, http.url)
+            await asyncio.wait([running, stopping, *serving], return_when=asyncio.FIRST_COMPLETED)
     finally:
         _log.info("%s is stopping", options.name)
         (options.folder / "ready.json").unlink(missing_ok=True)
@@ -105,11 +127,35 @@ async def _serve(options: ReplicaOptions) -> None:
         await endpoint.stop()
         workers.close()
         merge_workers.close()
+        for task in serving:  # last, so that clients receive the results of the final flush
+            task.cancel()
+            with suppress(asyncio.CancelledError):
+                await task
     problem = ended[0]
     while isinstance(problem, ExceptionGroup) and len(problem.exceptions) == 1:
         problem = problem.exceptions[0]  # so that a known error, such as a corrupted file, needs no traceback
     if isinstance(problem, Exception):
         raise problem
+
+
+def _apply_limits(settings: ServerSettings) -> None:
+    ENGINE.limits = Limits(settings.sql_engine_max_seconds, settings.sql_engine_max_memory_mib * 2**20)
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    wanted = soft + _FILES_PER_QUERY * settings.max_concurrent_queries
+    if soft != resource.RLIM_INFINITY:
+        with suppress(ValueError, OSError):
+            resource.setrlimit(
+                resource.RLIMIT_NOFILE, (wanted if hard == resource.RLIM_INFINITY else min(wanted, hard), hard)
+            )
+
+
+def _service(options: ReplicaOptions, server: Server, endpoint: Endpoint) -> Service:
+    folder, name = options.cluster_folder, options.name
+    peers = partial(peers_in_folder, folder, name) if folder else partial(listed_peers, options.peers)
+    member = Member(name, options.peers.get(name, f"{options.listen[0]}:{endpoint.port}"), options.shard)
+    servers = EndpointServers(member, LocalReplica(server, endpoint.answer), peers)
+    queries = RunningQueries(options.settings.max_concurrent_queries)
+    return Service(servers, Credentials.configured(), queries, endpoint.answer)
 
 
 class _KnownTransfer(FlightTransfer):

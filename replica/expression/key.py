@@ -43,7 +43,7 @@ def compile_key(text: str, schema: TableSchema, allow_nullable_key: bool = False
     """
     key = Key(compile_list(text, schema.stored))
     _require_functions_of_the_row(key, "Sorting key")
-    _refuse_variants(key)
+    _require_comparable(key)
     _refuse_aggregates(key, schema)
     _refuse_nullable(key, "Sorting key", allow_nullable_key)
     texts = [expression.text for expression in key.expressions]
@@ -67,7 +67,7 @@ def compile_partition_key(
     """
     key = Key(compile_list(text, schema.stored, Modulo.LEGACY))
     _require_functions_of_the_row(key, "Partition key")
-    _refuse_variants(key)
+    _require_comparable(key)
     _refuse_nullable(key, "Partition key", allow_nullable_key)
     for expression in key.expressions:
         if expression.type.kind in (Kind.FLOAT, Kind.BFLOAT) and not allow_floating_point_partition_key:
@@ -121,10 +121,10 @@ def _require_functions_of_the_row(key: Key, what: str) -> None:
             raise IllegalColumn(f"{what} cannot contain constants, but has {expression.text}.")
 
 
-def _refuse_variants(key: Key) -> None:
+def _require_comparable(key: Key) -> None:
     for expression in key.expressions:
-        if _contains(expression.type, lambda data_type: data_type.kind is Kind.VARIANT):
-            raise DataTypeCannotBeUsedInKey(f"A Variant is not allowed in a key: {expression.text}.")
+        if _contains(expression.type, lambda data_type: data_type.kind in (Kind.VARIANT, Kind.OPAQUE)):
+            raise DataTypeCannotBeUsedInKey(f"{expression.type} is not allowed in a key: {expression.text}.")
 
 
 def _refuse_aggregates(key: Key, schema: TableSchema) -> None:

@@ -257,6 +257,9 @@ class ServerSettings:
     replication_wait_for_inactive_replica_timeout: float = 120.0  # seconds, with alter_sync = 2
     receive_timeout: float = 300.0  # seconds that SYSTEM SYNC REPLICA waits
     keeper_max_request_size: int = MAX_REQUEST_BYTES
+    max_concurrent_queries: int = 1000
+    sql_engine_max_seconds: int = 600
+    sql_engine_max_memory_mib: int = 4096
 
     @property
     def merges_mutations_at_once(self) -> int:

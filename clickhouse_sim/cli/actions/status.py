@@ -38,6 +38,7 @@ _COLUMNS = (
     "readonly",
     "pulling",
     "log",
+    "http",
 )
 
 
@@ -83,7 +84,7 @@ def status_listing(folder: Path) -> Listing:
         else _coordinator_row(each, answered=known is not None and _has_quorum(each))
         for each in members
     ]
-    spare = ("log", "interserver", "pid", "tables", "endpoint")
+    spare = ("log", "interserver", "pid", "tables", "endpoint", "http")
     cuts = cluster.network_notes()
     waiting = [] if known is None else [f"{each.sentence()} See chsim queue for details." for each in known.quorums]
     return Listing(_COLUMNS, rows, key=("name",), spare=spare, notes=[*cuts, *waiting, *_what_grows(backlogs or [])])
@@ -151,7 +152,7 @@ async def _backlog(session: Session, path: str, name: str) -> _Backlog:
 
 def _coordinator_row(member: MemberState, *, answered: bool) -> Sequence[Any]:
     state = SILENT if member.running and not answered else member.condition.value
-    return (member.name, state, member.pid, member.endpoint, None, None, None, None, None, None, member.log)
+    return (member.name, state, member.pid, member.endpoint, None, None, None, None, None, None, member.log, None)
 
 
 def _replica_row(
@@ -169,7 +170,19 @@ def _replica_row(
     readonly = None if tables is None else "; ".join(map(_why_readonly, filter(_is_readonly, tables)))
     pulling = None if tables is None else "; ".join(map(_why_not_pulled, filter(_is_stuck, tables)))
     addresses = (member.endpoint, member.interserver)
-    return (member.name, state, member.pid, *addresses, count, queued, lag, readonly, pulling, member.log)
+    return (
+        member.name,
+        state,
+        member.pid,
+        *addresses,
+        count,
+        queued,
+        lag,
+        readonly,
+        pulling,
+        member.log,
+        member.http,
+    )
 
 
 def _own(member: MemberState, tables: list[dict[str, Any]] | None, backlogs: list[_Backlog]) -> list[_Backlog]:

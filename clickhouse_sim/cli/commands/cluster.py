@@ -99,6 +99,8 @@ def up(
     narrate(_who_coordinates(started, cluster))
     verb = "is" if len(started.replica_names) == 1 else "are"
     narrate(f"{counted(len(started.replica_names), 'replica')} {verb} running: {', '.join(started.replica_names)}.")
+    for name in started.replica_names:
+        narrate(f"  {name}  {cluster.member(name).http}")
     narrate(_WHAT_NEXT % (last, last, last))
 
 
@@ -148,6 +150,8 @@ def start(member: str, no_wait: bool, folder: Path) -> None:
     cluster = _cluster(folder)
     ready = cluster.start(member)
     narrate(f"{member} is listening on {ready.endpoint} (pid {ready.pid}).")
+    if url := ready.addresses.get("http"):
+        narrate(f"  {member}  {url}")
     if not no_wait:
         from clickhouse_sim.cli.actions.writable import wait_until_writable
 

@@ -70,6 +70,13 @@ def _replica_name(context: click.Context, option: click.Parameter, value: str) -
         raise click.BadParameter(problem.message) from None
 
 
+def _peers(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
+    pairs = [value.partition("=") for value in values]
+    if not all(name and address for name, _, address in pairs):
+        raise click.BadParameter("expected NAME=HOST:PORT, as in r2=127.0.0.1:9002")
+    return {name: "{}:{}".format(*Address().convert(address, option, context)) for name, _, address in pairs}
+
+
 @click.group()
 def coordinator() -> None:
     """Run the ZooKeeper-compatible coordinator.
@@ -143,6 +150,25 @@ def replica() -> None:
     show_default=True,
     help="Session timeout in seconds.",
 )
+@click.option(
+    "--http",
+    type=Address(),
+    help="Address of the HTTP interface. Default: a free loopback port, kept across restarts.",
+)
+@click.option("--http-insecure", is_flag=True, help="Allow a non-loopback --http address without CHSIM_SECRET.")
+@click.option(
+    "--peer",
+    "peers",
+    metavar="NAME=HOST:PORT",
+    multiple=True,
+    callback=_peers,
+    help="A server for ON CLUSTER and clusterAllReplicas, with its --listen address. Repeatable.",
+)
+@click.option(
+    "--cluster-dir",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Find the other servers in this directory of chsim up, instead of --peer.",
+)
 @server_settings
 def serve_replica(
     name: str,
@@ -153,6 +179,10 @@ def serve_replica(
     interserver_host: str,
     proxy: tuple[str, int] | None,
     session_timeout: float,
+    http: tuple[str, int] | None,
+    http_insecure: bool,
+    peers: dict[str, str],
+    cluster_dir: Path | None,
     settings: tuple[tuple[str, str], ...],
 ) -> None:
     """Run in the foreground until SIGTERM.
@@ -166,5 +196,19 @@ def serve_replica(
     chosen = ServerSettings.from_text(dict(settings))
     by_way_of = "{}:{}".format(*proxy) if proxy else ""
     serve(
-        ReplicaOptions(name, shard, zookeeper, folder, listen, session_timeout, chosen, interserver_host, by_way_of)
+        ReplicaOptions(
+            name,
+            shard,
+            zookeeper,
+            folder,
+            listen,
+            session_timeout,
+            chosen,
+            interserver_host,
+            by_way_of,
+            http=http,
+            http_insecure=http_insecure,
+            peers=peers,
+            cluster_folder=cluster_dir,
+        )
     )

@@ -29,7 +29,8 @@ from replica.api.errors import (
     UnknownIdentifier,
 )
 from replica.expression import Expression, compile_expression
-from replica.expression.compile import Modulo, compile_node
+from replica.expression.arrow_evaluator import compile_node
+from replica.expression.compiled import Modulo
 from replica.expression.syntax import Call, Literal, Name, Node, Parentheses, parse, to_text
 from replica.schema import Column, DataType, TableSchema, conform, parse_type
 from tests.support.paths import DATA
@@ -185,7 +186,7 @@ def not_in_the_model(function: str, arguments: tuple[str, ...]) -> bool:
 
 def outcome(text: str, schema: TableSchema) -> str | int:
     try:
-        return compile_expression(text, schema).type.text
+        return compile_node(parse(text), schema).type.text
     except ClickHouseError as refusal:
         return refusal.code
 

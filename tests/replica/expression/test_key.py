@@ -169,7 +169,7 @@ def test_defaults_that_cannot_be_are_refused() -> None:
         check_defaults(TableSchema((Column("a", parse_type("Int64"), "b"), Column("b", parse_type("Int64"), "a"))))
     with pytest.raises(UnknownIdentifier):
         check_defaults(TableSchema((Column("a", parse_type("Int64"), "missing"),)))
-    with pytest.raises(ClickHouseError, match="NULL to a non-nullable.*column '.'"):
+    with pytest.raises(ClickHouseError, match=r"NULL to a non-nullable.*column '.'"):
         completed("NULL", "UInt8", [1])
     with pytest.raises(ValueIsOutOfRangeOfDataType, match="DEFAULT nan"):
         completed("nan", "UInt8", [1])
@@ -185,9 +185,9 @@ def test_checked_defaults_are_written_as_clickhouse_stores_them() -> None:
 
 
 def test_a_constant_that_never_fits_is_refused_when_the_table_is_created() -> None:
-    with pytest.raises(CannotParseText, match="'x' as UInt8.*column 'a'"):
+    with pytest.raises(CannotParseText, match=r"'x' as UInt8.*column 'a'"):
         check_defaults(TableSchema((Column("a", parse_type("UInt8"), "'x'"),)))
-    with pytest.raises(ClickHouseError, match="NULL to a non-nullable.*column '.'"):
+    with pytest.raises(ClickHouseError, match=r"NULL to a non-nullable.*column '.'"):
         check_defaults(TableSchema((Column("a", parse_type("UInt8"), "NULL"),)))
 
 

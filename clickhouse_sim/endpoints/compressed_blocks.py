@@ -1,0 +1,64 @@
+"""ClickHouse's own compression framing (`CompressionInfo.h`): a checksum, the method, two sizes and the data."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator
+from typing import BinaryIO
+
+import lz4.block
+import pyarrow as pa
+from clickhouse_cityhash.cityhash import CityHash128
+
+from replica.api.errors import CannotDecompress, CannotReadAllData, ChecksumDoesntMatch
+
+_CHECKSUM = struct.Struct("<QQ")
+_HEADER = struct.Struct("<BII")  # method, size with this header, decompressed size
+_NONE, _LZ4, _ZSTD = 0x02, 0x82, 0x90
+_BLOCK_BYTES = 2**20
+_MAX_BLOCK_BYTES = 2**30
+
+
+def compress_blocks(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    for chunk in chunks:
+        for start in range(0, len(chunk), _BLOCK_BYTES):
+            data = chunk[start : start + _BLOCK_BYTES]
+            packed = lz4.block.compress(data, store_size=False)
+            block = _HEADER.pack(_LZ4, _HEADER.size + len(packed), len(data)) + packed
+            yield _checksum(block) + block
+
+
+def decompress_blocks(source: BinaryIO, *, verify: bool = True) -> Iterator[bytes]:
+    """Raises CannotReadAllData, ChecksumDoesntMatch and CannotDecompress."""
+    while checksum := source.read(_CHECKSUM.size):
+        header = _exactly(source, _HEADER.size)
+        method, size, full_size = _HEADER.unpack(header)
+        if method not in (_NONE, _LZ4, _ZSTD) or size < _HEADER.size or max(size, full_size) > _MAX_BLOCK_BYTES:
+            raise CannotDecompress("The data is not in ClickHouse's compressed format with LZ4, ZSTD or NONE")
+        data = _exactly(source, size - _HEADER.size)
+        if verify and _checksum(header + data) != checksum:
+            raise ChecksumDoesntMatch("Checksum doesn't match: a compressed block is corrupted. Send it again")
+        yield _decompressed(method, data, full_size)
+
+
+def _decompressed(method: int, data: bytes, size: int) -> bytes:
+    try:
+        if method == _LZ4:
+            data = lz4.block.decompress(data, size)
+        elif method == _ZSTD:
+            data = pa.decompress(data, size, "zstd", asbytes=True)
+    except (OSError, lz4.block.LZ4BlockError) as problem:
+        raise CannotDecompress(f"Cannot decompress a block: {problem}") from None
+    if len(data) != size:
+        raise CannotDecompress(f"A compressed block has {len(data)} bytes, but its header declares {size}")
+    return data
+
+
+def _checksum(block: bytes) -> bytes:
+    return _CHECKSUM.pack(*divmod(CityHash128(block), 2**64))
+
+
+def _exactly(source: BinaryIO, size: int) -> bytes:
+    if len(data := source.read(size)) < size:
+        raise CannotReadAllData("Cannot read all data: the last compressed block is incomplete")
+    return data

@@ -1,0 +1,105 @@
+"""The routes of the HTTP interface. They run on the event loop and give each query a thread of its own."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from concurrent.futures import ThreadPoolExecutor
+
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+from clickhouse_sim.access.http_guard import HttpGuard
+from clickhouse_sim.endpoints.http.connection import ClientConnection
+from clickhouse_sim.endpoints.http.errors import error_response
+from clickhouse_sim.endpoints.http.parameters import MAX_FORM_BYTES, Parameters
+from clickhouse_sim.endpoints.http.query import HttpQuery
+from clickhouse_sim.endpoints.http.replicas_status import replicas_status
+from clickhouse_sim.endpoints.http.sessions import NamedSessions
+from clickhouse_sim.endpoints.service import Service
+from coordinator.primitives.shielded import shielded
+from replica.api.errors import AccessDenied, ClickHouseError, StdException
+
+_OK = "Ok.\n"
+_MAX_URI_BYTES = 2**20
+_SPARE_THREADS = 16  # to refuse and cancel queries while the limit is reached
+_SHUTDOWN_SECONDS = 1.0
+
+
+async def serve(listener: socket.socket, service: Service, guard: HttpGuard) -> None:
+    """Serve on a listening socket until cancelled."""
+    # Threads start on demand. A query that waits for a quorum or an asynchronous insert holds only its own.
+    threads = ThreadPoolExecutor(service.queries.limit + _SPARE_THREADS, "http")
+    runner = web.AppRunner(
+        _Routes(service, guard, threads).application(),
+        access_log=None,  # a URL may contain the password
+        auto_decompress=False,
+        handler_cancellation=True,
+        max_line_size=_MAX_URI_BYTES,
+        shutdown_timeout=_SHUTDOWN_SECONDS,
+    )
+    await runner.setup()
+    try:
+        await web.SockSite(runner, listener, backlog=socket.SOMAXCONN).start()
+        await asyncio.Event().wait()
+    finally:
+        await asyncio.to_thread(service.queries.cancel_all)
+        await runner.cleanup()
+        threads.shutdown(wait=False, cancel_futures=True)
+
+
+class _Routes:
+    def __init__(self, service: Service, guard: HttpGuard, threads: ThreadPoolExecutor) -> None:
+        self._service = service
+        self._guard = guard
+        self._threads = threads
+        self._sessions = NamedSessions()
+
+    def application(self) -> web.Application:
+        application = web.Application(middlewares=[self._checked], client_max_size=MAX_FORM_BYTES)
+        application.add_routes([web.get("/ping", self._ping), web.get("/replicas_status", self._replicas_status)])
+        application.add_routes(route(path, self._query) for path in ("/", "/query") for route in (web.get, web.post))
+        return application
+
+    @web.middleware
+    async def _checked(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        if refusal := self._guard.check(request.method, request.headers.items()):
+            return error_response(AccessDenied(refusal.message), {}, refusal.status)
+        try:
+            return await handler(request)
+        except web.HTTPException as problem:
+            problem.text = f"{problem.reason}. Use GET or POST / for queries, and GET /ping or /replicas_status.\n"
+            raise
+        except ClickHouseError as error:
+            return error_response(error, {})
+        except Exception as problem:
+            asyncio.get_running_loop().call_exception_handler({"message": "A query failed", "exception": problem})
+            return error_response(StdException(f"{type(problem).__name__}: {problem}. See the server's log"), {})
+
+    async def _ping(self, request: web.Request) -> web.Response:
+        return web.Response(text=_OK)
+
+    async def _replicas_status(self, request: web.Request) -> web.Response:
+        parameters = Parameters(request)
+        if verbose := parameters.flag("verbose"):
+            self._service.credentials.require(parameters.credentials())
+        healthy, report = await asyncio.wrap_future(self._threads.submit(replicas_status, self._service.servers))
+        if not verbose and (healthy or self._service.credentials.password):
+            report = _OK if healthy else "A table is behind its other replicas. Add verbose=1 for details.\n"
+        return web.Response(status=200 if healthy else 503, text=report)
+
+    async def _query(self, request: web.Request) -> web.StreamResponse:
+        if request.method != "POST" and request.raw_path == "/":
+            return await self._ping(request)
+        parameters, client = Parameters(request), ClientConnection(request, self._service.on_loop)
+        self._service.credentials.require(parameters.credentials())
+        await (parameters.read_form() if request.content_type == "multipart/form-data" else client.start_body())
+        query = HttpQuery(self._service, client, parameters)
+        try:
+            return await shielded(asyncio.wrap_future(self._threads.submit(query.run, self._sessions)))
+        except asyncio.CancelledError:
+            self._threads.submit(query.abandon)
+            raise
+        finally:
+            if client.stream is not None and not query.is_complete and request.transport:
+                request.transport.close()  # without the last chunk, so that no client takes the result for complete

@@ -1,0 +1,72 @@
+"""A request's body and streamed response, for the thread that runs its query."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Awaitable, Iterable, Iterator, Mapping
+from typing import TypeVar
+
+from aiohttp import web
+from aiohttp.http import HttpProcessingError
+
+from clickhouse_sim.endpoints.http.streams import CHUNK_BYTES
+from clickhouse_sim.endpoints.servers import OnLoop
+from replica.api.errors import CannotReadAllData, ClickHouseError, NetworkError, SocketTimeout
+
+T = TypeVar("T")
+
+_IDLE_SECONDS = 300.0
+
+
+class ClientConnection:
+    """The blocking methods move one chunk at a time, so the slower side holds the other back."""
+
+    def __init__(self, request: web.BaseRequest, on_loop: OnLoop) -> None:
+        self.request = request
+        self.stream: web.StreamResponse | None = None  # set once the status is sent
+        self._on_loop = on_loop
+        self._first, self._ended = b"", True
+
+    async def start_body(self) -> None:
+        """Read the first chunk, which for most requests saves the thread all calls to the event loop."""
+        self._first = await self._read()
+
+    @property
+    def has_body(self) -> bool:
+        return bool(self._first)
+
+    def body(self) -> Iterator[bytes]:
+        """Raises CannotReadAllData if the body is cut short, and SocketTimeout."""
+        yield self._first
+        while not self._ended:
+            yield self._on_loop(self._read(), threading.TIMEOUT_MAX)
+
+    def send(self, headers: Mapping[str, str], chunks: Iterable[bytes]) -> web.StreamResponse:
+        """Send status 200 and a body, but not its end. Raises NetworkError and SocketTimeout."""
+        self.stream = stream = web.StreamResponse(headers=headers)
+        for chunk in chunks:
+            self._on_loop(self._write(stream, chunk), threading.TIMEOUT_MAX)
+        return stream
+
+    async def _read(self) -> bytes:
+        content, data = self.request.content, bytearray()
+        while len(data) < CHUNK_BYTES and not content.at_eof():
+            data += await _transfer(content.readany(), CannotReadAllData)
+        self._ended = content.at_eof()
+        return bytes(data)
+
+    async def _write(self, stream: web.StreamResponse, chunk: bytes) -> None:
+        await _transfer(stream.prepare(self.request), NetworkError)
+        for start in range(0, len(chunk), CHUNK_BYTES):
+            await _transfer(stream.write(chunk[start : start + CHUNK_BYTES]), NetworkError)
+
+
+async def _transfer(step: Awaitable[T], error: type[ClickHouseError]) -> T:
+    try:
+        async with asyncio.timeout(_IDLE_SECONDS):
+            return await step
+    except TimeoutError:
+        raise SocketTimeout(f"The client transferred no data for {_IDLE_SECONDS:g} s") from None
+    except (OSError, HttpProcessingError, web.RequestPayloadError) as problem:
+        raise error(f"The transfer of the HTTP body was interrupted: {problem}") from None

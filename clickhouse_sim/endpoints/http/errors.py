@@ -1,0 +1,54 @@
+"""Errors as ClickHouse reports them over HTTP (`exceptionCodeToHTTPStatus.cpp`)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from aiohttp import web
+
+from replica.api.errors import ClickHouseError
+
+PLAIN_TEXT = "text/plain; charset=UTF-8"
+
+_NAMES_BY_STATUS = {
+    400: """
+        BAD_ARGUMENTS CANNOT_COMPILE_REGEXP CANNOT_PARSE_DATE CANNOT_PARSE_DATETIME
+        CANNOT_PARSE_DOMAIN_VALUE_FROM_STRING CANNOT_PARSE_ESCAPE_SEQUENCE CANNOT_PARSE_INPUT_ASSERTION_FAILED
+        CANNOT_PARSE_IPV4 CANNOT_PARSE_IPV6 CANNOT_PARSE_NUMBER CANNOT_PARSE_QUOTED_STRING CANNOT_PARSE_TEXT
+        CANNOT_PARSE_UUID DUPLICATE_COLUMN ILLEGAL_COLUMN INCORRECT_DATA SYNTAX_ERROR THERE_IS_NO_COLUMN TOO_BIG_AST
+        TOO_DEEP_AST TYPE_MISMATCH UNEXPECTED_AST_STRUCTURE UNKNOWN_ELEMENT_IN_AST UNKNOWN_TYPE_OF_AST_NODE
+        VALUE_IS_OUT_OF_RANGE_OF_DATA_TYPE
+    """,
+    401: "REQUIRED_PASSWORD",
+    403: "AUTHENTICATION_FAILED",
+    404: """
+        UNKNOWN_AGGREGATE_FUNCTION UNKNOWN_DATABASE UNKNOWN_DATABASE_ENGINE UNKNOWN_DIRECTION_OF_SORTING
+        UNKNOWN_FORMAT UNKNOWN_FUNCTION UNKNOWN_IDENTIFIER UNKNOWN_SETTING UNKNOWN_STORAGE UNKNOWN_TABLE UNKNOWN_TYPE
+        UNKNOWN_TYPE_OF_QUERY
+    """,
+    408: "TIMEOUT_EXCEEDED",
+    413: "QUERY_IS_TOO_LARGE",
+    501: "NOT_IMPLEMENTED",
+    503: "CANNOT_OPEN_FILE CANNOT_SCHEDULE_TASK SOCKET_TIMEOUT",
+}
+_STATUS = {name: status for status, names in _NAMES_BY_STATUS.items() for name in names.split()}
+_MAX_TRAILER_MESSAGE = 15_000  # clients look for the trailer in the last 16 KiB
+
+
+def error_response(error: ClickHouseError, headers: Mapping[str, str], status: int = 0) -> web.Response:
+    response = web.Response(status=status or _STATUS.get(error.name, 500), body=_text(error), headers=headers)
+    response.headers.update({"Content-Type": PLAIN_TEXT, "X-ClickHouse-Exception-Code": str(error.code)})
+    if response.status == web.HTTPUnauthorized.status_code:
+        response.headers["WWW-Authenticate"] = 'Basic realm="ClickHouse server HTTP API"'
+    return response
+
+
+def error_trailer(error: ClickHouseError, tag: str) -> bytes:
+    """Return the end of a body whose status is already sent. `tag` is its X-ClickHouse-Exception-Tag."""
+    text, mark = _text(error, _MAX_TRAILER_MESSAGE), tag.encode()
+    return b"\r\n__exception__\r\n%s\r\n%s%d %s\r\n__exception__\r\n" % (mark, text, len(text), mark)
+
+
+def _text(error: ClickHouseError, limit: int | None = None) -> bytes:
+    message = error.message.removesuffix(".").encode(errors="backslashreplace")[:limit]
+    return b"Code: %d. DB::Exception: %s. (%s)\n" % (error.code, message, error.name.encode())

@@ -1,0 +1,94 @@
+"""The parameters of a request, from its URL, its X-ClickHouse headers and a multipart form."""
+
+from __future__ import annotations
+
+import base64
+import re
+from contextlib import suppress
+from urllib.parse import parse_qsl
+
+from aiohttp import BodyPartReader, web
+from aiohttp.http import HttpProcessingError
+
+from clickhouse_sim.access.credentials import DEFAULT_USER, Credentials
+from replica.api.errors import AuthenticationFailed, BadArguments, ClickHouseError, NotImplementedInModel
+
+MAX_FORM_BYTES = 2**24
+_MAX_FORM_FIELDS = 100_000
+_PREFIX = "param_"
+_HEADERS = {"database": "Database", "default_format": "Format", "query_id": "Query-Id"}
+_NOT_SETTINGS = frozenset(
+    (
+        *("query", "user", "password", "quota_key", "role", "stacktrace", "compress", "decompress", "buffer_size"),
+        *("wait_end_of_query", "session_id", "session_timeout", "session_check", "close_session"),
+        *("client_protocol_version", "", *_HEADERS),
+    )
+)
+
+
+class Parameters:
+    """Bytes that are not UTF-8 are kept as lone surrogates."""
+
+    def __init__(self, request: web.BaseRequest) -> None:
+        self._request = request
+        self._values = {name: request.headers.get(f"X-ClickHouse-{header}", "") for name, header in _HEADERS.items()}
+        self._values.update(parse_qsl(request.raw_path.partition("?")[2], True, errors="surrogateescape"))
+
+    def text(self, name: str) -> str:
+        return self._values.get(name, "")
+
+    def flag(self, name: str, default: bool = False) -> bool:
+        value = self.text(name).lower()
+        return value == "true" if value in ("true", "false") else bool(self.number(name, default))
+
+    def number(self, name: str, default: int = 0, error: type[ClickHouseError] = BadArguments) -> int:
+        if not re.fullmatch(r"[0-9]{0,20}", value := self.text(name)):
+            raise error(f"The parameter {name} must be a non-negative integer, not {value!r}")
+        return int(value or default)
+
+    @property
+    def settings(self) -> dict[str, str]:
+        return {n: value for n, value in self._values.items() if n not in _NOT_SETTINGS and not n.startswith(_PREFIX)}
+
+    @property
+    def substitutions(self) -> dict[str, str]:
+        return {n.removeprefix(_PREFIX): value for n, value in self._values.items() if n.startswith(_PREFIX)}
+
+    def credentials(self) -> Credentials:
+        """Raises AuthenticationFailed if they are malformed or given in more than one way."""
+        headers = self._request.headers
+        ways = (
+            (headers.get("X-ClickHouse-User", ""), headers.get("X-ClickHouse-Key", "")),
+            (self.text("user"), self.text("password")),
+            _basic(headers["Authorization"]) if "Authorization" in headers else ("", ""),
+        )
+        (user, password), *others = list(filter(any, ways)) or [("", "")]
+        if others:
+            raise AuthenticationFailed(
+                "Invalid authentication: use only one of the Authorization header, X-ClickHouse-User and the URL"
+            )
+        return Credentials(user or DEFAULT_USER, password)
+
+    async def read_form(self) -> None:
+        """Add the fields of a multipart body. Raises BadArguments, and NotImplementedInModel for a file."""
+        size = 0
+        try:
+            async for part in await self._request.multipart():
+                if not isinstance(part, BodyPartReader) or part.filename:
+                    raise NotImplementedInModel("External data is not supported: insert it into a Memory table")
+                name, value = part.name or "", await part.read()
+                if (size := size + len(name) + len(value)) > MAX_FORM_BYTES or len(self._values) > _MAX_FORM_FIELDS:
+                    raise BadArguments(f"A form may have {MAX_FORM_BYTES:,} bytes and {_MAX_FORM_FIELDS:,} fields")
+                earlier = self.text(name) if name == "query" else ""
+                self._values[name] = earlier + value.decode(errors="surrogateescape")
+        except (ValueError, HttpProcessingError, web.RequestPayloadError, web.HTTPRequestEntityTooLarge) as problem:
+            raise BadArguments(f"Cannot read the multipart form: {problem}") from None
+
+
+def _basic(authorization: str) -> tuple[str, str]:
+    scheme, _, token = authorization.partition(" ")
+    if scheme.lower() == "basic":
+        with suppress(ValueError):
+            user, _, password = base64.b64decode(token).decode().partition(":")
+            return user, password
+    raise AuthenticationFailed("Invalid authentication: the Authorization header must hold Basic credentials")

@@ -1,0 +1,181 @@
+"""Run one HTTP request's query and produce its response. Everything here blocks."""
+
+from __future__ import annotations
+
+import json
+import math
+import secrets
+import time
+import uuid
+from collections.abc import Iterable, Iterator
+from contextlib import closing
+from dataclasses import asdict, dataclass
+from functools import cache
+from itertools import chain
+from tempfile import SpooledTemporaryFile
+from typing import IO
+
+from aiohttp import web
+
+from clickhouse_sim.endpoints.compressed_blocks import compress_blocks, decompress_blocks
+from clickhouse_sim.endpoints.http.connection import ClientConnection
+from clickhouse_sim.endpoints.http.encodings import decoded, encoded, preferred_encoding
+from clickhouse_sim.endpoints.http.errors import PLAIN_TEXT, error_response, error_trailer
+from clickhouse_sim.endpoints.http.parameters import Parameters
+from clickhouse_sim.endpoints.http.sessions import DEFAULT_TIMEOUT, NamedSessions
+from clickhouse_sim.endpoints.http.streams import as_file, chunks_of
+from clickhouse_sim.endpoints.service import Service
+from clickhouse_sim.sql.cancellation import Cancellation
+from clickhouse_sim.sql.request import Request, Response, run_request
+from replica.api.errors import ClickHouseError, InvalidSessionTimeout, LimitExceeded
+from replica.sql_engine.engine import connect
+
+_MEMORY_BUFFER_BYTES = 2**20
+_MAX_BUFFER_BYTES = 2**33
+
+
+class HttpQuery:
+    """`is_complete` is true after `run` unless the connection must be closed to show that the response broke off."""
+
+    def __init__(self, service: Service, client: ClientConnection, parameters: Parameters) -> None:
+        self._service = service
+        self._client = client
+        self._parameters = parameters
+        self._started = time.monotonic_ns()
+        self._id = _printable(parameters.text("query_id")) or str(uuid.uuid4())
+        self._tag = secrets.token_hex(8)
+        self._cancellation = Cancellation()
+        self._is_abandoned = self._is_read_only = False
+        self._headers = {
+            "X-ClickHouse-Server-Display-Name": _printable(service.servers.local().name),
+            "X-ClickHouse-Query-Id": self._id,
+            "X-ClickHouse-Exception-Tag": self._tag,
+        }
+        self.is_complete = False
+
+    def run(self, sessions: NamedSessions) -> web.StreamResponse:
+        """Return the response. The session and the query id are free before the client sees its end."""
+        given, service = self._parameters, self._service
+        try:
+            timeout = given.number("session_timeout", DEFAULT_TIMEOUT, InvalidSessionTimeout)
+            timeout = 0 if given.flag("close_session") else timeout
+            with (
+                sessions.use(given.text("session_id"), timeout, must_exist=given.flag("session_check")) as session,
+                service.queries.register(self._id, self._cancellation, replace=given.flag("replace_running_query")),
+            ):
+                output = self._output()  # before the statement, which a bad parameter must not let run
+                result = run_request(self._request(), session, service.servers, self._cancellation)
+                with closing(result.chunks):
+                    self._is_read_only = result.is_read_only
+                    if self._is_abandoned:
+                        self.abandon()
+                    return self._respond(result, output)
+        except ClickHouseError as error:
+            self.is_complete = self._client.stream is None
+            return error_response(error, self._headers) if self._client.stream is None else self._client.stream
+
+    def abandon(self) -> None:
+        """Report from any thread that the client has gone. A statement that changes data continues."""
+        self._is_abandoned = True
+        if self._is_read_only:
+            self._cancellation.cancel()
+
+    def _request(self) -> Request:
+        given = self._parameters
+        return Request(
+            source=as_file(self._input()),
+            settings=given.settings,
+            parameters=given.substitutions,
+            database=given.text("database"),
+            default_format=given.text("default_format") or "TabSeparated",
+            readonly=self._client.request.method != "POST",
+            query_id=self._id,
+            user=self._service.credentials.user,
+        )
+
+    def _input(self) -> Iterator[bytes]:
+        given, client = self._parameters, self._client
+        yield given.text("query").encode(errors="surrogateescape")
+        if client.has_body:
+            yield b"\n" if given.text("query") else b""
+            body = decoded(client.body(), client.request.headers.get("Content-Encoding", "").lower())
+            verify = not given.flag("http_native_compression_disable_checksumming_on_decompress")
+            yield from decompress_blocks(as_file(body), verify=verify) if given.flag("decompress") else body
+
+    def _output(self) -> _Output:
+        given, request = self._parameters, self._client.request
+        waits = given.flag("wait_end_of_query", given.flag("http_wait_end_of_query")) or request.method == "HEAD"
+        size = given.number("buffer_size", given.number("http_response_buffer_size")) or _MEMORY_BUFFER_BYTES
+        accepted = request.headers.get("Accept-Encoding", "") if given.flag("enable_http_compression", True) else ""
+        return _Output(math.inf if waits else size, preferred_encoding(accepted), given.flag("compress"))
+
+    def _respond(self, result: Response, output: _Output) -> web.StreamResponse:
+        with SpooledTemporaryFile(_MEMORY_BUFFER_BYTES) as buffer:
+            size = _fill(buffer, result.chunks, output.buffer_bytes)
+            headers = self._result_headers(result)
+            body: Iterable[bytes] = chain(chunks_of(buffer), self._rest(result.chunks))
+            body = compress_blocks(body) if output.in_blocks else body
+            if output.encoding and size:
+                headers["Content-Encoding"] = output.encoding
+                body = encoded(body, output.encoding)
+            if self._client.request.method == "HEAD":
+                self.is_complete = True
+                return web.Response(headers=headers)
+            if size <= min(output.buffer_bytes, _MEMORY_BUFFER_BYTES):
+                return web.Response(body=b"".join(body), headers=headers)
+            return self._client.send(headers, body)
+
+    def _rest(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
+        try:
+            yield from chunks
+            self.is_complete = True
+        except ClickHouseError as error:
+            yield error_trailer(error, self._tag)
+
+    def _result_headers(self, result: Response) -> dict[str, str]:
+        summary = {
+            "total_rows_to_read": result.summary.read_rows,
+            "result_bytes": result.summary.written_bytes,
+            "elapsed_ns": time.monotonic_ns() - self._started,
+        }
+        counts = {name: str(count) for name, count in (asdict(result.summary) | summary).items()}
+        headers = self._headers | {
+            "Content-Type": PLAIN_TEXT,
+            "X-ClickHouse-Timezone": _printable(result.timezone),
+            "X-ClickHouse-Summary": json.dumps(counts, separators=(",", ":")),
+        }
+        if result.format:
+            headers["X-ClickHouse-Format"] = _printable(result.format)
+            headers["Content-Type"] = _content_types().get(result.format.lower(), PLAIN_TEXT)
+        return headers
+
+
+@dataclass(frozen=True, slots=True)
+class _Output:
+    """The status is sent after `buffer_bytes` of the result, so that an earlier error can still change it."""
+
+    buffer_bytes: float
+    encoding: str
+    in_blocks: bool
+
+
+def _fill(buffer: IO[bytes], chunks: Iterator[bytes], limit: float) -> int:
+    """Write chunks until they end or exceed the limit, rewind, and return the size."""
+    size = 0
+    while size <= limit and (chunk := next(chunks, None)) is not None:
+        size += buffer.write(chunk)
+        if size > _MAX_BUFFER_BYTES:
+            raise LimitExceeded(f"Cannot buffer more than {_MAX_BUFFER_BYTES:,} bytes: omit wait_end_of_query")
+    buffer.seek(0)
+    return size
+
+
+def _printable(text: str) -> str:
+    return "".join(filter(str.isprintable, text))
+
+
+@cache
+def _content_types() -> dict[str, str]:
+    with connect() as connection:
+        rows = connection.query("SELECT lower(name), content_type FROM system.formats WHERE is_output").text
+    return dict(row.split("\t") for row in rows.splitlines())

@@ -1,0 +1,49 @@
+"""The queries that a server is running, by `query_id` (`ProcessList.cpp`)."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from clickhouse_sim.sql.cancellation import Cancellation
+from replica.api.errors import QueryWithSameIdIsAlreadyRunning, TooManySimultaneousQueries
+
+_REPLACE_SECONDS = 5.0  # replace_running_query_max_wait_ms
+
+
+class RunningQueries:
+    """Thread-safe. Methods may block."""
+
+    def __init__(self, limit: int) -> None:
+        self.limit = limit
+        self._running: dict[str, Cancellation] = {}
+        self._ended = threading.Condition()
+
+    @contextmanager
+    def register(self, query_id: str, cancellation: Cancellation, *, replace: bool = False) -> Iterator[None]:
+        """Hold the id during the `with` block. With `replace`, first cancel the query that has it.
+
+        Raises QueryWithSameIdIsAlreadyRunning and TooManySimultaneousQueries.
+        """
+        if replace and (earlier := self._running.get(query_id)):
+            earlier.cancel()
+        with self._ended:
+            if not self._ended.wait_for(lambda: query_id not in self._running, _REPLACE_SECONDS if replace else 0):
+                raise QueryWithSameIdIsAlreadyRunning(f"Query with id = {query_id} is already running")
+            if len(self._running) >= self.limit:
+                raise TooManySimultaneousQueries(
+                    f"Too many simultaneous queries. Maximum: {self.limit}. Retry, or raise the server setting "
+                    "max_concurrent_queries"
+                )
+            self._running[query_id] = cancellation
+        try:
+            yield
+        finally:
+            with self._ended:
+                del self._running[query_id]
+                self._ended.notify_all()
+
+    def cancel_all(self) -> None:
+        for cancellation in list(self._running.values()):
+            cancellation.cancel()

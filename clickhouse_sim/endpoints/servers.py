@@ -1,0 +1,91 @@
+"""The cluster as the dispatcher sees it from inside a server. Calls block, so make them off the event loop."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass, field
+from typing import Any, Protocol, TypeVar
+
+import pyarrow as pa
+
+from clickhouse_sim.client.flight import EndpointClient
+from clickhouse_sim.sql.servers import BlockSink, Member, Replica
+from replica.api.commands import BlockOutcome, Command, InsertOptions
+from replica.api.errors import NetworkError
+from replica.service.flight_endpoint import Server
+
+T = TypeVar("T")
+
+_CALL_SECONDS = 3600.0
+
+
+class OnLoop(Protocol):
+    """Runs a coroutine on the server's event loop for another thread, as `HostedFlightServer.answer` does."""
+
+    def __call__(self, work: Coroutine[Any, Any, T], seconds: float) -> T: ...
+
+
+@dataclass(frozen=True, slots=True)
+class LocalReplica:
+    """The server of this process. See `Replica`."""
+
+    server: Server
+    on_loop: OnLoop
+
+    def execute(self, command: Command) -> list[dict[str, Any]]:
+        return self.on_loop(self.server.execute(command), _CALL_SECONDS)
+
+    def scan(
+        self,
+        database: str,
+        table: str,
+        columns: list[str] | None = None,
+        paths: Sequence[str] = (),
+        *,
+        sequential_consistency: bool = False,
+    ) -> pa.Table:
+        scanning = self.server.scan(database, table, columns, paths, sequential_consistency=sequential_consistency)
+        return self.on_loop(scanning, _CALL_SECONDS)
+
+    def insert(
+        self, database: str, table: str, schema: pa.Schema, options: InsertOptions | None = None
+    ) -> AbstractContextManager[BlockSink]:
+        return nullcontext(_LocalSink(self, database, table, options or InsertOptions()))
+
+
+@dataclass(frozen=True, slots=True)
+class _LocalSink:
+    replica: LocalReplica
+    database: str
+    table: str
+    options: InsertOptions
+    numbers: Iterator[int] = field(default_factory=itertools.count)
+
+    def send(self, block: pa.Table) -> BlockOutcome:
+        inserting = self.replica.server.insert(self.database, self.table, self.options, next(self.numbers), block)
+        return self.replica.on_loop(inserting, _CALL_SECONDS)
+
+
+@dataclass(frozen=True, slots=True)
+class EndpointServers:
+    """See `Servers`. `peers` returns each server's name and Flight address, which is empty if it is unreachable."""
+
+    member: Member
+    replica: Replica
+    peers: Callable[[], dict[str, str]]
+
+    def local(self) -> Member:
+        return self.member
+
+    def members(self) -> Sequence[Member]:
+        addresses = {**self.peers(), self.member.name: self.member.address}
+        return [Member(name, address, self.member.shard) for name, address in addresses.items()]
+
+    def connect(self, member: Member) -> AbstractContextManager[Replica]:
+        if member.name == self.member.name:
+            return nullcontext(self.replica)
+        if not member.address:
+            raise NetworkError(f"{self.member.name} cannot reach {member.name}: see `chsim status`")
+        return EndpointClient(member.address)

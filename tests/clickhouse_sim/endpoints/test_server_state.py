@@ -1,0 +1,81 @@
+"""Sessions, running queries, peers, ports and the health check, without a server."""
+
+import socket
+from contextlib import nullcontext
+from types import SimpleNamespace
+
+import pyarrow as pa
+import pytest
+
+from clickhouse_sim.cluster import http_ports
+from clickhouse_sim.cluster.errors import ClusterError
+from clickhouse_sim.endpoints.http.listener import HttpListener
+from clickhouse_sim.endpoints.http.replicas_status import replicas_status
+from clickhouse_sim.endpoints.http.sessions import NamedSessions
+from clickhouse_sim.endpoints.peers import listed_peers
+from clickhouse_sim.endpoints.running_queries import RunningQueries
+from clickhouse_sim.sql.cancellation import Cancellation
+from replica.api.errors import SessionIsLocked, SessionNotFound, TooManySimultaneousQueries
+
+
+def test_a_session_expires_only_while_idle():
+    now = 0
+    sessions = NamedSessions(lambda: now)
+    with sessions.use("a", 30) as first:
+        now = 100
+        with pytest.raises(SessionIsLocked), sessions.use("a"):
+            pass
+    now = 129
+    with sessions.use("a", 2, must_exist=True) as second:
+        assert second is first
+    now = 131
+    with pytest.raises(SessionNotFound), sessions.use("a", must_exist=True):
+        pass
+
+
+def test_queries_beyond_the_limit_are_refused():
+    queries = RunningQueries(1)
+    for first, second in ("ab", "ba"):
+        with queries.register(first, Cancellation()), pytest.raises(TooManySimultaneousQueries):
+            queries.register(second, Cancellation()).__enter__()
+
+
+def test_a_listed_peer_is_down_when_it_refuses_connections():
+    with socket.socket() as peer:
+        peer.bind(("127.0.0.1", 0))
+        peers = {"r2": f"127.0.0.1:{peer.getsockname()[1]}"}
+        assert listed_peers(peers) == {"r2": ""}
+        peer.listen()
+        assert listed_peers(peers) == peers
+
+
+@pytest.mark.parametrize(("taken", "ports"), [((), [8123, 8124, 8125]), ((8124,), [8123]), ((8123,), [])])
+def test_consecutive_ports_are_assigned_only_if_all_are_free(tmp_path, monkeypatch, taken, ports):
+    monkeypatch.delenv(http_ports.PORT_VARIABLE)
+    monkeypatch.setattr(http_ports, "_is_free", lambda port: port not in taken)
+    http_ports.assign_ports([tmp_path / name for name in "abc"])
+    assert [int(file.read_text()) for file in sorted(tmp_path.glob("*/http_port"))] == ports
+
+
+def test_a_port_is_kept_unless_it_is_taken(tmp_path):
+    with http_ports.listen_on_own_port(tmp_path) as first, http_ports.listen_on_own_port(tmp_path) as second:
+        address = second.getsockname()
+        assert first.getsockname() != address
+    with http_ports.listen_on_own_port(tmp_path) as third:
+        assert third.getsockname() == address
+
+
+def test_another_interface_needs_a_password(tmp_path, monkeypatch):
+    monkeypatch.delenv("CHSIM_SECRET", raising=False)
+    with pytest.raises(ClusterError, match="needs a password"):
+        HttpListener(tmp_path, ("0.0.0.0", 0))
+
+
+@pytest.mark.parametrize(("own", "other", "relative"), [(400, 100, 300), (400, 101, 299), (400, 900, 0), (100, 0, 0)])
+def test_a_replica_is_unhealthy_when_far_behind_another(own, other, relative):
+    def connect(delay):
+        row = {"database": b"d", "table": b"t", "zookeeper_path": b"/t", "is_readonly": 0, "absolute_delay": delay}
+        return nullcontext(SimpleNamespace(scan=lambda *_: pa.Table.from_pylist([row])))
+
+    servers = SimpleNamespace(local=lambda: own, members=lambda: [own, other], connect=connect)
+    assert replicas_status(servers) == (relative < 300, f"d.t:\tAbsolute delay: {own}. Relative delay: {relative}.\n")
