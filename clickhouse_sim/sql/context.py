@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 
 from clickhouse_sim.sql.profiles import CLI, Profile
 from clickhouse_sim.sql.query_settings import insert_defaults_of
-from clickhouse_sim.sql.settings import INSERT_SETTINGS
 from replica.sql_engine.syntax import Node
 
 
@@ -24,18 +23,17 @@ class Context:
     warn: Callable[[str], None] = field(default=lambda message: None, compare=False)
 
     @property
-    def insert_settings(self) -> dict[str, str]:
-        """The values for `InsertOptions`: the profile's, then those of `compatibility`, then the explicit ones."""
+    def effective_settings(self) -> dict[str, str]:
+        """The profile's settings, overridden by those of `compatibility` and then by the explicit ones."""
         version = self.settings.get("compatibility")
-        explicit = {name: value for name, value in self.settings.items() if name in INSERT_SETTINGS}
-        return {**self.profile.insert_settings, **(insert_defaults_of(version) if version else {}), **explicit}
+        return {**self.profile.settings, **(insert_defaults_of(version) if version else {}), **self.settings}
 
     def table_of(self, node: Node, prefix: str = "") -> tuple[str, str]:
         """Return the database and table that a statement names under the keys `database` and `table`."""
         return name_at(node, f"{prefix}database") or self.database, name_at(node, f"{prefix}table")
 
     def is_on(self, setting: str, *, default: bool = False) -> bool:
-        return self.settings.get(setting, str(default)).lower() not in ("0", "false")
+        return self.effective_settings.get(setting, str(default)).lower() not in ("0", "false")
 
 
 def name_at(node: Node, key: str) -> str:

@@ -13,13 +13,18 @@ from clickhouse_sim.formats.insert_data import read_insert_data
 from clickhouse_sim.sql.columns import matched_columns
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query_settings import engine_settings
+from clickhouse_sim.sql.references import Reference, TableName, identifier
 from clickhouse_sim.sql.select import Query, query_of
-from clickhouse_sim.sql.settings import insert_options
-from replica.api.commands import InsertOptions, RowSource
-from replica.api.errors import NotImplementedInModel
+from clickhouse_sim.sql.settings import INSERT_SETTINGS, insert_options
+from replica.api.commands import ColumnDefinition, InsertOptions, RowSource
+from replica.api.errors import BadArguments, NotImplementedInModel
 from replica.schema import TableSchema
 from replica.schema.table import refuse_duplicates
-from replica.sql_engine.syntax import Node, children, to_sql
+from replica.sql_engine.engine import connect
+from replica.sql_engine.rows import describe
+from replica.sql_engine.syntax import Node, children, to_sql, walk
+
+INPUT = TableName("_table_function", "input")
 
 
 @dataclass(frozen=True)
@@ -34,14 +39,6 @@ class _Insert:
 
     def listed(self, schema: TableSchema) -> tuple[str, ...]:
         return matched_columns(self.matchers, schema) if self.matchers else self.columns
-
-
-@dataclass(frozen=True)
-class InsertSelect(_Insert):
-    """INSERT … SELECT. Columns are matched by position."""
-
-    query: Query
-    options: InsertOptions
 
 
 @dataclass(frozen=True)
@@ -60,7 +57,7 @@ class InsertFormat(_Insert):
             self.format,
             schema,
             self.listed(schema),
-            engine_settings({**context.insert_settings, **context.settings}),
+            engine_settings(context.effective_settings),
             context.parameters,
             strict=context.profile.strict_input,
             warn=context.warn,
@@ -75,6 +72,15 @@ class InsertValues(InsertFormat):
         return pa.concat_tables(self.blocks(schema, io.BytesIO()))
 
 
+@dataclass(frozen=True)
+class InsertSelect(_Insert):
+    """INSERT … SELECT. Columns are matched by position. `input` holds the data and columns of `input('…')`."""
+
+    query: Query
+    options: InsertOptions
+    input: tuple[InsertFormat, TableSchema] | None = None
+
+
 InsertStatement = InsertValues | InsertSelect | InsertFormat
 
 
@@ -87,14 +93,34 @@ def parse_insert(tree: Node, context: Context, data: str | None = None) -> Inser
     columns = () if matchers else tuple(each["name"] for each in listed)
     refuse_duplicates(columns)
     head = (*context.table_of(tree), columns)
-    options = insert_options(context.insert_settings)
+    options = insert_options(
+        {name: text for name, text in context.effective_settings.items() if name in INSERT_SETTINGS}
+    )
     if not context.is_on("throw_on_max_partitions_per_insert_block", default=True):
         options = replace(options, max_partitions_per_insert_block=0)
     if "select" in tree:
         options = replace(options, row_source=_row_source(tree["select"]))
-        return InsertSelect(*head, query_of(tree["select"], context), options, matchers=matchers, context=context)
+        structure = _take_input(tree)
+        rows = InsertFormat(INPUT.database, INPUT.table, (), tree.get("format", ""), options, data, context=context)
+        given = None if structure is None else (rows, structure)
+        return InsertSelect(
+            *head, query_of(tree["select"], context), options, given, matchers=matchers, context=context
+        )
     kind = InsertValues if tree["format"].lower() == "values" else InsertFormat
     return kind(*head, tree["format"], options, data, matchers=matchers, context=context)
+
+
+def _take_input(tree: Node) -> TableSchema | None:
+    """Replace `input('structure')` with the table `INPUT`, and return its columns."""
+    for node in walk(tree):
+        if (call := node.get("table_function", {})).get("name") == "input":
+            if "format" not in tree or len(arguments := children(call, "arguments")) != 1:
+                raise BadArguments("input needs a structure and a format, as in input('a UInt8') FORMAT CSV")
+            Reference(INPUT, call, node, tree).replace(identifier(INPUT.database, INPUT.table))
+            with connect() as connection:
+                columns = describe(connection, f"SELECT * FROM null({to_sql(arguments[0])})")
+            return TableSchema.from_definitions(ColumnDefinition(*each) for each in columns)
+    return None
 
 
 def _row_source(select: Node) -> RowSource:

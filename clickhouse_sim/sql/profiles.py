@@ -10,12 +10,12 @@ from dataclasses import dataclass
 class Profile:
     """Defaults that a session starts with.
 
-    `insert_settings` override the defaults of `InsertOptions`. With `strict_input`, out-of-range values are refused
-    and data is cut into blocks by row count alone. With `ddl_on_cluster`, ON CLUSTER is implied for CREATE, DROP and
-    changes of table settings.
+    `settings` override the defaults of `InsertOptions` and of the engine. With `strict_input`, out-of-range values
+    are refused and data is cut into blocks by row count alone. With `ddl_on_cluster`, ON CLUSTER is implied for
+    CREATE, DROP and changes of table settings.
     """
 
-    insert_settings: Mapping[str, str]
+    settings: Mapping[str, str]
     strict_input: bool
     ddl_on_cluster: bool
 
@@ -23,4 +23,4 @@ class Profile:
 CLICKHOUSE = Profile(
     {"async_insert": "1", "max_partitions_per_insert_block": "100"}, strict_input=False, ddl_on_cluster=False
 )
-CLI = Profile({"async_insert": "0"}, strict_input=True, ddl_on_cluster=True)
+CLI = Profile({"async_insert": "0", "joined_subquery_requires_alias": "0"}, strict_input=True, ddl_on_cluster=True)

@@ -89,6 +89,15 @@ def engine_settings(settings: Mapping[str, str]) -> dict[str, str]:
     }
 
 
+def select_settings(settings: Mapping[str, str]) -> dict[str, str]:
+    """As `engine_settings`, without those that no SELECT reads. Usually none is left, which saves a round trip."""
+    return {
+        name: value
+        for name, value in engine_settings(settings).items()
+        if name not in INSERT_SETTINGS and "http" not in name
+    }
+
+
 def amount(value: str) -> float:
     """Return a number that may have a size suffix such as `G` or `Mi`; 0 if it is neither."""
     number = value.rstrip("kKMGTi")

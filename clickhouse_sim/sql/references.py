@@ -95,9 +95,9 @@ def table_references(tree: Node, database: str) -> list[TableName]:
 
 
 def qualify(tree: Node, database: str) -> None:
-    """Add the database to the tables in FROM and JOIN clauses, in place."""
+    """Add the database to table names, in place. As in AddDefaultDatabaseVisitor.h, a name after IN is a table."""
     for each in list(references(tree, database)):
-        if each.node["type"] == "TableIdentifier":
+        if each.node["type"] != "Function":
             each.replace(identifier(each.name.database, each.name.table))
 
 

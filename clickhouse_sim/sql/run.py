@@ -10,10 +10,10 @@ from typing import BinaryIO
 import pyarrow as pa
 
 from clickhouse_sim.sql.cancellation import Cancellation
-from clickhouse_sim.sql.insert import InsertSelect, InsertStatement
+from clickhouse_sim.sql.insert import INPUT, InsertSelect, InsertStatement
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, described_schema
+from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, GivenSource, described_schema
 from clickhouse_sim.sql.query_settings import engine_settings
 from clickhouse_sim.sql.select import Answer, Query
 from clickhouse_sim.sql.selected import selected_blocks
@@ -72,8 +72,13 @@ def inserted_blocks(
         yield from statement.blocks(schema, data)
         return
     context = statement.query.context
-    with result_of(statement.query, servers, cancellation).staged() as (connection, sql):
-        settings, strict = engine_settings(context.settings), context.profile.strict_input
+    result = result_of(statement.query, servers, cancellation)
+    if statement.input is not None:
+        given, structure = statement.input
+        rows = pa.concat_tables([structure.arrow_schema.empty_table(), *given.blocks(structure, data)])
+        result = replace(result, source=GivenSource({INPUT: (rows, structure)}, result.source))
+    with result.staged() as (connection, sql):
+        settings, strict = engine_settings(context.effective_settings), context.profile.strict_input
         yield from selected_blocks(connection, sql, schema, statement.listed(schema), settings, strict=strict)
 
 

@@ -11,8 +11,10 @@ from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.ddl.create import DerivedCreate, parse_create
 from clickhouse_sim.sql.ddl.drop import parse_drop
 from clickhouse_sim.sql.insert import InsertStatement, parse_insert
+from clickhouse_sim.sql.named_partition import with_partition_in_tuple
 from clickhouse_sim.sql.optimize import Optimization, parse_optimize
 from clickhouse_sim.sql.parameters import substitute
+from clickhouse_sim.sql.profiles import CLI
 from clickhouse_sim.sql.references import identifier
 from clickhouse_sim.sql.script import StatementText, split_script
 from clickhouse_sim.sql.select import query_of
@@ -88,6 +90,10 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
     sql = substitute(text.sql, context.parameters)
     try:
         tree = parse(sql)
+    except SqlSyntaxError:
+        if context.profile is not CLI:
+            raise
+        tree = parse(with_partition_in_tuple(sql))
     except BadArguments:
         tree = object_query_tree(sql)
     check_access(tree)

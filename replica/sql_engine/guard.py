@@ -15,7 +15,8 @@ CLUSTER_FUNCTIONS = ("cluster", "clusterallreplicas")
 _TABLE_FUNCTIONS = frozenset(
     (
         *("numbers", "numbers_mt", "zeros", "zeros_mt", "generate_series", "generateseries", "generaterandom"),
-        *("primes", "values", "sqlstandardvalues", "format", "null", "view", "viewexplain", *CLUSTER_FUNCTIONS),
+        *("primes", "values", "sqlstandardvalues", "format", "null", "view", "viewexplain", "input"),
+        *CLUSTER_FUNCTIONS,
     )
 )
 _FUNCTIONS = re.compile(r"(?i:file|catboostEvaluate|showCertificate|getClientHTTPHeader)|ai[A-Z]\w*")

@@ -106,6 +106,8 @@ def _evaluate(function: str, text: str) -> str:
         with connect() as connection:
             return connection.query(sql, "RawBLOB", {"text": escape(text)}).text
     except ClickHouseError as error:
+        if error.name in ("TOO_DEEP_RECURSION", "TOO_DEEP_AST", "TOO_SLOW_PARSING"):
+            raise type(error)(_TOO_DEEP) from None
         raise type(error)(error.message.partition(f": In scope SELECT {function}(")[0]) from None
 
 

@@ -50,7 +50,7 @@ def run_shell(folder: Path, replica: str | None, renderer: Renderer) -> None:
         history=_history(folder / "sql_history"),
         multiline=True,
         key_bindings=_key_bindings(),
-        completer=WordCompleter(lambda: _words(client), ignore_case=True, pattern=re.compile(r"\w+")),
+        completer=WordCompleter(lambda: completion_words(client), ignore_case=True, pattern=re.compile(r"\w+")),
         complete_while_typing=False,
         complete_in_thread=True,
     )
@@ -111,7 +111,7 @@ def _history(path: Path) -> History:
     return FileHistory(path)
 
 
-def _words(client: SqlClient) -> list[str]:
+def completion_words(client: SqlClient) -> list[str]:
     try:
         with EndpointClient(client.cluster.chosen_replica(client.replica)[1], _COMPLETION_SECONDS) as replica:
             names, language = (answer(parse_select(sql), replica).rows for sql in (_NAMES, _LANGUAGE))

@@ -30,7 +30,7 @@ from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.sql.dispatch import Dispatcher, Logged
-from clickhouse_sim.sql.insert import InsertFormat
+from clickhouse_sim.sql.insert import InsertStatement
 from clickhouse_sim.sql.profiles import CLI
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.results import Executed, ExecutedOnCluster, PendingInsert
@@ -88,7 +88,7 @@ class SqlClient:
 
     def _run(self, parsed: Parsed, servers: FlightServers) -> None:
         local = servers.local()
-        needs_data = any(isinstance(step, InsertFormat) and step.data is None for step in parsed.steps)
+        needs_data = any(isinstance(step, InsertStatement) for step in parsed.steps)
         data = self._data() if needs_data else io.BytesIO()
         dispatcher = Dispatcher(servers, self.session, data, pinned=self.replica is not None)
         syncs = any(isinstance(step, SyncReplica) for step in parsed.steps)

@@ -75,16 +75,25 @@ class ClusterSource:
 
 @dataclass(frozen=True, slots=True)
 class GivenSource:
+    """The given tables, and those of `others` if there is one."""
+
     tables: Mapping[TableName, tuple[pa.Table, TableSchema]]
+    others: Source | None = None
 
     @property
     def servers(self) -> Servers:
-        raise NotImplementedInModel("Functions and tables that describe the server are not supported in this SELECT")
+        if self.others is None:
+            raise NotImplementedInModel("Functions and tables that describe the server are not supported here")
+        return self.others.servers
 
     def describe(self, name: TableName) -> Storage:
-        if name not in self.tables:
+        if name in self.tables:
+            return Storage(self.tables[name][1], {})
+        if self.others is None:
             raise UnknownTable(f"Table {name} does not exist")
-        return Storage(self.tables[name][1], {})
+        return self.others.describe(name)
 
     def scan(self, name: TableName, columns: TableSchema, paths: Sequence[str], member: Member | None) -> pa.Table:
-        return self.tables[name][0].select(columns.names)
+        if name in self.tables or self.others is None:
+            return self.tables[name][0].select(columns.names)
+        return self.others.scan(name, columns, paths, member)

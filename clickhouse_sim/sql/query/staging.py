@@ -22,7 +22,7 @@ from clickhouse_sim.sql.query.temporary_table import (
     merge_tree_engine,
 )
 from clickhouse_sim.sql.query.usage import mentioned_names, takes_all_columns
-from clickhouse_sim.sql.query_settings import engine_settings
+from clickhouse_sim.sql.query_settings import select_settings
 from clickhouse_sim.sql.references import Reference, TableName, identifier, references
 from clickhouse_sim.sql.servers import Member
 from clickhouse_sim.sql.session import parse_change
@@ -46,7 +46,8 @@ def stage(connection: Connection, sql: str, context: Context, source: Source) ->
         database = backquote(context.database)
         connection.query(f"CREATE DATABASE IF NOT EXISTS {database} ENGINE = Memory; USE {database}")
     tree = _Staging(connection, context, source).rewritten(parse(sql))
-    connection.set(engine_settings(context.settings))  # last, because settings such as `limit` would affect loading
+    # Last, because settings such as `limit` would affect loading.
+    connection.set(select_settings(context.effective_settings))
     return to_sql(tree)
 
 
@@ -188,7 +189,7 @@ def _needs_merge_tree(reference: Reference) -> bool:
 
 def _restrict_settings(select: Node) -> None:
     """Apply the rules for session settings to the SETTINGS clause of a subquery or view."""
-    if settings := engine_settings(parse_change(select.pop("settings", {})).settings):
+    if settings := select_settings(parse_change(select.pop("settings", {})).settings):
         changes = [{"name": name, "value": string_node(value)["value"]} for name, value in settings.items()]
         select["settings"] = {"type": "SetQuery", "changes": changes}
 

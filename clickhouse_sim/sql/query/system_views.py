@@ -78,8 +78,10 @@ def clusters_select(servers: Servers) -> str:
 
 def settings_select(context: Context) -> str:
     """Return the session's settings, without those that we set for our own use of the engine."""
-    values = {**context.insert_settings, **context.settings}
-    names, texts, given = (f"[{', '.join(map(string_literal, each))}]" for each in (values, values.values(), context.settings))
+    values = context.effective_settings
+    names, texts, given = (
+        f"[{', '.join(map(string_literal, each))}]" for each in (values, values.values(), context.settings)
+    )
     name = "if(alias_for = '', name, alias_for)"
     value = f"transform({name}, {names}, {texts}, default)"
     changed = f"has({given}, {name}) OR {value} != default"

@@ -106,7 +106,7 @@ def test_dedupe_limits_each_line_and_not_the_stream(monkeypatch):
     assert "Line 4 is longer" in result.stderr
 
 
-@pytest.mark.parametrize("depth", [80, 300])
+@pytest.mark.parametrize("depth", [1100, 5000])
 @pytest.mark.parametrize("kind", EXPRESSIONS)
 @pytest.mark.parametrize("place", ["SELECT {}", TABLE.format("Int64 DEFAULT {}", "a"), TABLE.format("Int8", "{}")])
 def test_deep_expressions_are_rejected(place, kind, depth):

@@ -22,7 +22,7 @@ _HEAVY = {
     "asyncio",
     "clickhouse_sim.cluster.cluster",
     "coordinator.api",
-    "duckdb",
+    "chdb",
     "kazoo",
     "numba",
     "numpy",

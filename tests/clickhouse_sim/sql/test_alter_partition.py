@@ -67,16 +67,14 @@ def test_statements(text: str, command: PartitionCommand) -> None:
         ("ALTER TABLE t DROP PARTITION ID ''", BadArguments),
         ("ALTER TABLE t DROP PART ''", BadArguments),
         ("ALTER TABLE t DROP PART all_1_1_0", SqlSyntaxError),
-        ("ALTER TABLE t DROP PARTITION 1, DROP PARTITION 2", SqlSyntaxError),
         ("ALTER TABLE t DROP PARTITION 1 SETTINGS alter_sync = 3", BadArguments),
-        ("ALTER TABLE t DROP PARTITION 1 SETTINGS max_threads = 3", UnknownSetting),
+        ("ALTER TABLE t DROP PARTITION 1 SETTINGS alter_sinc = 3", UnknownSetting),
         ("ALTER TABLE t REPLACE PARTITION 1", SqlSyntaxError),
         ("ALTER TABLE t REPLACE PARTITION ALL FROM s", NotImplementedInModel),
         ("ALTER TABLE t MOVE PARTITION 1 TO DISK 'd'", NotImplementedInModel),
         ("ALTER TABLE t FREEZE PARTITION 1", NotImplementedInModel),
         ("ALTER TABLE t DROP PARTITION 1 FROM s", SqlSyntaxError),
         ("TRUNCATE DATABASE d", NotImplementedInModel),
-        ("TRUNCATE TABLE t ON CLUSTER c", NotImplementedInModel),
     ],
 )
 def test_what_is_refused(text: str, error: type[Exception]) -> None:

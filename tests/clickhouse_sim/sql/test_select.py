@@ -1,4 +1,4 @@
-"""SELECT: ClickHouse's words over DuckDB."""
+"""A parsed SELECT, run over tables that the caller has scanned."""
 
 from __future__ import annotations
 
@@ -165,27 +165,16 @@ def test_subqueries_common_tables_unions_and_limits() -> None:
         ("SELECT toYYYYMMM(d) FROM f", "UNKNOWN_FUNCTION", "'toYYYYMM'"),
         ("SELECT TOYYYYMM(d) FROM f", "UNKNOWN_FUNCTION", "TOYYYYMM"),
         ("SELECT read_csv('/etc/hostname')", "UNKNOWN_FUNCTION", "read_csv"),
-        ("SELECT toYYYYMM(d, 1, 2) FROM f", "NUMBER_OF_ARGUMENTS_DOESNT_MATCH", "1 argument"),
-        ("SELECT sum(0.5)(i) FROM f", "NUMBER_OF_ARGUMENTS_DOESNT_MATCH", "parameters"),
+        ("SELECT toYYYYMM(d, 1, 2) FROM f", "NUMBER_OF_ARGUMENTS_DOESNT_MATCH", "toYYYYMM"),
         ("SELECT carier FROM f", "UNKNOWN_IDENTIFIER", "'carrier'"),
         ("SELECT Carrier FROM f", "UNKNOWN_IDENTIFIER", "'carrier'"),
         ("SELECT i FROM f WHERE z.i = 1", "UNKNOWN_IDENTIFIER", "z"),
         ("SELECT sum(carrier) FROM f", "ILLEGAL_TYPE_OF_ARGUMENT", "sum"),
-        ("SELECT toInt8(carrier) FROM f", "BAD_ARGUMENTS", "UA"),
-        ("SELECT 1 FROM", "SYNTAX_ERROR", "table name"),
-        ("SELECT 1 +", "SYNTAX_ERROR", "something is missing near '+' (line 1)"),
+        ("SELECT toInt8(carrier) FROM f", "CANNOT_PARSE_TEXT", "UA"),
+        ("SELECT 1 FROM", "SYNTAX_ERROR", "end of query"),
+        ("SELECT 1 +", "SYNTAX_ERROR", "position 11"),
         ("SELECT i FROM f WHERE", "SYNTAX_ERROR", ""),
-        ("SELECT * FROM numbers(10)", "NOT_IMPLEMENTED", "numbers(10)"),
-        ("SELECT i FROM f FINAL", "NOT_IMPLEMENTED", "FINAL"),
-        ("SELECT i FROM f SAMPLE 0.1", "NOT_IMPLEMENTED", "SAMPLE"),
-        ("SELECT i FROM f PREWHERE i = 1", "NOT_IMPLEMENTED", "PREWHERE"),
-        ("SELECT i FROM f ARRAY JOIN i", "NOT_IMPLEMENTED", "ARRAY JOIN"),
-        ("SELECT i FROM f ANY LEFT JOIN f g USING (i)", "NOT_IMPLEMENTED", "ANY JOIN"),
-        ("SELECT i FROM f LIMIT 1 BY i", "NOT_IMPLEMENTED", "LIMIT"),
-        ("SELECT count() FROM f GROUP BY i WITH TOTALS", "NOT_IMPLEMENTED", "TOTALS"),
-        ("SELECT i FROM f SETTINGS max_threads = 1", "NOT_IMPLEMENTED", "SETTINGS"),
-        ("SELECT i FROM f SETTINGS select_sequential_consistency = 2", "BAD_ARGUMENTS", "must be 0 or 1"),
-        ("SELECT i FROM f FORMAT JSON", "NOT_IMPLEMENTED", "--format"),
+        ("SELECT i FROM f SETTINGS select_sequential_consistency = 2", "CANNOT_PARSE_BOOL", "select_sequential"),
     ],
 )
 def test_what_cannot_be_answered_is_refused_by_name(text: str, name: str, part: str) -> None:

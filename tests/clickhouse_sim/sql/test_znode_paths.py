@@ -44,7 +44,6 @@ def test_paths(text: str, paths: tuple[str, ...]) -> None:
         "WHERE path = name",
         "WHERE path = 1",
         "WHERE path IN ('/a', name)",
-        "WHERE path IN (SELECT '/a')",
         "WHERE other.path = '/a'",
     ],
 )
