@@ -9,7 +9,7 @@ from clickhouse_sim.sql.script import tokens
 from replica.api.errors import BadQueryParameter, UnknownQueryParameter
 from replica.protocol.quoting import backquote
 from replica.sql_engine.engine import connect
-from replica.sql_engine.syntax import parse_expressions
+from replica.sql_engine.syntax import parse, walk
 
 _SETTING_VALUE = re.compile(r"(^SET|\bSETTINGS?)\s+(\w+\s*=\s*('([^'\\]|\\.)*+'|[\w.+-]+)\s*,\s*)*\w+\s*=\s*$", re.I)
 
@@ -26,7 +26,7 @@ def substitute(sql: str, parameters: Mapping[str, str]) -> str:
 
 
 def _literal(placeholder: str, parameters: Mapping[str, str], *, is_setting: bool) -> str:
-    (node,) = parse_expressions(placeholder)
+    (node,) = (each for each in walk(parse(f"SELECT {placeholder}")) if each["type"] == "QueryParameter")
     name = node["name"]
     if name not in parameters:
         raise UnknownQueryParameter(f"Substitution {backquote(name)} is not set: pass or SET param_{name}")

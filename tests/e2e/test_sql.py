@@ -25,8 +25,8 @@ SETUP = """
 CREATE DATABASE shop; CREATE DATABASE archive; USE shop;
 CREATE TABLE orders (
     id UInt32, state Enum8('new' = 2, 'paid' = 1), at DateTime('Asia/Tokyo'), tags Array(String), file String,
-    item Nested(sku String, n UInt8), point Tuple(x Int8, y Int8), price Nullable(Decimal(9, 2)), `$a` Map(String, Int8),
-    twice UInt64 MATERIALIZED id * 2, thrice ALIAS twice + id
+    item Nested(sku String, n UInt8), point Tuple(x Int8, y Int8), price Nullable(Decimal(9, 2)),
+    `$a` Map(String, Int8), twice UInt64 MATERIALIZED id * 2, thrice ALIAS twice + id
 ) ENGINE = MergeTree PARTITION BY toYear(at) ORDER BY intHash32(id) SAMPLE BY intHash32(id);
 INSERT INTO orders VALUES
     (1, 'new', '2026-01-01 03:00:00', [], 'a\\xff', ['s'], [2], (1, 2), 1.50, {'k': 1}),
@@ -95,7 +95,7 @@ def folder(tmp_path_factory):
     chsim = Chsim(folder)
     try:
         chsim.records("up", "--replicas", "3")
-        chsim.records("stop", "r3")
+        chsim.records("kill", "r3")
         chsim.sql(SETUP)
         yield folder
     finally:

@@ -23,7 +23,14 @@ if TYPE_CHECKING:
     from replica.api.commands import InsertOptions
 
 
-@click.command()
+class _SqlCommand(click.Command):
+    def parse_args(self, context: click.Context, arguments: list[str]) -> list[str]:
+        """Keep a script that begins with a comment from being read as an option."""
+        spaced = [f" {each}" if each.startswith("--") and "\n" in each else each for each in arguments]
+        return super().parse_args(context, spaced)
+
+
+@click.command(cls=_SqlCommand)
 @click.argument("text", required=False)
 @click.option("-f", "--file", type=click.File(encoding="utf-8"), help="Read the statements from a file; - is stdin.")
 @replica_option(

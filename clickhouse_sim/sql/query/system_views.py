@@ -37,7 +37,7 @@ _INFORMATION_SCHEMA = {
             "table_catalog": "database",
             "table_schema": "database",
             "table_name": "name",
-            "table_type": "if(engine LIKE '%View', 'VIEW', 'BASE TABLE')",
+            "table_type": "multiIf(engine LIKE '%View', 'VIEW', engine LIKE '%Tree', 'BASE TABLE', 'FOREIGN TABLE')",
             "table_comment": "comment",
         },
     ),
