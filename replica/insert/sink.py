@@ -172,7 +172,7 @@ async def push_to_views(
     does not hinder those beside it.
     """
     views: list[ViewOutcome] = []
-    produced: Produced = {(): stored}
+    produced = Produced(stored)
     ends: set[tuple[str, ...]] = {()} if _may_be_missing(outcome.parts) else set()
     computations = outcome.data_hash_computations
     for dependent in dependents:

@@ -2,27 +2,42 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from functools import partial
 
 import pyarrow as pa
 
 from replica.dedup.info import DeduplicationInfo
-from replica.insert.dependents import Dependent, Passage
+from replica.insert.dependents import Dependent
 from replica.insert.piece import Piece, Recipe, pieces_of
 from replica.metadata.table_structure import TableStructure
 from replica.runtime.environment import PartCodec
 
-Produced = dict[tuple[str, ...], pa.Table]
-"""The rows of one block after each chain of views; `()` has those of the table itself.
 
-Each view runs once, so a later view sees the same now() or rand() that its source table stored.
-"""
+class Produced:
+    """The rows of one block after each chain of views; the empty chain has those of the table itself.
+
+    A view runs once for the same input, so a later view sees the now() or rand() that its source table stored.
+    """
+
+    def __init__(self, stored: pa.Table) -> None:
+        self.rows: dict[tuple[str, ...], pa.Table] = {(): stored}
+        self._runs: dict[tuple[str, ...], list[tuple[pa.Table, pa.Table]]] = {}
+
+    def through(self, dependent: Dependent, first: int, rows: pa.Table) -> pa.Table:
+        """Pass rows, which may be a block without its duplicates, through a chain's views from `first` on."""
+        for length, passage in enumerate(dependent.passages[first:], start=first + 1):
+            runs = self._runs.setdefault(dependent.views[:length], [])
+            result = next((output for given, output in runs if given is rows or given.equals(rows)), None)
+            if result is None:
+                result = passage.rows(rows)
+                runs.append((rows, result))
+            rows = result
+        return rows
 
 
 def view_rows(dependent: Dependent, produced: Produced) -> pa.Table:
-    """Run the last view of a chain over the rows of the one before, and add the result to `produced`."""
-    produced[dependent.views] = rows = dependent.passages[-1].rows(produced[dependent.views[:-1]])
+    """Return the rows that the whole block gives to a view's target, and add them to `produced`."""
+    produced.rows[dependent.views] = rows = produced.through(dependent, 0, produced.rows[()])
     return rows
 
 
@@ -41,17 +56,8 @@ def view_pieces(
     views, anchor = dependent.views, 0
     for length, passage in enumerate(dependent.passages, start=1):
         if passage.through_alias:
-            info, anchor = info.reanchored(produced[views[:length]]), length
-    source = produced[views[:anchor]]
-    derive = partial(_derive, dependent.passages[anchor:], source, produced[views])
+            info, anchor = info.reanchored(produced.rows[views[:length]]), length
+    source = produced.rows[views[:anchor]]
+    derive = partial(produced.through, dependent, anchor)
     recipe = Recipe(structure, codec, derive, row_by_row=False)
     return pieces_of(recipe, info, deduplicated=deduplicated, max_partitions=max_partitions, rows=source)
-
-
-def _derive(passages: Sequence[Passage], source: pa.Table, result: pa.Table, rows: pa.Table) -> pa.Table:
-    """Run the views again only for a block from which duplicates were removed."""
-    if rows is source:
-        return result
-    for passage in passages:
-        rows = passage.rows(rows)
-    return rows

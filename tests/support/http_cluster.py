@@ -9,6 +9,9 @@ import urllib3
 
 from tests.support.chsim import Chsim
 
+# Small blocks, because the engine computes several ahead and drops them on an error.
+FAILS_LATE = "SELECT number, throwIf(number = 900000) FROM numbers(1000000) SETTINGS max_block_size = 5000"
+
 _NUMBERS = itertools.count()
 
 

@@ -82,8 +82,9 @@ def test_clickhouse_reads_our_blocks_and_we_read_its(tmp_path, real_zookeeper):
     server = ClickHouseServer("r1", tmp_path / "r1", real_zookeeper)
     try:
         server.start()
-        query = b"".join(compress_blocks([b"SELECT * FROM numbers(100)"]))
-        response = HttpReplica(f"http://127.0.0.1:{server.http_port}").request(query, compress=1, decompress=1)
+        replica = HttpReplica(f"http://127.0.0.1:{server.http_port}")
+        assert replica.sql(b"".join(compress_blocks([b"SELECT", b" 7"])), decompress=1) == "7"
+        response = replica.request("SELECT * FROM numbers(500000)", compress=1)
     finally:
         server.kill()
-    assert list(decompress_blocks(io.BytesIO(response.data))) == [DATA]
+    assert next(decompress_blocks(io.BytesIO(response.data))).startswith(DATA)

@@ -16,6 +16,7 @@ import pytest
 from clickhouse_connect.driver.exceptions import DatabaseError, StreamFailureError
 
 from replica.sql_engine.engine import connect
+from tests.support.http_cluster import FAILS_LATE
 
 pytestmark = pytest.mark.slow
 
@@ -77,8 +78,8 @@ def test_parameters_sessions_and_errors(r1):
     assert client.command("SELECT getSetting('max_block_size')") == 12345
     with pytest.raises(DatabaseError, match="UNKNOWN_TABLE"):
         client.query("SELECT * FROM missing")
-    with pytest.raises(StreamFailureError, match="Code: 395"):
-        client.query("SELECT number, throwIf(number = 600000) FROM numbers(700000)").result_rows  # noqa: B018
+    with pytest.raises(StreamFailureError, match="Code: 395"), client.query_column_block_stream(FAILS_LATE) as blocks:
+        list(blocks)
 
 
 @pytest.mark.skipif(

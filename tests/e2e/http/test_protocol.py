@@ -10,12 +10,11 @@ from urllib.parse import urlencode
 import pytest
 
 from clickhouse_sim.endpoints.compressed_blocks import compress_blocks, decompress_blocks
-from tests.support.http_cluster import wait_until
+from tests.support.http_cluster import FAILS_LATE, wait_until
 
 pytestmark = pytest.mark.slow
 
 OK = (200, 0)
-FAILS_LATE = "SELECT number, throwIf(number = 900000) FROM numbers(1000000)"
 SLOW = "SELECT sum(sleepEachRow(0.05)) FROM numbers(2400) SETTINGS max_block_size = 1"
 
 
