@@ -19,5 +19,7 @@ def main() -> None:
             sys.stdout.write(page.read())
         return
     from clickhouse_sim.cli.main import main as commands
+    from clickhouse_sim.terminal.without_pandas import hide_pandas
 
+    hide_pandas()
     commands(prog_name="chsim")

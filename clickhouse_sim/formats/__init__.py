@@ -1,1 +1,1 @@
-"""Read CSV, JSON lines, Parquet and Arrow into typed blocks of a given number of rows."""
+"""Read files and the data of INSERT statements into typed blocks. The SQL engine parses the values."""

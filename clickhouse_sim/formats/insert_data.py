@@ -2,28 +2,35 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import partial
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cache
 from typing import BinaryIO
 
 import pyarrow as pa
 
-from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE, cut
-from clickhouse_sim.formats.squashing import squashed
+from clickhouse_sim.formats.batch import Batch, Document, Warn
+from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
+from clickhouse_sim.formats.column_names import Target
+from clickhouse_sim.formats.files import Reading, file_batches
+from clickhouse_sim.formats.settings import numeric_setting
+from clickhouse_sim.formats.squashing import clickhouse_blocks
 from clickhouse_sim.formats.staging import Staging
-from clickhouse_sim.formats.values import checked_values
-from replica.api.errors import IllegalColumn, NoSuchColumnInTable
+from clickhouse_sim.formats.strict import strict_blocks
+from clickhouse_sim.formats.values import ValueRows, checked_values, split_values
+from replica.api.errors import IllegalColumn, NoSuchColumnInTable, SqlSyntaxError
 from replica.schema import TableSchema, conform
 from replica.sql_engine.engine import connect
 
 _READ_BYTES = 1 << 20
-_DEFAULTS = {
-    "async_insert": 1,
-    "async_insert_max_data_size": 10_485_760,
-    "insert_allow_materialized_columns": 0,
-    "min_insert_block_size_bytes": 268_402_944,
-    "min_insert_block_size_rows": MAX_INSERT_BLOCK_SIZE,
-    "use_strict_insert_block_limits": 0,
+# The formats that `chsim insert` reads too, and whether they have a header.
+_FILE_FORMATS = {
+    "csv": ("csv", None),
+    "csvwithnames": ("csv", True),
+    **dict.fromkeys(("tsv", "tabseparated"), ("tsv", None)),
+    **dict.fromkeys(("tsvwithnames", "tabseparatedwithnames"), ("tsv", True)),
+    **dict.fromkeys(("jsoneachrow", "jsonlines", "jsonl", "ndjson"), ("jsonl", None)),
+    **dict.fromkeys(("arrow", "arrowstream"), ("arrow", None)),
+    "parquet": ("parquet", None),
 }
 
 
@@ -36,7 +43,7 @@ def read_insert_data(
     parameters: Mapping[str, str],
     *,
     strict: bool,
-    warn: Callable[[str], None] = lambda _: None,
+    warn: Warn = lambda _: None,
 ) -> Iterator[pa.Table]:
     """Yield conformed blocks of the listed columns, or of the ordinary ones if none are listed.
 
@@ -47,14 +54,9 @@ def read_insert_data(
     listed = listed_columns(schema, columns, settings)
     session = {**settings, **{f"param_{name}": value for name, value in parameters.items()}}
     if strict:
-        return cut(
-            (
-                b
-                for t in _like_clickhouse(source, format, schema, listed, session)
-                for b in t.replace_schema_metadata().to_batches()
-            ),
-            MAX_INSERT_BLOCK_SIZE,
-        )
+        target = Target(listed, cache(warn), lambda _: None)
+        batches = _batches(source, format, target, settings)
+        return strict_blocks(batches, target, schema, MAX_INSERT_BLOCK_SIZE, session)
     return _like_clickhouse(source, format, schema, listed, session)
 
 
@@ -64,7 +66,9 @@ def listed_columns(schema: TableSchema, names: Sequence[str], settings: Mapping[
     for column in columns:
         if column.default_kind == "ALIAS":
             raise NoSuchColumnInTable(f"No such column {column.name} in table: it is an ALIAS, which is not stored")
-        if column.default_kind == "MATERIALIZED" and not _number(settings, "insert_allow_materialized_columns"):
+        if column.default_kind == "MATERIALIZED" and not numeric_setting(
+            settings, "insert_allow_materialized_columns"
+        ):
             raise IllegalColumn(f"Cannot insert column {column.name}, because it is MATERIALIZED column")
     return TableSchema(columns)
 
@@ -80,28 +84,26 @@ def _like_clickhouse(
             size += len(piece)
             yield piece
 
-    number = partial(_number, settings)
     data = [checked_values(b"".join(pieces()))] if format.lower() == "values" else pieces()
-    numbered_after_joining = bool(number("use_strict_insert_block_limits"))
     with connect() as connection:
         connection.set(settings)
-        rows = conform(Staging(connection, numbered_after_joining).parse(data, format, listed, schema), listed)
-    chunks = [chunk for chunk in rows.to_batches() if chunk.num_rows]
-    is_queued = number("async_insert") and size < number("async_insert_max_data_size")
-    if len(chunks) == 1 or (chunks and is_queued):
+        rows = conform(Staging(connection).parse(data, format, listed, schema), listed)
+    if not numeric_setting(settings, "async_insert") or size >= numeric_setting(
+        settings, "async_insert_max_data_size"
+    ):
+        yield from clickhouse_blocks(rows, listed, settings)
+    elif rows.num_rows:  # a queued insert is one block, number 0
         yield rows
-    elif numbered_after_joining:
-        yield from (pa.Table.from_batches([chunk]) for chunk in chunks)
+
+
+def _batches(source: BinaryIO, format: str, target: Target, settings: Mapping[str, str]) -> Iterator[Batch]:
+    changes_format = any(name.startswith(("format_", "input_format_")) for name in settings)
+    if format.lower() == "values":
+        if not (rows := list(split_values(source.read()))):
+            raise SqlSyntaxError("VALUES needs a row of values, such as (1, 'a')")
+        yield ValueRows("Values", rows, target.schema.names)
+    elif format.lower() in _FILE_FORMATS and not changes_format:
+        name, header = _FILE_FORMATS[format.lower()]
+        yield from file_batches(source, name, target, Reading(MAX_INSERT_BLOCK_SIZE, name, header))
     else:
-        yield from squashed(
-            chunks, listed, number("min_insert_block_size_rows"), number("min_insert_block_size_bytes")
-        )
-
-
-def _number(settings: Mapping[str, str], name: str) -> int:
-    text = settings.get(name, str(_DEFAULTS[name]))
-    if text.isdecimal():
-        return int(text)
-    with connect() as connection:  # for spellings such as `true` and `10M`
-        connection.set({name: text})
-        return int(connection.query(f"SELECT toUInt64(getSetting('{name}'))").text)
+        yield Document(format, source.read())

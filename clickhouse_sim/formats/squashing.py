@@ -2,18 +2,46 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from clickhouse_sim.formats.settings import numeric_setting
 from replica.dedup.chunk_number import with_chunk_number
 from replica.dedup.column_stream import column_stream
 from replica.schema import DataType, TableSchema
 from replica.schema.types.wrappers import LowCardinality
 
 
-def squashed(
+def clickhouse_blocks(rows: pa.Table, schema: TableSchema, settings: Mapping[str, str]) -> Iterator[pa.Table]:
+    """Return the blocks of a synchronous INSERT whose source produced the chunks of `rows`."""
+    chunks = [chunk for chunk in rows.to_batches() if chunk.num_rows]
+    min_rows, min_bytes = (numeric_setting(settings, f"min_insert_block_size_{unit}") for unit in ("rows", "bytes"))
+    if numeric_setting(settings, "use_strict_insert_block_limits"):
+        return _within_limits(chunks, schema, min_rows, min_bytes, numeric_setting(settings, "max_insert_block_size"))
+    return iter([rows]) if len(chunks) == 1 else _squashed(chunks, schema, min_rows, min_bytes)
+
+
+def _within_limits(
+    chunks: Iterable[pa.RecordBatch], schema: TableSchema, min_rows: int, min_bytes: int, max_rows: int
+) -> Iterator[pa.Table]:
+    """Yield a block when it reaches both minimums or the maximum. These blocks are numbered by position."""
+    waiting: list[pa.RecordBatch] = []
+    rows = size = 0
+    for chunk in chunks:
+        while chunk.num_rows:
+            taken, chunk = chunk[: max_rows - rows], chunk[max_rows - rows :]
+            waiting.append(taken)
+            rows, size = rows + taken.num_rows, size + _size(taken, schema)
+            if rows == max_rows or (rows >= min_rows and size >= min_bytes):
+                yield pa.Table.from_batches(waiting)
+                waiting, rows, size = [], 0, 0
+    if waiting:
+        yield pa.Table.from_batches(waiting)
+
+
+def _squashed(
     chunks: Iterable[pa.RecordBatch], schema: TableSchema, min_rows: int, min_bytes: int
 ) -> Iterator[pa.Table]:
     """Yield a block as soon as it reaches a nonzero minimum. It carries the number of its last chunk."""
@@ -24,7 +52,7 @@ def squashed(
     waiting: list[pa.RecordBatch] = []
     rows = size = number = 0
     for number, chunk in enumerate(chunks):
-        own_size = sum(_bytes_in_memory(chunk[each.name], each.type) for each in schema.columns)
+        own_size = _size(chunk, schema)
         if waiting and (is_enough(rows, size) or is_enough(chunk.num_rows, own_size)):
             yield _block(waiting, number - 1)
             waiting, rows, size = [], 0, 0
@@ -36,6 +64,10 @@ def squashed(
 
 def _block(chunks: list[pa.RecordBatch], number: int) -> pa.Table:
     return with_chunk_number(pa.Table.from_batches(chunks), b"%d" % number)
+
+
+def _size(chunk: pa.RecordBatch, schema: TableSchema) -> int:
+    return sum(_bytes_in_memory(chunk[each.name], each.type) for each in schema.columns)
 
 
 def _bytes_in_memory(values: pa.Array, data_type: DataType) -> int:

@@ -2,18 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from itertools import accumulate, pairwise
 
 import pyarrow as pa
 
-from replica.protocol.quoting import backquote
+from replica.protocol.quoting import backquote, string_literal
 from replica.schema import Column, TableSchema
 from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import create_table, select_unchecked
 
-# The table keeps the parser's chunks, in order.
-_UNJOINED = "min_insert_block_size_rows = 0, min_insert_block_size_bytes = 0"
+TABLE = "_inserted"
+
+# A Memory table joins chunks up to max_block_size rows. With these settings it keeps those of the parser, in order.
+_UNJOINED = {
+    "max_block_size": "1",
+    "use_strict_insert_block_limits": "0",
+    "max_insert_threads": "1",
+    "input_format_parquet_preserve_order": "1",
+    "async_insert": "0",
+}
 _WHOLE_RESULT = (
     "max_threads = 1, limit = 0, offset = 0, max_result_rows = 0, max_result_bytes = 0, max_rows_to_read = 0, "
     "max_bytes_to_read = 0, additional_result_filter = '', output_format_arrow_record_batch_size = 0"
@@ -22,30 +31,73 @@ _WHOLE_RESULT = (
 
 @dataclass(slots=True)
 class Staging:
-    """Parses on one connection, under its settings. With `joins`, the engine joins small chunks itself."""
+    """Parses on one connection, under its settings. Methods raise the engine's errors."""
 
     connection: Connection
-    joins: bool = False
     _exists: bool = False
 
     def parse(
-        self, data: Iterable[bytes | memoryview], format: str, listed: TableSchema, table: TableSchema | None = None
+        self,
+        data: Iterable[bytes | memoryview],
+        format: str,
+        listed: TableSchema,
+        table: TableSchema | None = None,
+        settings: Mapping[str, str] | None = None,
     ) -> pa.Table:
-        """Return the listed columns, not yet conformed, with one Arrow chunk for each chunk of the parser.
+        """Return the rows of `load`, not yet conformed, with one Arrow chunk for each chunk of the parser."""
+        self.load(data, format, listed, table, settings)
+        return self._rows(listed)
 
-        Omitted values get their defaults, which may read other columns of `table`. Raises the engine's errors.
-        """
+    def load(
+        self,
+        data: Iterable[bytes | memoryview],
+        format: str,
+        listed: TableSchema,
+        table: TableSchema | None = None,
+        settings: Mapping[str, str] | None = None,
+    ) -> None:
+        """Replace `TABLE` with the data. `settings` apply to this call only."""
+        self._create(listed, table)
+        changed = ", ".join(
+            f"{name} = {string_literal(text)}" for name, text in {**(settings or {}), **_UNJOINED}.items()
+        )
+        self.connection.load(f"INSERT INTO {TABLE} ({_names(listed)}) SETTINGS {changed}", format, data)
+
+    def select(self, select: str, listed: TableSchema, table: TableSchema | None = None) -> pa.Table:
+        """Return the result of a SELECT, cast by position as an INSERT casts it, and not yet conformed."""
+        self._create(listed, table)
+        self.connection.query(
+            f"INSERT INTO {TABLE} ({_names(listed)}) SETTINGS max_insert_threads = 1, async_insert = 0 {select}"
+        )
+        return self._rows(listed)
+
+    def _create(self, listed: TableSchema, table: TableSchema | None) -> None:
+        """Omitted values get their defaults, which may read other columns of `table`."""
         definitions = [_definition(column, "DEFAULT") for column in listed.columns]
         if table is not None and any(column.default for column in listed.columns):
             definitions += [_definition(each, each.default_kind) for each in table.columns if each.name not in listed]
         if self._exists:
-            self.connection.query("DROP TEMPORARY TABLE IF EXISTS _inserted")
+            self.connection.query(f"DROP TEMPORARY TABLE IF EXISTS {TABLE}")
         self._exists = True
-        create_table(self.connection, "_inserted", ", ".join(definitions))
-        names = ", ".join(map(backquote, listed.names))
-        settings = "max_insert_threads = 1, async_insert = 0" + ("" if self.joins else f", {_UNJOINED}")
-        self.connection.load(f"INSERT INTO _inserted ({names}) SETTINGS {settings}", format, data)
-        return select_unchecked(self.connection, f"SELECT {names} FROM _inserted SETTINGS {_WHOLE_RESULT}", listed)
+        create_table(self.connection, TABLE, ", ".join(definitions))
+
+    def _rows(self, listed: TableSchema) -> pa.Table:
+        select = f"SELECT {_names(listed)} FROM {TABLE} SETTINGS {_WHOLE_RESULT}"
+        rows = select_unchecked(self.connection, select, listed)
+        if rows.column(0).num_chunks <= 1:
+            return rows
+        # Arrow output cuts a chunk of more than a million rows.
+        sizes = self.connection.query(
+            f"SELECT count() FROM (SELECT blockNumber() AS _chunk FROM {TABLE}) GROUP BY _chunk ORDER BY _chunk "
+            f"SETTINGS {_WHOLE_RESULT}, max_rows_to_group_by = 0, max_rows_to_sort = 0"
+        )
+        ends = list(accumulate(map(int, sizes.data.split()), initial=0))
+        assert ends[-1] == rows.num_rows
+        return pa.concat_tables(rows[start:end].combine_chunks() for start, end in pairwise(ends))
+
+
+def _names(schema: TableSchema) -> str:
+    return ", ".join(map(backquote, schema.names))
 
 
 def _definition(column: Column, kind: str) -> str:

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
 
+from clickhouse_sim.formats.batch import Batch
 from replica.api.errors import AccessDenied, SqlSyntaxError
+from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 from replica.sql_engine.guard import check_access
 from replica.sql_engine.syntax import parse_expressions
@@ -20,8 +23,39 @@ _TOKEN = re.compile(
     rb"|(?P<open>[(\[{])|(?P<close>[)\]}])|(?P<unclosed>['\"`]|/\*|\xe2\x80[\x98\x9c])|.",
     re.S,
 )
+_LONG_INTEGER = re.compile(_STRING + rb"|(?<![^\[(,])\s*(-?\d{19,})\s*(?![^\]),])", re.S)
 _IDENTIFIER_PARAMETER = re.compile(rb":\W*Identifier\W*\}")
 _EXPRESSIONS_PER_CALL = 200
+
+
+@dataclass(frozen=True)
+class ValueRows(Batch):
+    """`rows` are those of `split_values`, for the columns `names`."""
+
+    names: Sequence[str]
+
+    def data(self) -> bytes:
+        return checked_values(join_values(self.rows))
+
+    def with_long_integers_quoted(self) -> ValueRows:
+        """On its way to a String, an integer of more than 64 bits would be rounded to a float."""
+
+        def quoted(value: bytes) -> bytes:
+            if len(value) < 19 or b"{" in value or not _LITERALS.fullmatch(value):
+                return value
+            return _LONG_INTEGER.sub(lambda found: b"'%b'" % found[1] if found[1] else found[0], value)
+
+        return replace(self, rows=[list(map(quoted, row)) for row in self.rows])
+
+    def cells(self) -> Iterator[tuple[str, str, Batch]]:
+        row, names = self.rows[0], self.names
+        if len(row) != len(names):
+            raise SqlSyntaxError(
+                f" has {counted(len(row), 'value')} for {counted(len(names), 'column')} ({', '.join(names)})."
+            )
+        for name, value in zip(names, row, strict=True):
+            text = value[1:-1] if re.fullmatch(_STRING, value) else value
+            yield name, text.decode("utf-8", "replace"), ValueRows(self.format, [[value]], [name])
 
 
 def checked_values(data: bytes) -> bytes:

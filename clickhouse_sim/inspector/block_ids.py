@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 import pyarrow as pa
@@ -11,7 +11,8 @@ from replica.dedup.block_id import block_id, insert_extension
 from replica.dedup.tokens import ViewStep
 from replica.expression import complete
 from replica.metadata.table_structure import TableStructure
-from replica.schema import conform
+from replica.schema import Kind, TableSchema, conform
+from replica.schema.types.opaque import Opaque
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,3 +46,16 @@ def ids_of_block(
     text = insert_extension(listed, structure.schema, source_number, token, source_id, views)
     pieces = structure.partition_key.split(complete(listed, structure.schema))
     return [BlockId(partition, block_id(partition, text), rows.num_rows, text) for partition, rows in pieces]
+
+
+def differences_from_clickhouse(
+    block: pa.Table, schema: TableSchema, *, is_columnar: bool
+) -> Iterator[tuple[str, str]]:
+    """Yield each column that ClickHouse may hash differently, with the reason."""
+    for name in block.column_names:
+        data_type = schema.column(name).type
+        for each in data_type.walk():
+            if isinstance(each, Opaque) and not each.hashes_like_clickhouse:
+                yield name, f"it hashes its own memory layout of {each.family} values"
+        if is_columnar and data_type.kind is Kind.FIXED_STRING and block[name].null_count:
+            yield name, "it hashes leftover bytes under the NULLs of a FixedString"

@@ -2,27 +2,28 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE, cut
+from clickhouse_sim.formats.insert_data import listed_columns
+from clickhouse_sim.formats.squashing import clickhouse_blocks
+from clickhouse_sim.formats.staging import Staging
 from replica.api.errors import NumberOfColumnsDoesntMatch
 from replica.protocol.plurals import counted
-from replica.protocol.quoting import backquote
-from replica.schema import TableSchema
+from replica.schema import Column, TableSchema, conform, parse_type
 from replica.sql_engine.port import Connection
-from replica.sql_engine.rows import column_list, create_table, describe, select_rows
+from replica.sql_engine.rows import describe
 
-_TARGET = "chsim selected rows"
+_NUMBER = re.compile(r"(?:(?:Nullable|LowCardinality)\()*(U?Int(?:8|16|32|64)|Float\d+|Decimal\(\d+, \d+\))\)*")
 
 
 def selected_rows(connection: Connection, select: str, columns: TableSchema) -> pa.Table:
     """Run a SELECT and cast its columns, by position, as ClickHouse's INSERT does."""
-    create_table(connection, _TARGET, column_list(columns))
-    connection.query(f"INSERT INTO {backquote(_TARGET)} SETTINGS max_insert_threads = 1, async_insert = 0 {select}")
-    connection.set({"max_threads": "1", "limit": "0", "offset": "0"})
-    return select_rows(connection, f"SELECT * FROM {backquote(_TARGET)}", columns)
+    return conform(Staging(connection).select(select, columns), columns)
 
 
 def selected_blocks(
@@ -34,12 +35,36 @@ def selected_blocks(
     *,
     strict: bool,
 ) -> Iterator[pa.Table]:
-    """Yield the blocks of INSERT … SELECT. Raises NumberOfColumnsDoesntMatch and NoSuchColumnInTable."""
-    names, width = columns or schema.ordinary.names, len(describe(connection, select))
+    """Return the blocks of INSERT … SELECT. Raises NumberOfColumnsDoesntMatch, and as `listed_columns`.
+
+    With `strict`, blocks are cut by row count alone, and a number that does not fit its integer column is refused.
+    """
+    listed, types = listed_columns(schema, columns, settings), [text for _, text in describe(connection, select)]
+    names, width = listed.names, len(types)
     if width != len(names):
         raise NumberOfColumnsDoesntMatch(
             f"The SELECT returns {counted(width, 'column')}, but the INSERT expects {len(names)} "
             f"({', '.join(names)})."
         )
-    rows = selected_rows(connection, select, TableSchema(tuple(map(schema.column, names))))
-    return cut(rows.to_batches(), MAX_INSERT_BLOCK_SIZE)
+    staging = Staging(connection)
+    if strict:
+        _refuse_wrapping(staging, select, listed, types)
+    rows = conform(staging.select(select, listed, schema), listed)
+    return cut(rows.to_batches(), MAX_INSERT_BLOCK_SIZE) if strict else clickhouse_blocks(rows, listed, settings)
+
+
+def _refuse_wrapping(staging: Staging, select: str, listed: TableSchema, types: Sequence[str]) -> None:
+    """If any number is cast to an integer, run the SELECT without those casts and check the whole parts."""
+    uncast = {
+        column.name: parse_type(number[1]).with_nullable(True)
+        for column, text in zip(listed.columns, types, strict=True)
+        if column.type.is_integer and (number := _NUMBER.fullmatch(text)) and number[1] != column.type.base
+    }
+    if not uncast:
+        return
+    rows = staging.select(
+        select, TableSchema(tuple(Column(c.name, uncast.get(c.name, c.type)) for c in listed.columns))
+    )
+    for name, source in uncast.items():
+        whole = rows[name] if source.is_integer else pc.trunc(rows[name])
+        conform(pa.table({name: whole.fill_null(source.zero)}), listed)

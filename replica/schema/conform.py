@@ -102,7 +102,7 @@ def _misfit(values: pa.ChunkedArray, column: Column, first_row: int) -> ClickHou
             first = middle
         else:
             last = middle
-    found = f"Row {first_row + first}: {_shown(values[first])} in column {column.name!r}"
+    found = f"Row {first_row + first}: {shown_value(values[first])} in column {column.name!r}"
     if column.type.kind is Kind.ENUM:
         return UnknownElementOfEnum(f"{found} is not an element of {column.type}.")
     spelled = is_text(values.type)
@@ -131,8 +131,9 @@ def _spells_another(text: pa.Scalar, column: Column) -> bool:
     return column.type.spells_another(spelled)
 
 
-def _shown(value: pa.Scalar) -> str:
-    if pa.types.is_timestamp(value.type):
+def shown_value(value: pa.Scalar) -> str:
+    """Return a value as an error message quotes it."""
+    if pa.types.is_timestamp(value.type) or pa.types.is_date(value.type):
         return str(pc.cast(value, pa.string()).as_py())
     shown = value.as_py()
     if isinstance(shown, bytes):

@@ -5,18 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 import click
 
-from clickhouse_sim.cli.actions.insert import FileInsert, require_usable
+from clickhouse_sim.cli.actions.insert import FileInsert, require_usable, warn
 from clickhouse_sim.cli.output.messages import counted, narrate, row_count
 from clickhouse_sim.cli.output.render import Renderer
-from clickhouse_sim.formats.files import read_blocks
+from clickhouse_sim.formats.files import format_of
 from clickhouse_sim.formats.lines import bounded_lines
 from clickhouse_sim.inspector import znodes
-from clickhouse_sim.inspector.block_ids import BlockId, ids_of_block
+from clickhouse_sim.inspector.block_ids import BlockId, differences_from_clickhouse, ids_of_block
 from clickhouse_sim.sql.inserted_table import parse_inserted_table
 from coordinator.api import NoNode, Session
 from replica.api.commands import CreateTable
@@ -101,8 +102,13 @@ def _tell_renumbered(missing: list[BlockId], address: str, root: str) -> None:
 
 
 def _ids(request: FileInsert, structure: TableStructure) -> Iterator[tuple[int, BlockId]]:
+    warn_once = cache(warn)
+    is_columnar = format_of(request.file, request.reading) in ("parquet", "arrow")
     try:
-        for number, block in enumerate(read_blocks(request.file, structure.schema, request.reading)):
+        for number, block in enumerate(request.blocks(structure.schema)):
+            if not request.options.insert_deduplication_token:
+                for name, reason in differences_from_clickhouse(block, structure.schema, is_columnar=is_columnar):
+                    warn_once(f"ClickHouse may compute other ids because of column {name!r}: {reason}. Use --token.")
             for each in ids_of_block(structure, block, number, request.options.insert_deduplication_token):
                 yield number, each
     except ClickHouseError as error:
@@ -112,7 +118,7 @@ def _ids(request: FileInsert, structure: TableStructure) -> Iterator[tuple[int, 
 def _definition(ddl: Path) -> CreateTable:
     """The one CREATE TABLE that the file has."""
     try:
-        with ddl.open(encoding="utf-8") as source:
+        with ddl.open(encoding="utf-8-sig") as source:
             return parse_inserted_table("".join(bounded_lines(source)))
     except UnicodeDecodeError as problem:
         raise click.UsageError(f"{ddl.name} is not UTF-8: {problem}") from None

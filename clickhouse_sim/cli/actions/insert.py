@@ -34,9 +34,10 @@ from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
 from clickhouse_sim.formats.files import STDIN, Reading, format_of, read_blocks
 from clickhouse_sim.sql.run import schema_of
 from clickhouse_sim.sql.small_insert import queued_only_if_small
-from clickhouse_sim.sql.statements import parse_table_name
+from clickhouse_sim.sql.table_name import parse_table_name
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus
 from replica.api.errors import BadArguments, ClickHouseError
+from replica.schema import TableSchema
 
 _ROW = re.compile(r"Row (\d+)\b")
 
@@ -61,6 +62,10 @@ class FileInsert:
     def reading(self) -> Reading:
         block_rows = self.block_rows or MAX_INSERT_BLOCK_SIZE
         return Reading(block_rows, self.input_format, self.header, self.null_texts)
+
+    def blocks(self, schema: TableSchema) -> Iterator[pa.Table]:
+        """Read the file, reporting missing and skipped data on stderr."""
+        return read_blocks(self.file, schema, self.reading, _report_missing, warn)
 
 
 @dataclass(slots=True)
@@ -105,7 +110,7 @@ def run_insert(request: FileInsert, folder: Path, replica: str | None, renderer:
     with EndpointClient(address) as client:
         try:
             schema = schema_of(client, database, table)
-            blocks = _naming_blocks(read_blocks(request.file, schema, request.reading, _tell_missing), request)
+            blocks = _naming_blocks(request.blocks(schema), request)
             options, blocks = queued_only_if_small(request.options, blocks)
             first = next(blocks, None)
             if first is not None:
@@ -144,7 +149,11 @@ def _say_farewell(tally: _Tally) -> None:
         narrate(sentence)
 
 
-def _tell_missing(columns: Sequence[str]) -> None:
+def warn(sentence: str) -> None:
+    narrate(f"Warning: {sentence}")
+
+
+def _report_missing(columns: Sequence[str]) -> None:
     narrate(f"Columns missing from the file were filled with defaults: {', '.join(columns)}.")
 
 

@@ -79,7 +79,7 @@ def block_id(
     if address is None and (path or macros):
         raise click.UsageError("--path and --macro require --check HOST:PORT.")
     if str(file) == "-" and input_format is None:
-        raise click.UsageError("Reading from stdin requires --input-format csv, parquet, jsonl or arrow.")
+        raise click.UsageError("Reading from stdin requires --input-format csv, tsv, parquet, jsonl or arrow.")
     options = InsertOptions(insert_deduplication_token=token)
     request = FileInsert("", file, input_format, block_rows, options, header=not no_header, null_texts=null_texts)
     check = None if address is None else Check(address, path, dict(macros))

@@ -108,18 +108,19 @@ def insert(
 
     \b
     chsim insert flights flights.csv --null NA --block-rows 2000
-    zcat events.jsonl.gz | chsim insert events - --input-format jsonl
+    xzcat events.jsonl.xz | chsim insert events - --input-format jsonl
 
-    FILE ends in .csv, .parquet, .jsonl, .ndjson, .arrow, .arrows or .feather, or is - for standard input.
+    FILE ends in .csv, .tsv, .json, .jsonl, .ndjson, .parquet, .arrow, .arrows or .feather, optionally followed by
+    .gz, .zst or .lz4, or is - for standard input.
 
-    The same rows and --block-rows produce the same blocks, so a second run is deduplicated. Missing columns get
-    their defaults. In CSV, an unquoted \\N is NULL, and so is an empty field in a Nullable column that is not a
-    String.
+    The same rows and --block-rows produce the same blocks, so a second run is deduplicated. Values are read as in
+    ClickHouse, but those out of range are refused. Missing columns and empty CSV fields get their defaults. Unknown
+    columns are skipped with a warning.
     """
     from clickhouse_sim.cli.actions.insert import FileInsert, run_insert
 
     if str(file) == "-" and input_format is None:
-        raise click.UsageError("Reading from stdin requires --input-format csv, parquet, jsonl or arrow.")
+        raise click.UsageError("Reading from stdin requires --input-format csv, tsv, parquet, jsonl or arrow.")
     options = _insert_options(token, settings)
     request = FileInsert(table, file, input_format, block_rows, options, header=not no_header, null_texts=null_texts)
     run_insert(request, folder, replica, renderer)

@@ -86,7 +86,7 @@ file_argument = click.argument("file", type=click.Path(exists=True, dir_okay=Fal
 _READING_OPTIONS = (
     click.option(
         "--input-format",
-        type=click.Choice(["csv", "parquet", "jsonl", "arrow"]),
+        type=click.Choice(["csv", "tsv", "parquet", "jsonl", "arrow"]),
         help="Format of FILE. Default: from its extension. Required for stdin.",
     ),
     click.option(
@@ -103,10 +103,10 @@ _READING_OPTIONS = (
         "null_texts",
         multiple=True,
         metavar="TEXT",
-        help="CSV: read TEXT as NULL in Nullable columns. Repeatable.",
+        help="CSV, TSV: read TEXT as NULL in Nullable columns. Repeatable.",
     ),
     click.option(
-        "--no-header", is_flag=True, help="CSV: the file has no header and lists all columns in table order."
+        "--no-header", is_flag=True, help="CSV, TSV: the file has no header and lists all columns in table order."
     ),
 )
 

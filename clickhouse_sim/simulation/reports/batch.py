@@ -16,6 +16,7 @@ from typing import NamedTuple
 from clickhouse_sim.simulation.reports.verdict import Verdict, judge
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS
 from clickhouse_sim.terminal.interrupts import signals_held
+from clickhouse_sim.terminal.without_pandas import hide_pandas
 from replica.hashing.siphash import compile_kernel
 
 _SEEDS_AHEAD = 8
@@ -50,6 +51,7 @@ def judge_seeds(seeds: Iterable[int], plan_name: str, jobs: int) -> Iterator[Jud
 
 def _prepare_worker() -> None:
     threading.Thread(target=_end_with_parent, daemon=True).start()
+    hide_pandas()
     prepare()
 
 

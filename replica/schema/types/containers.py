@@ -110,7 +110,7 @@ class Array(_Nesting):
     def conversion(self, source: pa.DataType) -> Conversion | None:
         if is_text(source):
             return self._from_text
-        if _is_list(source):
+        if is_list(source):
             return lambda values: self._of(lengths(values), _converted_inside(values.flatten(), self.element))
         return None
 
@@ -165,7 +165,7 @@ def pairs_of(values: pa.Array) -> tuple[pa.Array, pa.Array]:
     return present.keys.slice(first, end - first), present.items.slice(first, end - first)
 
 
-def _is_list(source: pa.DataType) -> bool:
+def is_list(source: pa.DataType) -> bool:
     types = pa.types
     is_view = types.is_list_view(source) or types.is_large_list_view(source)
     return bool(types.is_list(source) or types.is_large_list(source) or types.is_fixed_size_list(source) or is_view)
@@ -343,7 +343,7 @@ class Map(_Nesting):
     def conversion(self, source: pa.DataType) -> Conversion | None:
         if is_text(source):
             return self._from_text
-        if not pa.types.is_map(source) and not (_is_list(source) and _is_pair(source.value_type)):
+        if not pa.types.is_map(source) and not (is_list(source) and _is_pair(source.value_type)):
             return None
 
         def pairs(values: pa.Array) -> pa.Array:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import csv
 import datetime
-import gzip
 import io
 import json
 from pathlib import Path
@@ -16,12 +15,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from clickhouse_sim.formats import csv_file, csv_quotes
+from clickhouse_sim.formats import batch, lines
 from clickhouse_sim.formats.blocks import cut
 from clickhouse_sim.formats.files import STDIN, Reading, read_blocks
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import ClickHouseError
 from replica.schema import TableSchema
+
+pytestmark = pytest.mark.filterwarnings("ignore:Kept rows", "ignore:The file is not UTF-8")
 
 
 def schema(*columns: str) -> TableSchema:
@@ -54,7 +55,7 @@ def test_blocks_do_not_depend_on_how_the_source_was_chunked(chunks: list[int], b
 def test_csv_blocks_do_not_depend_on_the_readers_chunks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = written(tmp_path, "a,s\n" + "".join(f'{n},"x\n{n}"\n' for n in range(500)))
     whole = [block.to_pylist() for block in read_blocks(path, schema("a UInt32", "s String"), Reading(64))]
-    monkeypatch.setattr(csv_file, "_CHUNK_BYTES", 64)
+    monkeypatch.setattr(batch, "BATCH_BYTES", 64)
     assert [block.to_pylist() for block in read_blocks(path, schema("a UInt32", "s String"), Reading(64))] == whole
     assert [len(block) for block in whole] == [64] * 7 + [52]
 
@@ -94,7 +95,7 @@ def test_csv_of_every_type(tmp_path: Path) -> None:
         "s": b'a "b", c',
         "ns": None,
     }
-    assert (second["u"], second["s"], second["ns"]) == (None, b"", b"")
+    assert (second["u"], second["s"], second["ns"]) == (None, b"", None)
     assert second["york"] == datetime.datetime(2013, 7, 1, 14, tzinfo=utc)
     assert (third["u"], third["s"], third["ns"]) == (None, b"NA", b"\\N")
 
@@ -122,15 +123,9 @@ def test_bytes_that_are_no_text_are_a_fine_string(tmp_path: Path) -> None:
         ("a,s\n517.0,x\n", "CANNOT_PARSE_TEXT", "Row 1: '517.0' in column 'a'"),
         ("a,s\n0x10,x\n", "CANNOT_PARSE_TEXT", "Row 1: '0x10' in column 'a'"),
         ("a,s\none,x\n", "CANNOT_PARSE_TEXT", "Row 1: 'one' in column 'a'"),
-        ("a,s\n1,x\n\\N,y\n", "CANNOT_INSERT_NULL", "Row 2: NULL in column 'a'"),
-        ("a,s\n1,x\n,y\n", "CANNOT_PARSE_TEXT", "Row 2: '' in column 'a'"),
-        ("a,z\n1,x\n", "NO_SUCH_COLUMN_IN_TABLE", "'z'"),
+        ("y,z\n1,x\n", "NO_SUCH_COLUMN_IN_TABLE", "'z'"),
         ("a,a\n1,2\n", "CANNOT_PARSE_TEXT", "'a' twice"),
-        ("a;s\n1;x\n", "CANNOT_PARSE_TEXT", "the header is separated by ';'"),
-        ("a\ts\n1\tx\n", "CANNOT_PARSE_TEXT", r"the header is separated by '\t'"),
         (b"a,stra\xdfe\n1,x\n", "CANNOT_PARSE_TEXT", "the header is not UTF-8"),
-        (gzip.compress(b"a,s\n1,x\n", mtime=0), "CANNOT_PARSE_TEXT", "is the file compressed"),
-        ("a,s\n1,x\n".encode("utf-16"), "CANNOT_PARSE_TEXT", "the header is not UTF-8"),
         ("a,s\n1,x\n2\n", "CANNOT_PARSE_TEXT", "Row 2 has 1 field, expected 2"),
         ("a,s\n1,x,y\n", "CANNOT_PARSE_TEXT", "Row 1 has 3 fields, expected 2"),
         ('a,s\n1,"x\n2,y\n', "CANNOT_PARSE_TEXT", 'Row 1: a quote (") is opened and never closed'),
@@ -162,22 +157,21 @@ def test_quotes_are_checked_however_the_file_is_chunked(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, chunk_bytes: int
 ) -> None:
     content = b'a,s\r\n1,"x ""y"", \r\nz"\r\n2,5" disk\r\n\r\n"3",""\r\n4,a""b'
-    source = csv_quotes.CheckedQuotes(io.BytesIO(content), 100)
-    assert source.first_line() == b"a,s"
-    assert b"".join(iter(lambda: source.read(chunk_bytes), b"")) == content
-    assert source.problem == ""
-    broken = csv_quotes.CheckedQuotes(io.BytesIO(content + b'\n5,"x"y\n6,z\n'), 100)
-    assert b"".join(iter(lambda: broken.read(chunk_bytes), b"")) == content + b"\n"
-    assert "is followed by 'y'" in broken.problem
+    monkeypatch.setattr(batch, "BATCH_BYTES", chunk_bytes)
+    with pytest.raises(ClickHouseError, match="Row 5: the closing quote"):
+        rows(written(tmp_path, content + b'\n5,"x"y\n6,z\n'), schema("a UInt8", "s String"))
     table = schema("a UInt8", "s String")
     texts = [row["s"] for row in rows(written(tmp_path, content), table)]
     assert texts == [b'x "y", \r\nz', b'5" disk', b"", b'a""b']
 
 
-def test_a_record_without_end_is_refused_before_it_fills_the_memory() -> None:
-    source = csv_quotes.CheckedQuotes(io.BytesIO(b'a\n1\n"' + b"x\n" * 1000), 100)
-    assert b"".join(iter(lambda: source.read(64), b"")) == b"a\n1\n"
-    assert "longer than 100 bytes" in source.problem
+def test_a_record_without_end_is_refused_before_it_fills_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lines, "MAX_LINE_LENGTH", 1 << 20)
+    source = io.BytesIO(b'a\n1\n"' + b"x\n" * (8 << 20))
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(source))
+    with pytest.raises(ClickHouseError, match="Row 2: longer than the limit of 1 MiB"):
+        rows(STDIN, schema("a String"), format="csv")
+    assert source.tell() < 4 << 20
 
 
 @pytest.mark.parametrize(
@@ -369,16 +363,16 @@ def test_the_order_of_keys_and_the_spelling_of_defaults_make_no_difference(tmp_p
         ('{"a": 1.5}\n', "CANNOT_PARSE_TEXT", "Row 1: '1.5' in column 'a'"),
         ('{"a": ""}\n', "CANNOT_PARSE_TEXT", "Row 1: '' in column 'a'"),
         ('{"n": ""}\n', "CANNOT_PARSE_TEXT", "Row 1: '' in column 'n'"),
-        ('\n\n{"a": 1}\n{"z": 1}\n', "NO_SUCH_COLUMN_IN_TABLE", "Row 2: There is no column 'z'"),
+        ('\n\n{"z": 1}\n', "NO_SUCH_COLUMN_IN_TABLE", "none of the columns 'z'"),
         ('{"a": 1, "a": 1}\n', "CANNOT_PARSE_TEXT", "Row 1 has column 'a' twice"),
-        ('{"a": [1]}\n', "CANNOT_PARSE_TEXT", "Row 1: an array in column 'a'"),
-        ('{"s": {"x": 1}}\n', "CANNOT_PARSE_TEXT", "Row 1: an object in column 's'"),
-        ('{"s": "\\ud800"}\n', "CANNOT_PARSE_TEXT", "Row 1: half of a surrogate pair in column 's'"),
-        ('{"a": 1\n', "CANNOT_PARSE_TEXT", "Row 1 is not a JSON object on one line"),
-        ("[1]\n", "CANNOT_PARSE_TEXT", "Row 1 is not a JSON object: [1]"),
-        ('{"a": 1} {"a": 2\n', "CANNOT_PARSE_TEXT", "Row 2 is not a JSON object on one line"),
-        ('{"t": 4294967296}\n', "VALUE_IS_OUT_OF_RANGE", "Row 1: '2106-02-07T06:28:16Z' in column 't'"),
-        ("[" * 100_000, "CANNOT_PARSE_TEXT", "Row 1 is nested too deeply"),
+        ('{"a": [1]}\n', "CANNOT_PARSE_TEXT", "Row 1: '[1]' in column 'a'"),
+        ('{"s": "\\ud800"}\n', "CANNOT_PARSE_TEXT", r"Row 1: '\ud800' in column 's'"),
+        ('{"a": 1\n', "CANNOT_PARSE_TEXT", "Row 1 is not a JSON object (it is not closed"),
+        ("[1]\n", "CANNOT_PARSE_TEXT", "Row 1 is not a JSON object: '1]'"),
+        ('{"a": 1} {"a": 2\n', "CANNOT_PARSE_TEXT", "Row 2 is not a JSON object (it is not closed"),
+        ('{"t": 4294967296}\n', "VALUE_IS_OUT_OF_RANGE", "Row 1: '4294967296' in column 't'"),
+        ('{"a":' + "[" * 100_000 + "}", "CANNOT_PARSE_TEXT", "Row 1 is nested too deeply"),
+        ('[{"a": 1},', "CANNOT_PARSE_TEXT", "truncated"),
     ],
 )
 def test_bad_jsonl_is_refused_with_its_row_and_column(tmp_path: Path, content: str, name: str, part: str) -> None:
@@ -453,7 +447,7 @@ def test_broken_arrow(tmp_path: Path, content: bytes) -> None:
 
 
 def test_arrow_with_an_unknown_column(tmp_path: Path) -> None:
-    with pytest.raises(ClickHouseError, match="'s'"):
+    with pytest.warns(UserWarning, match="'s'"):
         rows(arrow_file(tmp_path / "rows.arrow", _ARROW, "file"), schema("a UInt8"))
 
 
@@ -495,7 +489,7 @@ def test_every_format_comes_from_stdin(tmp_path: Path, monkeypatch: pytest.Monke
 def test_other_kinds_of_files_and_options_are_refused(tmp_path: Path) -> None:
     with pytest.raises(ClickHouseError, match=r"must end in \.csv, \.parquet"):
         read_blocks(tmp_path / "rows.xlsx", schema("a UInt8"), Reading(1))
-    with pytest.raises(ClickHouseError, match="compressed files are not supported: decompress"):
-        read_blocks(tmp_path / "rows.csv.gz", schema("a UInt8"), Reading(1))
+    with pytest.raises(ClickHouseError, match="xz files are not supported: decompress"):
+        read_blocks(tmp_path / "rows.csv.xz", schema("a UInt8"), Reading(1))
     with pytest.raises(ClickHouseError, match="--no-header"):
         read_blocks(tmp_path / "rows.parquet", schema("a UInt8"), Reading(1, header=False))

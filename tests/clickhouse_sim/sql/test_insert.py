@@ -75,6 +75,11 @@ def test_listed_columns_only_and_in_their_order() -> None:
     assert insert("INSERT INTO TABLE db.t (s, `i8`) VALUES ('x', 1)").block(SCHEMA).column_names == ["s", "i8"]
 
 
+def test_expressions_and_defaults() -> None:
+    found = rows("INSERT INTO t (i8, s) VALUES (1 + 1, upper('a)')) /* ' */ (NULL, [1]), (DEFAULT, $$'$$)")
+    assert found == [{"i8": 2, "s": b"A)"}, {"i8": 0, "s": b"[1]"}, {"i8": 0, "s": b"'"}]
+
+
 def test_settings_become_options() -> None:
     text = "INSERT INTO t (s) SETTINGS insert_deduplication_token = 'x', insert_deduplicate = 0 VALUES ('y')"
     assert insert(text).options == InsertOptions("x", insert_deduplicate=False)
@@ -88,27 +93,22 @@ def test_settings_become_options() -> None:
         ("INSERT INTO t (u64) VALUES (-1)", "VALUE_IS_OUT_OF_RANGE", "Row 1"),
         ("INSERT INTO t (u64) VALUES (18446744073709551616)", "VALUE_IS_OUT_OF_RANGE", "Row 1"),
         ("INSERT INTO t (i8) VALUES ('x')", "CANNOT_PARSE_TEXT", "Row 1: 'x' in column 'i8'"),
-        ("INSERT INTO t (i8) VALUES (NULL)", "CANNOT_INSERT_NULL", "Row 1"),
         ("INSERT INTO t (d) VALUES ('2020-13-01')", "CANNOT_PARSE_TEXT", "column 'd'"),
         ("INSERT INTO t (utc) VALUES ('soon')", "CANNOT_PARSE_TEXT", "column 'utc'"),
         ("INSERT INTO t (b) VALUES ('maybe')", "CANNOT_PARSE_TEXT", "column 'b'"),
         ("INSERT INTO t (i8, s) VALUES (1, 'a'), (2)", "SYNTAX_ERROR", "Row 2 has 1 value for 2 columns"),
         ("INSERT INTO t (nope) VALUES (1)", "NO_SUCH_COLUMN_IN_TABLE", "nope"),
         ("INSERT INTO t (s, s) VALUES (1, 2)", "DUPLICATE_COLUMN", "s"),
-        ("INSERT INTO t (s) VALUES (now())", "NOT_IMPLEMENTED", "now"),
-        ("INSERT INTO t (s) VALUES (DEFAULT)", "NOT_IMPLEMENTED", "DEFAULT"),
-        ("INSERT INTO t (s) VALUES ([1])", "NOT_IMPLEMENTED", "["),
-        ("INSERT INTO t (i8) VALUES (1 + 1)", "SYNTAX_ERROR", "'+'"),
-        ("INSERT INTO t (i8) VALUES (-'1')", "SYNTAX_ERROR", "a number"),
+        ("INSERT INTO t (i8) VALUES (100 + 100)", "VALUE_IS_OUT_OF_RANGE", "'100 + 100' in column 'i8'"),
+        ("INSERT INTO t (i8) VALUES (-'1')", "ILLEGAL_TYPE", "column 'i8'"),
         ("INSERT INTO t (i8) VALUES (1) 2", "SYNTAX_ERROR", "a row of values"),
         ("INSERT INTO t (i8) VALUES (1", "SYNTAX_ERROR", "ends"),
-        ("INSERT INTO t (i8) VALUES ()", "SYNTAX_ERROR", "a value"),
+        ("INSERT INTO t (i8) VALUES ()", "SYNTAX_ERROR", "0 values"),
         ("INSERT INTO t (i8) VALUES", "SYNTAX_ERROR", "a row of values"),
         ("INSERT INTO t", "SYNTAX_ERROR", "VALUES"),
-        ("INSERT INTO t FORMAT Csv", "UNKNOWN_FORMAT", "CSV"),
         ("INSERT INTO t SETTINGS deduplicate_insert = 'x' VALUES (1)", "BAD_ARGUMENTS", "backward_compatible_choice"),
         ("INSERT INTO t SETTINGS row_source = 'data' VALUES (1)", "UNKNOWN_SETTING", "row_source"),
-        ("INSERT INTO FUNCTION file('x') VALUES (1)", "NOT_IMPLEMENTED", "FUNCTION"),
+        ("INSERT INTO FUNCTION file('x') VALUES (1)", "ACCESS_DENIED", "file"),
         (
             "INSERT INTO t SETTINGS insert_dedup_token = 'x' VALUES (1)",
             "UNKNOWN_SETTING",

@@ -16,7 +16,7 @@ from clickhouse_sim.sql.run import blocks_of
 from clickhouse_sim.sql.statements import parse_statements
 from clickhouse_sim.sql.view_select import ViewEngine
 from replica.api.commands import ColumnDefinition, DescribeTable
-from replica.api.errors import NotImplementedInModel
+from replica.api.errors import ValueIsOutOfRangeOfDataType
 from replica.schema import TableSchema, conform
 
 
@@ -118,10 +118,15 @@ def test_so_does_a_view(case: Case) -> None:
         assert conform(selected, target) == tables.block(f"t VALUES {case.means}")[:rows]
 
 
-def test_a_computed_time_of_day_that_there_was_twice_is_refused() -> None:
+def test_a_computed_time_of_day_that_occurs_twice_keeps_its_instant() -> None:
     tables = Tables(Case(BERLIN, "", "", BERLIN, HALF_PAST_TWO_TWICE))
-    with pytest.raises(NotImplementedInModel, match="02:30:00 is ambiguous"):
-        tables.block("t SELECT max(a) FROM s")
+    assert tables.block("t SELECT max(a) FROM s") == tables.block("t VALUES (1729992600)")
+
+
+@pytest.mark.parametrize("source", ["Int64", "Float64", "Nullable(Decimal(9, 2))"])
+def test_a_selected_number_that_would_wrap_is_refused(source: str) -> None:
+    with pytest.raises(ValueIsOutOfRangeOfDataType, match="Row 2: 300"):
+        Tables(Case("UInt8", "", "", source, "(1), (300)")).block(f"t {COPY}")
 
 
 @pytest.fixture(scope="module")

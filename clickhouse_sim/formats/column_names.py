@@ -1,0 +1,60 @@
+"""Match the column names of a file to those of a table."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from clickhouse_sim.formats.batch import Warn
+from replica.api.errors import CannotParseText, NoSuchColumnInTable
+from replica.protocol.quoting import abbreviated, did_you_mean
+from replica.schema import TableSchema
+
+_NAMES_SHOWN = 20
+
+
+@dataclass(frozen=True)
+class Target:
+    """The columns to read, and the callbacks that report where a file differs from them."""
+
+    schema: TableSchema
+    warn: Warn
+    report_missing: Callable[[Sequence[str]], None]
+
+    def column_for(self, name: str) -> str | None:
+        """Return the column of that name, or else the only one that differs in case or surrounding spaces."""
+        if name in self.schema:
+            return name
+        similar = [each for each in self.schema.names if each.casefold() == name.strip().casefold()]
+        return similar[0] if len(similar) == 1 else None
+
+    def match(self, names: Sequence[str]) -> list[str | None]:
+        """Return the column for each name of a header, or None to skip it, and report the differences.
+
+        Raises NoSuchColumnInTable if nothing matches, and CannotParseText if a column matches twice.
+        """
+        columns = [self.column_for(name) for name in names]
+        if not any(columns):
+            raise self.no_match(names)
+        for column in filter(None, columns):
+            if columns.count(column) > 1:
+                raise CannotParseText(f"the header names column {column!r} twice")
+        self.report_skipped([name for name, column in zip(names, columns, strict=True) if column is None])
+        if missing := [name for name in self.schema.names if name not in columns]:
+            self.report_missing(missing)
+        return columns
+
+    def no_match(self, names: Sequence[str], advice: str = "") -> NoSuchColumnInTable:
+        return NoSuchColumnInTable(
+            f"The table has none of the columns {self._listed(names)} It has {', '.join(self.schema.names)}.{advice}"
+        )
+
+    def report_skipped(self, names: Sequence[str]) -> None:
+        if names:
+            self.warn(f"Skipped columns that the table does not accept: {self._listed(names)}")
+
+    def _listed(self, names: Sequence[str]) -> str:
+        shown = [abbreviated(name) for name in names[:_NAMES_SHOWN]]
+        more = f" and {len(names) - len(shown)} more" if len(names) > len(shown) else ""
+        hint = next(filter(None, (did_you_mean(name, self.schema.names) for name in shown)), "")
+        return f"{', '.join(map(repr, shown))}{more}.{hint}"

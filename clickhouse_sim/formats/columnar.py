@@ -1,0 +1,90 @@
+"""Read Parquet files, and Arrow files and streams, batch by batch."""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, replace
+from typing import BinaryIO
+
+import pyarrow as pa
+import pyarrow.parquet
+
+from clickhouse_sim.formats.batch import Batch
+from clickhouse_sim.formats.blocks import cut
+from clickhouse_sim.formats.column_names import Target
+from clickhouse_sim.formats.ranges import MOMENTS, leaves
+from clickhouse_sim.formats.streams import peeked
+from replica.api.errors import CannotParseText, ClickHouseError
+from replica.schema import DataType, Kind, TableSchema, conform
+from replica.schema.conform import shown_value
+from replica.schema.types import plain
+from replica.sql_engine.rows import arrow_stream
+
+_BATCH_ROWS = 1 << 17
+_ARROW_FILE = b"ARROW1"
+
+
+@dataclass(frozen=True)
+class Columns(Batch):
+    """`rows` is an Arrow table with the table's column names."""
+
+    def data(self) -> memoryview:
+        return arrow_stream(self.rows)
+
+    def cells(self) -> Iterator[tuple[str, str, Batch]]:
+        for name in self.rows.column_names:
+            yield name, shown_value(self.rows[name][0]), replace(self, rows=self.rows.select([name]))
+
+    def exact(self, schema: TableSchema) -> dict[str, pa.ChunkedArray]:
+        """Return, conformed, the columns that need none of ClickHouse's conversion rules."""
+        found = {}
+        for name in self.rows.column_names:
+            with suppress(ClickHouseError):
+                pairs = leaves(self.rows[name][:0].combine_chunks(), schema.column(name).type)
+                if all(_means_the_same(values.type, data_type) for values, data_type in pairs):
+                    found[name] = conform(self.rows.select([name]), schema)[name]
+        return found
+
+
+def _means_the_same(source: pa.DataType, target: DataType) -> bool:
+    if target.kind in (Kind.DATE, Kind.DATE32):
+        return not pa.types.is_timestamp(source)
+    if target.kind in MOMENTS:
+        return bool(pa.types.is_timestamp(source))
+    if target.kind is Kind.DECIMAL:
+        return not pa.types.is_floating(source)
+    return True
+
+
+def columnar_batches(source: BinaryIO, target: Target, block_rows: int, *, is_parquet: bool) -> Iterator[Batch]:
+    """Yield the rows. Raises as `Target.match`, and CannotParseText for a damaged file."""
+    try:
+        with ExitStack() as stack:
+            schema, batches = _opened(source, stack, is_parquet)
+            columns = target.match(schema.names)
+            for rows in cut(batches, min(block_rows, _BATCH_ROWS)):
+                rows.validate()
+                named = {name: plain(rows.column(at)) for at, name in enumerate(columns) if name}
+                yield Columns("ArrowStream", pa.table(named))
+    except (pa.ArrowException, OSError, UnicodeDecodeError) as problem:
+        kind = "Parquet file" if is_parquet else "Arrow file or stream"
+        raise CannotParseText(f"invalid or corrupted {kind}: {str(problem).splitlines()[0]}") from None
+
+
+def _opened(source: BinaryIO, stack: ExitStack, is_parquet: bool) -> tuple[pa.Schema, Iterable[pa.RecordBatch]]:
+    head, source = peeked(source, len(_ARROW_FILE))
+    if not is_parquet and head != _ARROW_FILE:
+        stream = pa.ipc.open_stream(source)
+        return stream.schema, stream
+    if not source.seekable():  # both file formats have their index at the end
+        copy = stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
+        shutil.copyfileobj(source, copy)
+        source = copy
+    if is_parquet:
+        file = stack.enter_context(pyarrow.parquet.ParquetFile(source, pre_buffer=False))
+        return file.schema_arrow, file.iter_batches(batch_size=_BATCH_ROWS)
+    file = pa.ipc.open_file(source)
+    return file.schema, map(file.get_batch, range(file.num_record_batches))

@@ -1,0 +1,74 @@
+"""Find the rows of a JSON file: objects one after another, or an array of them."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import reduce
+from typing import BinaryIO
+
+from clickhouse_sim.formats.batch import Batch, Records, split_by
+from clickhouse_sim.formats.column_names import Target
+from clickhouse_sim.formats.lines import line_too_long
+from clickhouse_sim.formats.streams import as_utf8
+from replica.api.errors import CannotParseText
+
+_MAX_DEPTH = 64
+_OBJECT = reduce(
+    lambda inner, _: rb'\{(?:[^{}"]++|"[^"\\]*+(?:\\.[^"\\]*+)*+"|%b)*+\}' % inner, range(_MAX_DEPTH), b"(?!)"
+)
+_KEY = re.compile(r'\s*[{,]\s*("(?:[^"\\]|\\.)*")\s*:\s*')
+_DECODER = json.JSONDecoder(parse_int=str, parse_float=str, strict=False)
+
+
+@dataclass(frozen=True)
+class JsonRows(Batch):
+    target: Target
+
+    def data(self) -> bytes:
+        return b"\n".join(self.rows)
+
+    def cells(self) -> Iterator[tuple[str, str, Batch]]:
+        text, at, seen = self.rows[0].decode("utf-8", "surrogateescape"), 0, set()
+        try:
+            _DECODER.decode(text)
+        except RecursionError:
+            raise CannotParseText(" is nested too deeply. Flatten the value.") from None
+        except ValueError as problem:
+            raise CannotParseText(f" is not a JSON object: {problem}") from None
+        while key := _KEY.match(text, at):
+            value, at = _DECODER.raw_decode(text, key.end())
+            if name := self.target.column_for(_DECODER.decode(key[1])):
+                if name in seen:
+                    raise CannotParseText(f" has column {name!r} twice.")
+                seen.add(name)
+                alone = f"{{{text[key.start(1) : at]}}}".encode("utf-8", "surrogateescape")
+                shown = value if isinstance(value, str) else text[key.end() : at]
+                yield name, shown, JsonRows(self.format, [alone], self.target)
+
+
+def json_batches(source: BinaryIO, target: Target, block_rows: int) -> Iterator[Batch]:
+    """Yield the rows. Raises CannotParseText for anything else, after the rows before it."""
+    first = b""
+
+    def split(data: bytes, _: bool) -> tuple[list[bytes], bytes]:
+        nonlocal first
+        if not first:
+            first, data = data.lstrip()[:1], data.lstrip().removeprefix(b"[")
+        return split_by(rb"[\s,;]*+(%b)" % _OBJECT, data)
+
+    records, count = Records(as_utf8(source), split, block_rows), 0
+    for rows in records:
+        count += len(rows)
+        yield JsonRows("JSONEachRow", rows, target)
+    rest = records.rest.strip(b" \t\r\n,;")
+    if rest == (b"]" if first == b"[" else b"") and not records.is_too_long:
+        return
+    if records.is_too_long and b"\n" not in rest[: len(rest) // 2]:
+        raise line_too_long(count + 1)
+    if not rest:
+        raise CannotParseText("the array of rows is never closed: is the file truncated?")
+    reason = f" (it is not closed, or has more than {_MAX_DEPTH} levels)" if rest.startswith(b"{") else ""
+    raise CannotParseText(f"Row {count + 1} is not a JSON object{reason}: {rest[:50].decode('utf-8', 'replace')!r}")

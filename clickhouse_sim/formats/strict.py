@@ -1,0 +1,172 @@
+"""Parse batches with the engine, refuse values that it would change, and name the row and column of an error."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import ExitStack, suppress
+from dataclasses import replace
+from functools import cached_property
+
+import pyarrow as pa
+
+from clickhouse_sim.formats.batch import Batch, Document
+from clickhouse_sim.formats.blocks import cut
+from clickhouse_sim.formats.column_names import Target
+from clickhouse_sim.formats.columnar import Columns
+from clickhouse_sim.formats.json_rows import JsonRows
+from clickhouse_sim.formats.ranges import INTEGERS, MOMENTS, check_values, is_checked, unconverted
+from clickhouse_sim.formats.row_errors import is_about_data, row_error, value_error
+from clickhouse_sim.formats.staging import TABLE, Staging
+from clickhouse_sim.formats.values import ValueRows
+from replica.api.errors import ClickHouseError
+from replica.schema import Column, Kind, TableSchema, conform, parse_type
+from replica.sql_engine.engine import connect
+from replica.sql_engine.rows import loads_from_arrow
+
+_SKIP_KEYS = "input_format_skip_unknown_fields"
+_SKIP_TUPLE_KEYS = "input_format_json_ignore_unknown_keys_in_named_tuple"
+_UNKNOWN_KEY = re.compile(r"Unknown field found while parsing \w+ format: (.*?)(: \(at row|: While exec|$)", re.S)
+_UNKNOWN_TUPLE_KEY = re.compile(r"Tuple doesn't have element with name '(.*?)', enable", re.S)
+_TEXT_FORMAT = re.compile(r"CSV|TSV|TSKV|TabSeparated|CustomSeparated|JSON|NDJSON|Values", re.I)
+_JSON_TEXT = TableSchema((Column("row", parse_type("String")),))
+
+
+def strict_blocks(
+    batches: Iterable[Batch], target: Target, table: TableSchema, block_rows: int, settings: Mapping[str, str]
+) -> Iterator[pa.Table]:
+    """Yield conformed blocks of `block_rows` rows. An error comes after the complete blocks before its row."""
+    with ExitStack() as stack:
+        yield from cut(_Parser(target, table, settings, stack).rows(batches), block_rows)
+
+
+class _Parser:
+    def __init__(self, target: Target, table: TableSchema, settings: Mapping[str, str], stack: ExitStack) -> None:
+        self._target, self._table, self._settings, self._stack = target, table, settings, stack
+        self._has_known_keys = False
+
+    @cached_property
+    def _staging(self) -> Staging:
+        """Connect on first use: a Parquet or Arrow file may not need the engine."""
+        connection = self._stack.enter_context(connect())
+        names = self._target.schema.names
+        if len({name.lower() for name in names}) < len(names):
+            connection.set({"input_format_column_name_matching_mode": "match_case"})
+        connection.set({"date_time_overflow_behavior": "throw", **self._settings})
+        return Staging(connection)
+
+    def rows(self, batches: Iterable[Batch]) -> Iterator[pa.RecordBatch]:
+        first_row = 1
+        for batch in batches:
+            if len(batch.rows):
+                yield from self._until_error(batch, first_row)
+            first_row += len(batch.rows)
+
+    def _until_error(self, batch: Batch, first_row: int) -> Iterator[pa.RecordBatch]:
+        count = len(batch.rows)
+        try:
+            parsed = self._parse(batch, self._target.schema)
+        except ClickHouseError as error:
+            if not is_about_data(error) or isinstance(batch, Document):
+                raise
+            if count == 1:
+                raise self._explained(batch, first_row, error) from None
+        else:
+            yield from parsed.to_batches()
+            return
+        yield from self._until_error(batch.slice(0, count // 2), first_row)
+        yield from self._until_error(batch.slice(count // 2, count), first_row + count // 2)
+
+    def _explained(self, row: Batch, number: int, error: ClickHouseError) -> ClickHouseError:
+        try:
+            cells = list(row.cells())
+        except ClickHouseError as malformed:
+            return type(malformed)(f"Row {number}{malformed.message}")
+        for name, text, alone in cells:
+            column = Column(name, self._table.column(name).type)
+            try:
+                self._parse(alone, TableSchema((column,)))
+            except ClickHouseError as cause:
+                return value_error(number, column, text, cause, is_text=not isinstance(row, Columns))
+        return row_error(number, error)
+
+    def _parse(self, batch: Batch, listed: TableSchema) -> pa.Table:
+        if isinstance(batch, Columns):
+            return self._convert(batch, listed)
+        data = batch.data()
+        if isinstance(batch, JsonRows | Document):
+            rows = self._reporting_keys(batch, data, listed)
+        else:
+            rows = self._staging.parse([data], batch.format, listed, self._table, batch.settings)
+        if _TEXT_FORMAT.match(batch.format) and any(is_checked(column.type) for column in listed.columns):
+            _check(self._as_written(batch, data, listed), listed)
+        return conform(rows, listed)
+
+    def _convert(self, batch: Columns, listed: TableSchema) -> pa.Table:
+        exact = batch.exact(listed)
+        if len(exact) < len(listed.names):
+            rest = batch.rows.drop_columns(list(exact))
+            _check(rest, listed)
+            for name, values in exact.items():  # defaults may read them
+                usable = loads_from_arrow(listed.column(name).type)
+                rest = rest.append_column(name, values if usable else pa.nulls(len(values)))
+            rows = self._staging.parse([replace(batch, rows=rest).data()], batch.format, listed, self._table)
+            exact = dict(zip(listed.names, rows.columns, strict=True)) | exact
+        return conform(pa.table({name: exact[name] for name in listed.names}), listed)
+
+    def _as_written(self, batch: Batch, data: bytes | memoryview, listed: TableSchema) -> pa.Table:
+        if isinstance(batch, ValueRows) and any(t.kind is Kind.WIDE for c in listed.columns for t in c.type.walk()):
+            data = batch.with_long_integers_quoted().data()
+        # Other columns can be skipped by name, except a Tuple, which may take several fields.
+        is_named = not isinstance(batch, ValueRows | Document)
+        columns = [c for c in listed.columns if not is_named or is_checked(c.type) or c.type.kind is Kind.TUPLE]
+        settings = {**batch.settings, "input_format_with_types_use_header": "0"}
+        settings["input_format_json_validate_types_from_metadata"] = "0"
+
+        def parsed(unquoted: tuple[Kind, ...]) -> pa.Table:
+            schema = TableSchema(tuple(Column(each.name, unconverted(each.type, unquoted)) for each in columns))
+            return self._staging.parse([data], batch.format, schema, None, settings)
+
+        for unquoted in ((), INTEGERS):
+            with suppress(ClickHouseError):
+                return parsed(unquoted)
+        return parsed((*INTEGERS, *MOMENTS))
+
+    def _reporting_keys(self, batch: Batch, data: bytes | memoryview, listed: TableSchema) -> pa.Table:
+        """Parse rows that name their own columns. The engine reveals an unknown name only by refusing it."""
+        settings = {name: "0" for name in (_SKIP_KEYS, _SKIP_TUPLE_KEYS) if name not in self._settings}
+        while True:
+            try:
+                rows = self._staging.parse([data], batch.format, listed, self._table, settings)
+            except ClickHouseError as error:
+                if (key := _UNKNOWN_TUPLE_KEY.search(error.message)) and settings.pop(_SKIP_TUPLE_KEYS, None):
+                    self._target.warn(f"Skipped keys that their Tuple does not have, such as {key[1]!r}.")
+                elif (key := _UNKNOWN_KEY.search(error.message)) and settings.pop(_SKIP_KEYS, None):
+                    unknown = self._unknown_keys(data) if isinstance(batch, JsonRows) else []
+                    self._target.report_skipped(unknown or [key[1]])
+                else:
+                    raise
+            else:
+                self._has_known_keys = True
+                return rows
+
+    def _unknown_keys(self, data: bytes | memoryview) -> list[str]:
+        """Raises NoSuchColumnInTable if no key so far is a column."""
+        self._staging.load([data], "JSONAsString", _JSON_TEXT)
+        select = f"SELECT DISTINCT toValidUTF8(arrayJoin(JSONExtractKeys(row))) FROM {TABLE} ORDER BY ALL"
+        (keys,) = json.loads(self._staging.connection.query(select, "JSONCompactColumns").text)
+        known = {each.lower() for name in self._target.schema.names for each in (name, name.partition(".")[0])}
+        unknown = [key for key in keys if key.lower() not in known]
+        if keys and unknown == keys and not self._has_known_keys:
+            raise self._target.no_match(keys)
+        self._has_known_keys = True
+        return unknown
+
+
+def _check(written: pa.Table, listed: TableSchema) -> None:
+    for name in written.column_names:
+        try:
+            check_values(written[name], listed.column(name).type)
+        except ClickHouseError as error:
+            raise type(error)(f"{error.message} in column {name!r}.") from None
