@@ -35,8 +35,8 @@ _FLUSHED = Columns.parse("""
     bytes UInt64
     rows UInt64
     exception String
-    status Enum8(Ok, ParsingError, FlushError)
-    data_kind Enum8(Parsed, Preprocessed)
+    status Enum8('Ok' = 0, 'ParsingError' = 1, 'FlushError' = 2)
+    data_kind Enum8('Parsed' = 0, 'Preprocessed' = 1)
     flush_time DateTime
     flush_time_microseconds DateTime64(6)
     flush_query_id String

@@ -59,7 +59,7 @@ class Columns:
     @classmethod
     def parse(cls, text: str) -> Columns:
         """Raises KeyError for a type that no system table has yet."""
-        pairs = [line.strip().split(" ", 1) for line in text.strip().splitlines()]
+        pairs = [line.strip().split(" ", 1) for line in re.sub(r",\n\s*", ", ", text).strip().splitlines()]
         return cls(tuple(Column(name, type, *_arrow_and_neutral(type)) for name, type in pairs))
 
     def table(self, rows: Iterable[Row]) -> pa.Table:
@@ -93,7 +93,7 @@ def _arrow_and_neutral(type: str) -> tuple[pa.DataType, Any]:
         case "LowCardinality":
             return _arrow_and_neutral(inner)
         case "Enum8" | "Enum16":
-            return pa.string(), inner.split(",")[0].strip(" '")
+            return pa.string(), inner.split("'")[1]
         case "Array":
             return pa.list_(_arrow_and_neutral(inner)[0]), []
         case "Map":

@@ -22,7 +22,7 @@ _COLUMNS = Columns.parse("""
     readonly UInt8
     type String
     is_obsolete UInt8
-    tier Enum8(Production, Experimental)
+    tier Enum8('Production' = 0, 'Obsolete' = 4, 'Experimental' = 8, 'Beta' = 12)
 """)
 
 

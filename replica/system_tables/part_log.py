@@ -14,9 +14,11 @@ _MERGES = (PartEventType.MERGE_PARTS_START, PartEventType.MERGE_PARTS)
 _COLUMNS = Columns.parse("""
     hostname LowCardinality(String)
     query_id String
-    event_type Enum8(NewPart, MergeParts, DownloadPart, RemovePart, MergePartsStart)
-    merge_reason Enum8(NotAMerge, RegularMerge, TTLDeleteMerge, TTLRecompressMerge, TTLDropMerge)
-    merge_algorithm Enum8(Undecided, Horizontal, Vertical)
+    event_type Enum8('NewPart' = 1, 'MergeParts' = 2, 'DownloadPart' = 3, 'RemovePart' = 4, 'MutatePart' = 5,
+        'MovePart' = 6, 'MergePartsStart' = 7, 'MutatePartStart' = 8)
+    merge_reason Enum8('NotAMerge' = 1, 'RegularMerge' = 2, 'TTLDeleteMerge' = 3, 'TTLRecompressMerge' = 4,
+        'TTLDropMerge' = 5)
+    merge_algorithm Enum8('Undecided' = 0, 'Vertical' = 1, 'Horizontal' = 2)
     event_date Date
     event_time DateTime
     event_time_microseconds DateTime64(6)

@@ -30,7 +30,7 @@ from replica.telemetry.zookeeper_log import Children, Exists, Failure, Get, Mess
 
 _COLUMNS = Columns.parse("""
     hostname LowCardinality(String)
-    type Enum8(Request, Response, Finalize)
+    type Enum8('Request' = 1, 'Response' = 2, 'Finalize' = 3)
     event_date Date
     event_time DateTime64(6)
     thread_id UInt64
@@ -41,7 +41,8 @@ _COLUMNS = Columns.parse("""
     duration_microseconds UInt64
     xid Int64
     has_watch UInt8
-    op_num Enum16(Watch, Close, Error, Create, Remove, Exists, Get, Set, List, Check, Multi, Sync, CheckNotExists)
+    op_num Enum16('Watch' = 0, 'Close' = -11, 'Error' = -1, 'Create' = 1, 'Remove' = 2, 'Exists' = 3, 'Get' = 4,
+        'Set' = 5, 'Sync' = 9, 'List' = 12, 'Check' = 13, 'Multi' = 14, 'CheckNotExists' = 501)
     path String
     data String
     is_ephemeral UInt8
@@ -50,9 +51,11 @@ _COLUMNS = Columns.parse("""
     requests_size UInt32
     request_idx UInt32
     zxid Int64
-    error Nullable(Enum8(ZOK))
-    watch_type Nullable(Enum8(NONE))
-    watch_state Nullable(Enum16(NONE))
+    error Nullable(Enum8('ZOK' = 0, 'ZSYSTEMERROR' = -1, 'ZRUNTIMEINCONSISTENCY' = -2, 'ZCONNECTIONLOSS' = -4,
+        'ZBADARGUMENTS' = -8, 'ZNONODE' = -101, 'ZNOAUTH' = -102, 'ZBADVERSION' = -103,
+        'ZNOCHILDRENFOREPHEMERALS' = -108, 'ZNODEEXISTS' = -110, 'ZNOTEMPTY' = -111))
+    watch_type Nullable(Enum8('CREATED' = 1, 'DELETED' = 2, 'CHANGED' = 3, 'CHILD' = 4))
+    watch_state Nullable(Enum16('CONNECTED' = 3))
     path_created String
     stat_czxid Int64
     stat_mzxid Int64

@@ -66,7 +66,8 @@ SELECT id FROM orders ORDER BY id SETTINGS limit = 1, offset = 1, extremes = 1 F
 SELECT b.id FROM orders a LEFT JOIN ids b ON a.id = b.id ORDER BY a.id SETTINGS join_use_nulls = 1
 SELECT currentDatabase(), toDateTime(0) FORMAT Pretty SETTINGS session_timezone = 'Asia/Tokyo'
 SELECT * FROM numbers(70000) FORMAT JSONEachRow
-SELECT * FROM system.numbers LIMIT 70000 FORMAT CSVWithNames
+SELECT number AS `a\\n"b` FROM system.numbers LIMIT 70000 FORMAT CSVWithNames
+SELECT * FROM numbers(5) SETTINGS max_block_size = 2
 SELECT * FROM view(SELECT id FROM ids)
 SELECT nothing FROM orders
 SELECT * FROM nothing

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import pty
 import re
+import shlex
 import subprocess
 import sys
 import time
@@ -35,11 +36,21 @@ def test_console_examples_match_the_output(page: str, tmp_path: Path) -> None:
     assert tour(page)
     terminal = Terminal(tmp_path)
     try:
+        if page == "README.md":
+            run_python_example(terminal)
         for command, shown in tour(page):
             missing = terminal.run_until_shown(command, shown)
             assert missing == [], f"$ {command}\nsaid\n{terminal.last}\nand not {missing}"
     finally:
         terminal.run("chsim down")
+
+
+def run_python_example(terminal: Terminal) -> None:
+    """Run the README's program on the ports that this cluster got. Its last comment is the expected output."""
+    program = (ROOT / "README.md").read_text().split("```python\n")[1].split("```")[0]
+    ports = re.findall(r"http://127\.0\.0\.1:(\d+)", "\n".join(terminal.run("chsim up --replicas 3")))
+    program = program.replace("8123, 8124, 8125", ", ".join(dict.fromkeys(ports)))
+    assert terminal.run(shlex.join([sys.executable, "-c", program])) == [program.rpartition("# ")[2].strip()]
 
 
 class Terminal:

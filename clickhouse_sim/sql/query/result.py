@@ -5,19 +5,24 @@ from __future__ import annotations
 import re
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
+from clickhouse_sim.formats.native_zones import with_zones
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.sources import Source
 from clickhouse_sim.sql.query.staging import stage
 from clickhouse_sim.sql.result_values import Answer, fetch_answer
 from replica.sql_engine.port import Connection, Output
+from replica.sql_engine.rows import describe
 
-# The engine streams each block as a document of its own, so only formats without a header or footer can be joined.
+# The engine streams each block as a document of its own. These formats can be joined, once header lines are cut.
 _JOINABLE = re.compile(
-    r"(TabSeparated|TSV)(Raw)?|Raw|CSV|TSKV|JSON(Compact)?(Strings)?EachRow|JSONLines|NDJSON|RowBinary|Native", re.I
+    r"(?:TabSeparated|TSV|CSV|JSONCompact(?:Strings)?EachRow)(?:(WithNames)(AndTypes)?)?"
+    r"|(?:TabSeparated|TSV)?Raw|TSKV|JSON(?:Strings)?EachRow|JSONLines|NDJSON|RowBinary|Native",
+    re.IGNORECASE,
 )
+_LINE, _CSV_LINE = rb"[^\n]*\n", rb'(?:"[^"]*"|[^"\n])*\n'
 _WHOLE_DOCUMENT_SETTINGS = ("extremes", "output_format_json_array_of_rows")
 
 
@@ -43,9 +48,20 @@ class QueryResult:
     def formatted(self, format: str) -> Generator[Output]:
         """Yield consecutive chunks of the output in a ClickHouse format."""
         with self.staged() as (connection, sql):
-            may_be_large = " FROM " in sql and not sql.startswith("EXPLAIN")
-            is_whole = any(map(self.context.is_on, _WHOLE_DOCUMENT_SETTINGS))
-            if may_be_large and _JOINABLE.fullmatch(format) and not is_whole:
-                yield from connection.stream(sql, format)
+            is_select = not sql.startswith("EXPLAIN")
+            columns = describe(connection, sql) if is_select and format.lower() == "native" else []
+            joinable = _JOINABLE.fullmatch(format) if is_select and " FROM " in sql else None
+            if joinable and not any(map(self.context.is_on, _WHOLE_DOCUMENT_SETTINGS)) and "WITH TOTALS" not in sql:
+                line = _CSV_LINE if format.upper().startswith("CSV") else _LINE
+                outputs = _joined(connection.stream(sql, format), line * sum(map(bool, joinable.groups())))
             else:
-                yield connection.query(sql, format)
+                outputs = iter([connection.query(sql, format)])
+            for output in outputs:
+                yield replace(output, data=with_zones(output.data, columns)) if columns else output
+
+
+def _joined(outputs: Iterator[Output], header: bytes) -> Iterator[Output]:
+    yield next(outputs)
+    for output in outputs:
+        repeated = re.match(header, output.data)
+        yield replace(output, data=output.data[repeated.end() :]) if repeated else output
