@@ -8,7 +8,14 @@ from collections.abc import Generator, Iterable, Mapping
 from contextlib import closing, suppress
 from typing import Any
 
-from replica.api.errors import Aborted, ClickHouseError, QueryWasCancelled, TimeoutExceeded, error_class
+from replica.api.errors import (
+    Aborted,
+    ClickHouseError,
+    QueryWasCancelled,
+    TimeoutExceeded,
+    error_class,
+    error_with_code,
+)
 from replica.protocol.quoting import backquote, string_literal
 from replica.sql_engine.port import Output
 from replica.sql_engine.process import EngineProcess
@@ -23,8 +30,10 @@ _KILL_ATTEMPTS = 20
 def engine_error(text: str) -> ClickHouseError:
     """Convert `Code: N. DB::Exception: message. (NAME)` to the error with that code."""
     code, names = _CODE.search(text), list(_NAME.finditer(text))
-    if code is None or not names:
+    if code is None:
         return ClickHouseError(text.strip())
+    if not names:  # the message was cut at a NUL byte
+        return error_with_code(int(code[1]), text[code.end() :])
     name = names[-1]
     message = text[code.end() : name.start()] + text[name.end() :]
     return error_class(int(code[1]), name[1])(message.strip())
