@@ -10,6 +10,7 @@ from clickhouse_sim.sql.alter import parse_alter, parse_truncate
 from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.ddl.create import DerivedCreate, parse_create
 from clickhouse_sim.sql.ddl.drop import parse_drop
+from clickhouse_sim.sql.ddl.lenient import parse_leniently
 from clickhouse_sim.sql.insert import InsertStatement, parse_insert
 from clickhouse_sim.sql.named_partition import with_partition_in_tuple
 from clickhouse_sim.sql.optimize import Optimization, parse_optimize
@@ -89,7 +90,7 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
     """Raises SqlSyntaxError, AccessDenied, NotImplementedInModel and the errors of settings and parameters."""
     sql = substitute(text.sql, context.parameters)
     try:
-        tree = parse(sql)
+        tree = parse_leniently(sql)
     except SqlSyntaxError:
         if context.profile is not CLI:
             raise

@@ -1,11 +1,12 @@
 """Insert under a name, and find the views that the rows pass through (InsertDependenciesBuilder.cpp).
 
-A view sees the blocks inserted into its source on this server. Fetches and merges do not trigger it.
+A view sees the blocks inserted into its source on this server. Fetches and merges do not trigger it, and
+neither does a source that is itself a view.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import pyarrow as pa
 
@@ -18,8 +19,8 @@ from replica.engines.views import Name, Views
 from replica.expression import complete
 from replica.insert.dependents import Dependent, Passage, Route
 from replica.insert.memory_sink import insert_into_memory
-from replica.runtime.environment import Workers
-from replica.schema import conform
+from replica.runtime.environment import OtherTables, Workers
+from replica.schema import TableSchema, conform
 from replica.state.memory import MemoryTable
 
 
@@ -64,33 +65,48 @@ class Writes:
 
     async def _route(self, name: Name) -> Route:
         definition = self._views.get(name)
-        dependents = tuple(await self._behind(name, (), (".".join(name),)))
-        return Route(dependents, definition.uuid) if isinstance(definition, CreateView) else Route(dependents)
+        joined: dict[Name, tuple[pa.Table, TableSchema]] = {}
+        while True:  # until a pass needs no reads, so that the route is that of one moment
+            wanted: list[Name] = []
+            dependents = tuple(self._behind(name, (), (".".join(name),), joined, wanted))
+            if not wanted:
+                return Route(dependents, definition.uuid) if isinstance(definition, CreateView) else Route(dependents)
+            joined.update(await self._reads.snapshots(wanted))
 
-    async def _behind(self, name: Name, passages: tuple[Passage, ...], trail: tuple[str, ...]) -> list[Dependent]:
-        """Return the targets of the views on a name and on those it forwards to, each before its own dependents."""
-        found = []
+    def _behind(
+        self,
+        name: Name,
+        passages: tuple[Passage, ...],
+        trail: tuple[str, ...],
+        joined: OtherTables,
+        wanted: list[Name],
+    ) -> Iterator[Dependent]:
+        """Yield the targets of the views on a name and on those it forwards to, each before its own dependents.
+
+        Tables that a view reads and `joined` lacks are added to `wanted`.
+        """
         for source in self._views.chain(name):
-            for view in self._views:
-                if not isinstance(view, CreateView) or (view.source_database, view.source_table) != source:
-                    continue
-                own = (view.database, view.table)
-                if self._views.get(own) is not view:
-                    continue  # dropped while a joined table was read
-                onward = (*trail, ".".join(own), f"{view.target_database}.{view.target_table}")
+            for view in self._fed_by(source):
+                own, target = (view.database, view.table), (view.target_database, view.target_table)
+                onward = (*trail, ".".join(own), ".".join(target))
                 if onward[-1] in trail:
                     raise TooDeepRecursion(
                         f"Dependencies of the table {trail[0]} are cyclic: {' -> '.join(onward)}. "
                         "Drop one of the views"
                     )
-                target = self._views.storage(own)
-                further = (*passages, await self._passage(view, source))
-                if self._views.get(own) is view:
-                    found.append(Dependent(target if isinstance(target, MemoryTable) else target.state, further))
-                    found += await self._behind(own, further, onward)
-        return found
+                table = self._views.storage(own)
+                wanted += [each for each in view.joined if each not in joined]
+                further = (*passages, self._passage(view, source, joined))
+                yield Dependent(table if isinstance(table, MemoryTable) else table.state, further)
+                yield from self._behind(target, further, onward, joined, wanted)
 
-    async def _passage(self, view: CreateView, source: Name) -> Passage:
+    def _fed_by(self, source: Name) -> list[CreateView]:
+        if isinstance(self._views.get(source), CreateView):
+            return []
+        views = (each for each in self._views if isinstance(each, CreateView))
+        return [view for view in views if (view.source_database, view.source_table) == source]
+
+    def _passage(self, view: CreateView, source: Name, joined: OtherTables) -> Passage:
         target = (view.target_database, view.target_table)
         return Passage(
             self._views.engine,
@@ -100,5 +116,5 @@ class Writes:
             self._views.storage_schema(source),
             self._views.storage_schema(target),
             through_alias=isinstance(self._views.get(target), CreateAlias),
-            others=await self._reads.snapshots(view.joined),
+            others=joined,
         )

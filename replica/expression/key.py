@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property
@@ -17,18 +18,20 @@ from replica.protocol.quoting import backquote_if_needed
 from replica.schema.table import TableSchema
 from replica.schema.types import DataType, Kind
 from replica.schema.types.wrappers import SimpleAggregateFunction
+from replica.sql_engine.syntax import parse, to_sql, walk
 
 
 @dataclass(frozen=True)
 class Key:
-    """A list of expressions, perhaps none."""
+    """A list of expressions, perhaps none. `descending` are the positions marked DESC."""
 
     expressions: tuple[Expression, ...]
+    descending: frozenset[int] = frozenset()
 
     @cached_property
     def text(self) -> str:
         """The key as the `metadata` znode has it: `` id % 4, `odd name` ``; empty for an empty key."""
-        return ", ".join(expression.text for expression in self.expressions)
+        return ", ".join(each.text + " DESC" * (at in self.descending) for at, each in enumerate(self.expressions))
 
     def __bool__(self) -> bool:
         return bool(self.expressions)
@@ -41,7 +44,8 @@ def compile_key(text: str, schema: TableSchema, allow_nullable_key: bool = False
     or a SimpleAggregateFunction; BadArguments for an expression that is repeated or not deterministic; and what
     `compile_expression` raises.
     """
-    key = Key(compile_list(text, schema.stored))
+    text, descending = _without_directions(text)
+    key = Key(compile_list(text, schema.stored), descending)
     _require_functions_of_the_row(key, "Sorting key")
     _require_comparable(key)
     _refuse_aggregates(key, schema)
@@ -51,6 +55,16 @@ def compile_key(text: str, schema: TableSchema, allow_nullable_key: bool = False
         if each in texts[:position]:
             raise BadArguments(f"Sorting key contains a duplicate expression: {each}.")
     return key
+
+
+def _without_directions(text: str) -> tuple[str, frozenset[int]]:
+    if not re.search(r"[^\s,]\s+DESC\b", text):
+        return text, frozenset()
+    elements = [
+        node for node in walk(parse(f"CREATE TABLE t ORDER BY {text}")) if node["type"] == "StorageOrderByElement"
+    ]
+    descending = frozenset(position for position, node in enumerate(elements) if node["direction"] < 0)
+    return ", ".join(to_sql(node["children"][0]) for node in elements) or text, descending
 
 
 def compile_partition_key(
@@ -102,14 +116,15 @@ def sort_block(block: pa.Table, key: Key) -> pa.Table:
     """
     if not key or block.num_rows < 2:
         return block
-    columns = [
-        column
-        for expression in key.expressions
-        for column in sort_columns(expression.evaluate(block), expression.type)
-    ]
-    names = [str(position) for position in range(len(columns))]
-    keys = pa.table(columns, names=names)
-    order = pc.sort_indices(keys, sort_keys=[(name, "ascending", "at_end") for name in names])
+    columns, sort_keys = {}, []
+    for position, expression in enumerate(key.expressions):
+        for column in sort_columns(expression.evaluate(block), expression.type):
+            name = str(len(sort_keys))
+            columns[name] = column
+            sort_keys.append(
+                (name, "descending", "at_start") if position in key.descending else (name, "ascending", "at_end")
+            )
+    order = pc.sort_indices(pa.table(columns), sort_keys=sort_keys)
     return block.take(order)
 
 

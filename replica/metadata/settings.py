@@ -56,7 +56,7 @@ class Setting:
         return value
 
 
-_RATIO = re.compile(r"[0-9]{1,9}(\.[0-9]{1,9})?", re.ASCII)
+_RATIO = re.compile(r"[0-9]{1,9}(\.[0-9]{1,9})?(e-[0-9]{1,2})?", re.ASCII)
 _BOOLEANS = {"false": "0", "true": "1"}
 
 

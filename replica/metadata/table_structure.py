@@ -6,16 +6,19 @@ All replicas must agree on it: a joining replica compares it with the `metadata`
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 
 from replica.api.commands import CreateTable, TableDefinition
 from replica.api.errors import IncompatibleColumns, MetadataMismatch, ThereIsNoColumn
 from replica.expression import Key, check_defaults, check_primary_key, compile_key
+from replica.expression.spelling import plain_spelling
 from replica.metadata.clauses import constraint_text, index_text
 from replica.metadata.merging import Merging
 from replica.metadata.partition import PartitionKey
 from replica.metadata.settings import MergeTreeSettings
 from replica.protocol.plurals import counted
+from replica.protocol.quoting import unescape
 from replica.schema import TableSchema
 
 _GRANULARITY_BYTES = "10485760"
@@ -117,14 +120,23 @@ class TableStructure:
 
     def check_same(self, metadata_text: str, columns_text: str, where: str) -> None:
         """Raises IncompatibleColumns or MetadataMismatch, with the columns or the first line that differ."""
-        if columns_text != self.columns_text:
+        if not _same_text(columns_text, self.columns_text):
             raise IncompatibleColumns(
                 f"The table at {where} has different columns: {_other_columns(columns_text, self.columns_text)}"
             )
-        if metadata_text != self.metadata_text:
+        if not _same_text(metadata_text, self.metadata_text):
             raise MetadataMismatch(
                 f"The table at {where} has different metadata: {_first_difference(metadata_text, self.metadata_text)}"
             )
+
+
+def _same_text(theirs: str, ours: str) -> bool:
+    return theirs == ours or _respelled(theirs) == _respelled(ours)
+
+
+def _respelled(text: str) -> str:
+    text = re.sub(r"(?m)^(\w+ key: )(.+)", lambda key: key[1] + plain_spelling(key[2]), text)
+    return re.sub(r"(?<=\tDEFAULT\t)[^\t\n]+", lambda default: plain_spelling(unescape(default[0])), text)
 
 
 def _other_columns(theirs: str, ours: str) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from replica.api.errors import BadArguments, IncompatibleColumns, UnknownTable
+from replica.expression.spelling import plain_spelling
 from replica.protocol.quoting import did_you_mean
 from replica.state.replicated import TableState
 
@@ -29,5 +30,5 @@ def check_same_structure(one: TableState, other: TableState) -> None:
         ("partition key", mine.partition_key.text, theirs.partition_key.text),
         ("primary key", mine.primary_key.text, theirs.primary_key.text),
     ):
-        if my_text != their_text:
+        if plain_spelling(my_text) != plain_spelling(their_text):
             raise BadArguments(f"Tables {one.full_name} and {other.full_name} have different {what}")

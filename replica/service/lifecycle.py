@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
+from dataclasses import replace
 from functools import partial
 
 from coordinator.api import CoordinationError, RequestTooLarge
@@ -21,6 +22,7 @@ from replica.api.commands import (
 )
 from replica.api.errors import (
     KeeperException,
+    ReplicaAlreadyExists,
     TableIsBeingRestarted,
     TableIsDropped,
 )
@@ -30,6 +32,7 @@ from replica.engines.views import Name, Table
 from replica.insert.retries import KeeperRetries
 from replica.membership.restoration import check_restorable, put_parts_aside
 from replica.metadata.alter_settings import altered
+from replica.metadata.create_statement import canonical
 from replica.metadata.table_structure import compile_schema
 from replica.protocol.znodes import Host
 from replica.schema import TableSchema
@@ -83,6 +86,12 @@ class TableLifecycle:
             for column in instance.state.structure.schema.columns:
                 check_depth(column.type)  # not on loading, because earlier releases accepted such types
         if isinstance(instance, ReplicatedTable):
+            old = self._tables.get((definition.database, definition.table))
+            if isinstance(old, ReplicatedTable) and old.state.znodes.root == instance.state.znodes.root:
+                raise ReplicaAlreadyExists(
+                    f"Replica {old.state.znodes.root} belongs to the table being replaced: drop that table first, "
+                    "or put {uuid} in the path"
+                )
             await self._register(instance)
         return instance
 
@@ -111,7 +120,10 @@ class TableLifecycle:
         async with self.ddl_lock:
             table = self._registry.table(command.database, command.table)
             table.state.check_alterable()  # ClickHouse refuses any ALTER of a read-only table
-            definition = await self._workers.run("compile table", partial(altered, table.definition, command))
+            shown = canonical(table.definition, table.state.structure).settings  # new settings follow these
+            definition = await self._workers.run(
+                "compile table", partial(altered, replace(table.definition, settings=shown), command)
+            )
             await self._catalog.add(definition)
             await table.alter_settings(definition)
 

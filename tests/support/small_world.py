@@ -15,6 +15,7 @@ from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
+from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.api import Session
 from coordinator.clients.delivery import Delivery, Message
 from coordinator.clients.local_client import LocalCoordinator
@@ -60,7 +61,7 @@ class SmallWorld:
     """Replicas by name; `create` makes the table on some of them."""
 
     def __init__(self, tape: Tape) -> None:
-        self.world: World[Server] = World(tape, ["r1", "r2", "r3"], self._server)
+        self.world: World[Server] = World(tape, ["r1", "r2", "r3"], self._server, query_engine=ViewEngine())
         self.destruction = Destruction(self.world, TABLE)
         self.names: dict[str, str] = {}
         self._session: Session | None = None

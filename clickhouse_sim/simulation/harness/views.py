@@ -1,7 +1,7 @@
 """Materialized views on the simulated table, and their expected output.
 
-All replicas start with the same randomly chosen topology: one view, a chain, two parallel views, or a chain through
-an Alias.
+All replicas start with the same randomly chosen topology: one view, a chain, two parallel views, a chain through an
+Alias, or a join into a Null table that feeds a view with an inner table.
 """
 
 from __future__ import annotations
@@ -15,7 +15,14 @@ from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.harness.seen_by_views import SeenByViews
 from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK
 from clickhouse_sim.simulation.model.standard_table import DEFINITION
-from replica.api.commands import ColumnDefinition, CreateAlias, CreateTable, CreateView
+from replica.api.commands import (
+    ColumnDefinition,
+    CreateAlias,
+    CreateMemoryTable,
+    CreatePlainView,
+    CreateTable,
+    CreateView,
+)
 from replica.protocol.znodes import TableZnodes
 from replica.runtime.environment import Chance
 from replica.service.server import DEFAULT_DATABASE
@@ -29,19 +36,23 @@ _COLUMNS = (
     ColumnDefinition("n", "UInt64", "1"),
 )
 _FAR = 1_000_000
+_OWNER_UUID = "00000000-0000-4000-8000-000000000001"
+_INNER = f".inner_id.{_OWNER_UUID}"
 
 
 @dataclass(frozen=True, slots=True)
 class ViewShape:
     """`targets` by name, each with the rows that a block, by its number, must leave there.
 
-    `views` are pairs of a target and a SELECT, and `aliases` pairs of an alias and its target.
+    `views` are pairs of a target and a SELECT, and `aliases` pairs of an alias and its target. `rowless`
+    are the Null tables and plain views that the views use.
     """
 
     name: str
     views: tuple[tuple[str, str], ...]
     targets: Mapping[str, Callable[[int], list[Row]]]
     aliases: tuple[tuple[str, str], ...] = field(default=())
+    rowless: tuple[CreateMemoryTable | CreatePlainView, ...] = ()
 
     def znodes(self) -> dict[str, TableZnodes]:
         """Where the targets are, by name."""
@@ -52,15 +63,25 @@ class ViewShape:
     ) -> None:
         """The targets, the aliases and then the views, on one replica. Raises as `SimulatedClient.execute`."""
         for target in self.targets:
-            await client.execute(replica, _target(target, settings))
+            if target != _INNER:
+                await client.execute(replica, _target(target, settings))
+        for definition in self.rowless:
+            await client.execute(replica, definition)
         for alias, target in self.aliases:
             await client.execute(
                 replica, CreateAlias(DEFAULT_DATABASE, alias, DEFAULT_DATABASE, target, (DEFAULT_DATABASE, target))
             )
         for number in range(len(self.views)):
             seen.creating(replica, number)
-            await client.execute(replica, self.view(number))
+            view = self.view(number)
+            if view.target_table == _INNER:
+                view = replace(view, uuid=_OWNER_UUID, inner=_target(_INNER, settings))
+            await client.execute(replica, view)
             seen.created(replica, number)
+
+    def droppable(self) -> list[int]:
+        """The numbers of the views whose rows outlive them."""
+        return [number for number, (target, _) in enumerate(self.views) if target != _INNER]
 
     def view(self, number: int) -> CreateView:
         """The statement that makes one of the views, unless it is there."""
@@ -71,6 +92,7 @@ class ViewShape:
             *(DEFAULT_DATABASE, _source_of(select)),
             select=select,
             if_not_exists=True,
+            joined=tuple((DEFAULT_DATABASE, rest.split()[0]) for rest in select.split(" JOIN ")[1:]),
         )
 
     def way_to(self, target: str) -> tuple[int, ...]:
@@ -79,7 +101,7 @@ class ViewShape:
         (last,) = (number for number, (into, _) in enumerate(self.views) if into in names)
         source = _source_of(self.views[last][1])
         before = dict(self.aliases).get(source, source)
-        return (*(self.way_to(before) if before in self.targets else ()), last)
+        return (*(self.way_to(before) if before != DEFINITION.table else ()), last)
 
     def rows(self, target: str, times: Mapping[int, int]) -> Counter[Row]:
         """What is in a target when blocks, by their numbers, have come in so many times."""
@@ -150,5 +172,16 @@ SHAPES = (
         (("door", _move("t")), ("counted", _count("door"))),
         MappingProxyType({"moved": _moved, "counted": _moved_and_counted}),
         (("door", "moved"),),
+    ),
+    ViewShape(
+        "join, Null and inner table",
+        (("relay", "SELECT k + far AS k, v FROM t CROSS JOIN distance"), (_INNER, _count("relay"))),
+        MappingProxyType({_INNER: _moved_and_counted}),
+        rowless=(
+            CreateMemoryTable(DEFAULT_DATABASE, "relay", _COLUMNS, discards=True),
+            CreatePlainView(
+                DEFAULT_DATABASE, "distance", f"SELECT {_FAR} AS far", (ColumnDefinition("far", "UInt32"),)
+            ),
+        ),
     ),
 )

@@ -24,7 +24,7 @@ async def change_views(
     """So many times: a view goes where it is, and comes where it is not. Each statement is repeated until done."""
     for _ in range(times):
         await asyncio.sleep(chance.choose("pause before a view changes", range(1, pause_seconds * 10)) / 10)
-        view = chance.choose("view that changes", range(len(shape.views)))
+        view = chance.choose("view that changes", shape.droppable())
         for replica in chance.choose("replicas whose view changes", (replicas, *([each] for each in replicas))):
             if seen.is_there(replica, view):
                 seen.dropping(replica, view)

@@ -9,12 +9,12 @@ from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.ddl.tables import copy_structure, parse_table, set_columns
 from clickhouse_sim.sql.ddl.views import apply_aliases, parse_materialized_view, parse_plain_view, target_of
-from clickhouse_sim.sql.references import qualify
+from clickhouse_sim.sql.references import Reference, identifier, qualify, references
 from clickhouse_sim.sql.servers import Replica
-from replica.api.commands import CreateDatabase, Definition
+from replica.api.commands import CreateDatabase, Definition, ListTables
 from replica.api.errors import NotImplementedInModel, UnknownDatabaseEngine
 from replica.metadata.table_syntax import comment_of
-from replica.sql_engine.syntax import Node, children, to_sql
+from replica.sql_engine.syntax import Node, children, name_parts, to_sql
 
 _UNSUPPORTED = {
     "attach": "ATTACH is not supported: use CREATE",
@@ -41,6 +41,10 @@ class DerivedCreate:
         if tree.get("as_table"):
             copy_structure(tree, self.context, server)
         else:
+            existing = {(row["database"], row["name"]) for row in server.execute(ListTables())}
+            for each in _ambiguous_names(tree, self.context):
+                if (each.name.database, each.name.table) in existing:
+                    each.replace(identifier(each.name.database, each.name.table))
             selected = select_columns(to_sql(tree["select"]), self.context, server)
             if tree.get("is_ordinary_view"):
                 return _with_options(parse_plain_view(tree, self.context, tuple(selected)), tree)
@@ -64,9 +68,15 @@ def parse_create(tree: Node, context: Context) -> Definition | CreateDatabase | 
         apply_aliases(tree)
         is_view = tree.get("is_materialized_view") or tree.get("is_ordinary_view")
         fills = tree.get("is_populate") if is_view else not tree.get("is_create_empty")
-        if fills or target_of(tree, context) is None:
+        if fills or target_of(tree, context) is None or _ambiguous_names(tree, context):
             return DerivedCreate(tree, context, to_sql(tree["select"]) if fills else "")
     return _definition(tree, context)
+
+
+def _ambiguous_names(tree: Node, context: Context) -> list[Reference]:
+    """Return the bare names after IN. Each is a table if one exists, and otherwise a column."""
+    found = references(tree["select"], context.database)
+    return [each for each in found if each.table_expression is None and len(name_parts(each.node)) == 1]
 
 
 def _definition(tree: Node, context: Context) -> Definition:

@@ -7,9 +7,10 @@ from dataclasses import replace
 
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.forwarders import parse_alias, parse_distributed
+from clickhouse_sim.sql.ddl.lenient import was_accepted
 from clickhouse_sim.sql.servers import Replica
 from replica.api.commands import ColumnDefinition, Definition, DescribeTable, ShowCreateTable, TableDefinition
-from replica.api.errors import EmptyListOfColumnsPassed, IncorrectQuery, NotImplementedInModel
+from replica.api.errors import ClickHouseError, IncorrectQuery, NotImplementedInModel
 from replica.metadata.clauses import column_text
 from replica.metadata.settings import is_table_setting
 from replica.metadata.shadow_table import normalised
@@ -43,10 +44,14 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
             column.setdefault("null_modifier", True)
     definition = table_definition(tree, *context.table_of(tree))
     if not definition.columns:
-        error = EmptyListOfColumnsPassed if "columns_list" in tree else IncorrectQuery
-        raise error("A table needs a list of columns, AS another table, or AS SELECT")
+        raise IncorrectQuery("A table needs a list of columns, AS another table, or AS SELECT")
     settings = {name: text for name, text in context.settings.items() if name.startswith(_VALIDATION_SETTINGS)}
-    return normalised(definition, settings=settings)
+    try:
+        return normalised(definition, settings=settings)
+    except ClickHouseError:
+        if settings or not was_accepted(definition):
+            raise
+        return definition
 
 
 def set_columns(tree: Node, columns: Iterable[ColumnDefinition]) -> None:
@@ -57,10 +62,11 @@ def set_columns(tree: Node, columns: Iterable[ColumnDefinition]) -> None:
 def copy_structure(tree: Node, context: Context, server: Replica) -> None:
     """Complete `CREATE TABLE … AS other` in place. A new MergeTree engine inherits the keys that it omits."""
     name = context.table_of(tree, "as_")
-    described = server.execute(DescribeTable(*name))
     other: Node = {}
     if name[0] == "system":
-        set_columns(other, (ColumnDefinition(row["name"], row["type"]) for row in described))
+        set_columns(
+            other, (ColumnDefinition(row["name"], row["type"]) for row in server.execute(DescribeTable(*name)))
+        )
     else:
         other = parse(server.execute(ShowCreateTable(*name))[0]["statement"])
     if "comment" in other:
@@ -71,7 +77,7 @@ def copy_structure(tree: Node, context: Context, server: Replica) -> None:
         tree["storage"] = {**other["storage"], **tree.get("storage", {})}
     if _engine(tree) == "Alias":
         return
-    elements = tree.setdefault("columns_list", other["columns_list"])
+    elements = tree.setdefault("columns_list", other.get("columns_list", {}))
     if _engine(tree).endswith("MergeTree"):
         inherited = {key: node for key, node in other.get("storage", {}).items() if key in KEYS}
         tree["storage"] = {**inherited, **tree["storage"]}

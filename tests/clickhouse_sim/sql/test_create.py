@@ -22,12 +22,12 @@ def refused(text: str) -> ClickHouseError:
     return caught.value
 
 
-def test_every_clause_reaches_the_command_in_its_own_words() -> None:
+def test_every_clause_reaches_the_command_normalised() -> None:
     assert create(
         """
         CREATE TABLE IF NOT EXISTS db.`the flights` (
             time_hour DateTime('UTC') NOT NULL,  -- when
-            carrier String DEFAULT concat('a,b)', "x"),
+            carrier String DEFAULT concat('a,b)', "tail"),
             delay Nullable( Int32 ),
             tail String NULL
         ) ENGINE = ReplicatedMergeTree('/clickhouse/tables/{shard}/flights', '{replica}')
@@ -35,15 +35,15 @@ def test_every_clause_reaches_the_command_in_its_own_words() -> None:
         PRIMARY KEY carrier
         ORDER BY (carrier, /* then */
                   time_hour)
-        SETTINGS index_granularity = 1024, storage_policy = 'hot', flag = true;
+        SETTINGS index_granularity = 1024, storage_policy = 'hot', compress_marks = true;
         """
     ) == CreateTable(
         database="db",
         table="the flights",
         columns=(
             ColumnDefinition("time_hour", "DateTime('UTC')"),
-            ColumnDefinition("carrier", "String", "concat('a,b)', \"x\")"),
-            ColumnDefinition("delay", "Nullable( Int32 )"),
+            ColumnDefinition("carrier", "String", "concat('a,b)', tail)"),
+            ColumnDefinition("delay", "Nullable(Int32)"),
             ColumnDefinition("tail", "Nullable(String)"),
         ),
         zookeeper_path="/clickhouse/tables/{shard}/flights",
@@ -51,14 +51,14 @@ def test_every_clause_reaches_the_command_in_its_own_words() -> None:
         order_by="(carrier, time_hour)",
         partition_by="toYYYYMM(time_hour)",
         primary_key="carrier",
-        settings={"index_granularity": "1024", "storage_policy": "hot", "flag": "1"},
+        settings={"index_granularity": "1024", "storage_policy": "hot", "compress_marks": "1"},
         if_not_exists=True,
     )
 
 
 def test_names_of_functions_stay_clickhouses() -> None:
     made = create(
-        "CREATE TABLE t (d Date, s String DEFAULT toString(sipHash64(substring(upper(s), 1)))) "
+        "CREATE TABLE t (d Date, h String DEFAULT toString(sipHash64(substring(upper(s), 1))), s String) "
         "ENGINE = ReplicatedMergeTree('/t', 'r') PARTITION BY toMonday(d) ORDER BY toStartOfHour(toDateTime(d))"
     )
     assert made.columns[1].default == "toString(sipHash64(substring(upper(s), 1)))"
@@ -87,7 +87,7 @@ def test_a_table_that_is_not_replicated_has_neither_path_nor_name(engine: str) -
 
 def test_a_primary_key_alone_is_the_order_too() -> None:
     made = create("CREATE TABLE t (a Int8) ENGINE = ReplicatedMergeTree('/t', 'r') PRIMARY KEY (a)")
-    assert (made.order_by, made.primary_key) == ("(a)", "(a)")
+    assert (made.order_by, made.primary_key) == ("a", "a")
 
 
 def test_a_uuid_is_kept() -> None:
@@ -103,42 +103,35 @@ _BODY = "(a Int8) ENGINE = ReplicatedMergeTree('/t', 'r') ORDER BY a"
     [
         ("CREATE TABLE t (a Int8) ENGINE = Log ORDER BY a", "UNKNOWN_STORAGE", "Log"),
         ("CREATE TABLE t (a Int8) ENGINE = MergeTree(a) ORDER BY a", "NUMBER_OF_ARGUMENTS", "no arguments"),
-        ("CREATE TABLE t (a Int8) ENGINE = MergeTree", "BAD_ARGUMENTS", "ORDER BY"),
         ("CREATE TABLE t (a Int8) ENGINE = ReplicatedMergeTree('/t') ORDER BY a", "NUMBER_OF_ARGUMENTS", "two"),
         (
             "CREATE TABLE t (a Int8) ENGINE = ReplicatedMergeTree('/t', 'r', x) ORDER BY a",
             "NUMBER_OF_ARGUMENTS",
             "two",
         ),
-        ("CREATE TABLE t (a Int8) ENGINE = ReplicatedMergeTree('/t', 'r')", "BAD_ARGUMENTS", "ORDER BY"),
-        ("CREATE TABLE t (a Int8) ORDER BY a", "SYNTAX_ERROR", "ENGINE"),
-        (f"CREATE TABLE t {_BODY} TTL a", "NOT_IMPLEMENTED", "TTL"),
-        (f"CREATE TABLE t {_BODY} SAMPLE BY a", "NOT_IMPLEMENTED", "SAMPLE"),
-        (f"CREATE TABLE t {_BODY} COMMENT 'x'", "NOT_IMPLEMENTED", "COMMENT"),
-        (f"CREATE TABLE t {_BODY} ORDER BY a", "SYNTAX_ERROR", "twice"),
-        (f"CREATE TABLE t {_BODY}, b", "SYNTAX_ERROR", "parentheses"),
+        (f"CREATE TABLE t {_BODY} TTL a", "BAD_TTL_EXPRESSION", "TTL"),
+        (f"CREATE TABLE t {_BODY} SAMPLE BY a", "ILLEGAL_TYPE_OF_COLUMN_FOR_FILTER", "sampling"),
+        (f"CREATE TABLE t {_BODY} ORDER BY a", "SYNTAX_ERROR", "(ORDER)"),
+        (f"CREATE TABLE t {_BODY}, b", "SYNTAX_ERROR", ", b"),
         (f"CREATE TABLE t {_BODY} nonsense", "SYNTAX_ERROR", "nonsense"),
-        (f"CREATE TABLE t {_BODY} + ", "SYNTAX_ERROR", "ORDER BY"),
-        (f"CREATE TABLE t {_BODY} FROM u", "SYNTAX_ERROR", "ORDER BY"),
-        (f"CREATE TABLE t {_BODY} DESC", "SYNTAX_ERROR", "ORDER BY"),
+        (f"CREATE TABLE t {_BODY} + ", "SYNTAX_ERROR", "end of query"),
+        (f"CREATE TABLE t {_BODY} FROM u", "SYNTAX_ERROR", "FROM u"),
         (f"CREATE TABLE t {_BODY})", "SYNTAX_ERROR", ")"),
-        (f"CREATE TABLE t {_BODY} SETTINGS x", "SYNTAX_ERROR", "="),
-        (f"CREATE TABLE t ON CLUSTER c {_BODY}", "NOT_IMPLEMENTED", "ON CLUSTER"),
-        ("CREATE TABLE t (a Int8 CODEC(ZSTD)) ENGINE = ReplicatedMergeTree ORDER BY a", "NOT_IMPLEMENTED", "CODEC"),
-        ("CREATE TABLE t (a Int8 ALIAS 1) ENGINE = ReplicatedMergeTree ORDER BY a", "NOT_IMPLEMENTED", "ALIAS"),
-        ("CREATE TABLE t (a Int8, INDEX i a TYPE minmax) ENGINE = ReplicatedMergeTree", "NOT_IMPLEMENTED", "INDEX"),
-        ("CREATE TABLE t (a Int8, a Int8) ENGINE = ReplicatedMergeTree ORDER BY a", "DUPLICATE_COLUMN", "a"),
-        ("CREATE TABLE t () ENGINE = ReplicatedMergeTree ORDER BY a", "EMPTY_LIST_OF_COLUMNS_PASSED", "column"),
-        ("CREATE TABLE t (a) ENGINE = ReplicatedMergeTree ORDER BY a", "SYNTAX_ERROR", "type of column a"),
-        ("CREATE TABLE t (a 'x') ENGINE = ReplicatedMergeTree ORDER BY a", "SYNTAX_ERROR", "type of column a"),
-        ("CREATE TABLE t (a Int8 DEFAULT) ENGINE = ReplicatedMergeTree ORDER BY a", "SYNTAX_ERROR", "DEFAULT"),
-        ("CREATE TABLE t (a Int8", "SYNTAX_ERROR", "ends"),
-        ("CREATE TABLE 't' (a Int8)", "SYNTAX_ERROR", "name of a table"),
-        ("CREATE TABLE t AS u", "NOT_IMPLEMENTED", "AS"),
-        ("CREATE DATABASE d", "NOT_IMPLEMENTED", "DATABASE"),
+        (f"CREATE TABLE t {_BODY} SETTINGS x", "UNKNOWN_SETTING", "setting x"),
+        ("CREATE TABLE t (a Int8, a Int8) ENGINE = ReplicatedMergeTree ORDER BY a", "ILLEGAL_COLUMN", "a"),
+        ("CREATE TABLE t () ENGINE = ReplicatedMergeTree ORDER BY a", "SYNTAX_ERROR", "column"),
+        ("CREATE TABLE t (a) ENGINE = ReplicatedMergeTree ORDER BY a", "SYNTAX_ERROR", "position 18"),
+        ("CREATE TABLE t (a 'x') ENGINE = ReplicatedMergeTree ORDER BY a", "SYNTAX_ERROR", "position 19"),
+        ("CREATE TABLE t (a Int8 DEFAULT) ENGINE = ReplicatedMergeTree ORDER BY a", "SYNTAX_ERROR", "expression"),
+        ("CREATE TABLE t (a Int8", "SYNTAX_ERROR", "never closed"),
+        ("CREATE TABLE 't' (a Int8)", "SYNTAX_ERROR", "identifier"),
+        ("CREATE TABLE t CLONE AS u", "NOT_IMPLEMENTED", "CLONE"),
+        (f"CREATE TABLE t {_BODY} SETTINGS max_partitions_to_read = 1", "NOT_IMPLEMENTED", "max_partitions_to_read"),
+        ("CREATE TABLE t (n Nested(a Int8)) SETTINGS flatten_nested = 0", "NOT_IMPLEMENTED", "flatten_nested"),
+        ("CREATE TABLE t (s String) ENGINE = Distributed(c, d, u, s)", "TYPE_MISMATCH", "Sharding key"),
+        ("CREATE MATERIALIZED VIEW v REFRESH EVERY 1 DAY TO t AS SELECT 1", "NOT_IMPLEMENTED", "REFRESH"),
+        ("CREATE DATABASE d ENGINE = Replicated('/d')", "UNKNOWN_DATABASE_ENGINE", "Replicated"),
         ("ALTER TABLE t DELETE WHERE 1", "NOT_IMPLEMENTED", "ALTER"),
-        ("SHOW CREATE DATABASE d", "NOT_IMPLEMENTED", "SHOW CREATE"),
-        ("DESCRIBE TABLE t u", "SYNTAX_ERROR", "end of the statement"),
         ("HELLO", "SYNTAX_ERROR", "HELLO"),
         ("SELECT 'open", "SYNTAX_ERROR", "never closed"),
         (" ; -- nothing\n;", "SYNTAX_ERROR", "no statement"),
@@ -151,7 +144,7 @@ def test_what_the_model_lacks_is_refused_by_name(text: str, name: str, part: str
 
 
 def test_the_place_of_an_error_counts_lines_and_columns() -> None:
-    assert "(line 2, column 3)" in refused("CREATE TABLE t (a Int8)\n  nonsense").message
+    assert "(line 2, col 3)" in refused("CREATE TABLE t (a Int8)\n  nonsense").message
 
 
 @pytest.mark.parametrize(

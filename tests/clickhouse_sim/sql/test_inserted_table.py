@@ -86,6 +86,15 @@ def test_all_of_the_family_have_the_same_ids(engine: str, path: str) -> None:
     )
 
 
+def test_computed_columns_are_kept_only_if_ids_depend_on_them() -> None:
+    table = parse_inserted_table(
+        "CREATE TABLE t (a DEFAULT 5, e Int8 EPHEMERAL, m Int8 MATERIALIZED a + e, "
+        "other String MATERIALIZED dictGet('d', 'x', a)) PARTITION BY m"
+    )
+    assert [(each.name, each.type) for each in table.columns] == [("a", "UInt8"), ("e", "Int8"), ("m", "Int8")]
+    assert TableStructure.from_definition(table).schema.ordinary.names == ("a",)
+
+
 def test_words_of_the_grammar_are_fine_names_of_columns() -> None:
     text = "index FixedString(3), projection Array(UInt8) CODEC(NONE), constraint UInt8, ttl Int8 NOT NULL"
     table = parse_inserted_table(f"CREATE TABLE t ({text}, comment Int8 NULL) ENGINE MergeTree ORDER BY tuple()")
@@ -101,21 +110,13 @@ def test_words_of_the_grammar_are_fine_names_of_columns() -> None:
 @pytest.mark.parametrize(
     ("text", "name", "part"),
     [
-        ("CREATE TABLE t (a Int8, m Int8 MATERIALIZED a) ENGINE = MergeTree PARTITION BY m", "NOT_IMPLEMENTED", "m"),
-        (
-            "CREATE TABLE t (a Int8 DEFAULT e + 1, e Int8 EPHEMERAL) ENGINE = MergeTree",
-            "NOT_IMPLEMENTED",
-            "EPHEMERAL",
-        ),
-        ("CREATE TABLE t (a DEFAULT 5) ENGINE = MergeTree", "NOT_IMPLEMENTED", "no type"),
         ("CREATE TABLE t (a Int8) ENGINE = Log", "UNKNOWN_STORAGE", "Log"),
-        ("CREATE TABLE t (a Int8) ORDER BY a", "SYNTAX_ERROR", "ENGINE"),
-        ("CREATE TABLE t (a Int8) ENGINE = MergeTree ORDER BY a ORDER BY a", "SYNTAX_ERROR", "twice"),
+        ("CREATE TABLE t (a Int8) ENGINE = MergeTree ORDER BY a ORDER BY a", "SYNTAX_ERROR", "(ORDER)"),
         ("CREATE TABLE t (a Int8) ENGINE = MergeTree nonsense", "SYNTAX_ERROR", "nonsense"),
         ("CREATE TABLE t (a Int8, a Int8) ENGINE = MergeTree", "DUPLICATE_COLUMN", "a"),
-        ("CREATE TABLE t (a Int8", "SYNTAX_ERROR", "ends"),
+        ("CREATE TABLE t (a Int8", "SYNTAX_ERROR", "never closed"),
         ("CREATE TABLE t () ENGINE = MergeTree", "SYNTAX_ERROR", "column"),
-        ("CREATE TABLE", "SYNTAX_ERROR", "table"),
+        ("CREATE TABLE", "SYNTAX_ERROR", "identifier"),
         ("SELECT 1", "BAD_ARGUMENTS", "one CREATE TABLE statement, found 0"),
     ],
 )

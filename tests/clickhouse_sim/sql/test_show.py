@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from clickhouse_sim.sql.show import ExistsTable
 from clickhouse_sim.sql.statements import parse_statements
 from replica.api.commands import ColumnDefinition, Command, CreateTable, ShowCreateTable, from_json, to_json
-from replica.api.errors import NotImplementedInModel, SqlSyntaxError
+from replica.api.errors import SqlSyntaxError
 from replica.metadata.clauses import engine_full
 from replica.metadata.create_statement import canonical, create_statement, create_table_query
 from replica.metadata.table_structure import TableStructure
@@ -41,12 +41,9 @@ def test_show_create_crosses_the_wire() -> None:
 @pytest.mark.parametrize(
     ("text", "error", "complaint"),
     [
-        ("SHOW DATABASES", NotImplementedInModel, "SHOW DATABASES: only SHOW TABLES and SHOW CREATE TABLE"),
-        ("SHOW CREATE DATABASE d", NotImplementedInModel, "SHOW CREATE DATABASE: only SHOW CREATE TABLE"),
-        ("SHOW CREATE TABLE", SqlSyntaxError, "name of a table"),
-        ("SHOW CREATE TABLE t u", SqlSyntaxError, "end of the statement"),
-        ("EXISTS DATABASE d", NotImplementedInModel, "EXISTS DATABASE: only EXISTS TABLE"),
-        ("EXISTS", SqlSyntaxError, "name of a table"),
+        ("SHOW CREATE TABLE", SqlSyntaxError, "end of query"),
+        ("SHOW CREATE TABLE t u", SqlSyntaxError, "position 21"),
+        ("EXISTS", SqlSyntaxError, "end of query"),
     ],
 )
 def test_what_cannot_be_read_or_shown(text: str, error: type[Exception], complaint: str) -> None:

@@ -24,12 +24,12 @@ from replica.api.commands import (
 )
 from replica.api.errors import (
     BadArguments,
+    IllegalTypeOfArgument,
     IncorrectQuery,
     NotImplementedInModel,
     TableAlreadyExists,
     ThereIsNoColumn,
     TooDeepRecursion,
-    TypeMismatch,
     UnknownIdentifier,
     UnknownTable,
 )
@@ -207,7 +207,7 @@ async def test_an_insert_into_a_view_goes_into_its_target_and_is_known_by_the_vi
 
 async def test_a_failing_view_is_named_and_hinders_nobody_and_a_retry_completes(cluster: Cluster) -> None:
     r1 = await one(cluster, "bad", "good")
-    await run(r1, "CREATE MATERIALIZED VIEW a TO bad AS SELECT k - 5 AS k, v FROM t")
+    await run(r1, "CREATE MATERIALIZED VIEW a TO bad AS SELECT intDiv(5, k - 1) AS k, v FROM t")
     await run(r1, "CREATE MATERIALIZED VIEW b TO good AS SELECT k, v FROM t")
 
     outcome = await insert(r1, rows(1))
@@ -304,18 +304,17 @@ async def test_views_in_a_circle_are_refused_at_the_insert(cluster: Cluster) -> 
     [
         ("SELECT k AS other FROM t", ThereIsNoColumn),
         ("SELECT nothing AS k FROM t", UnknownIdentifier),
-        ("SELECT [k] AS k FROM t", TypeMismatch),
+        ("SELECT [k] AS k FROM t", IllegalTypeOfArgument),
         ("SELECT k FROM absent", UnknownTable),
         ("SELECT 1 AS k", NotImplementedInModel),
-        ("SELECT k FROM another", NotImplementedInModel),
-        ("SELECT a.k AS k FROM t AS a, big AS b", NotImplementedInModel),
+        ("SELECT k FROM t, system.parts", NotImplementedInModel),
+        ("SELECT a.k AS k FROM t AS a, absent AS b", UnknownTable),
     ],
 )
 async def test_a_view_that_does_not_fit_is_refused_when_it_is_created(
     cluster: Cluster, select: str, error: type[Exception]
 ) -> None:
     r1 = await one(cluster, "big")
-    await run(r1, "CREATE MATERIALIZED VIEW another TO big AS SELECT k FROM t")
     with pytest.raises(error):
         await run(r1, f"CREATE MATERIALIZED VIEW mv TO big AS {select}")
     assert "mv" not in [row["name"] for row in await r1.server.execute(ListTables())]
@@ -350,7 +349,7 @@ async def test_definitions_outlive_a_restart_and_can_be_looked_at(cluster: Clust
     assert await keys(r1, "al") == [3]
     (shown,) = await r1.server.execute(ShowCreateTable("default", "mv"))
     assert shown["statement"] == (
-        "CREATE MATERIALIZED VIEW default.mv TO default.big\n(\n    `k` UInt64\n)\nAS SELECT k FROM default.t"
+        "CREATE MATERIALIZED VIEW default.mv TO default.big\n(\n    `k` UInt64\n)\nAS SELECT k\nFROM default.t"
     )
     (shown,) = await r1.server.execute(ShowCreateTable("default", "al"))
     assert shown["statement"] == (

@@ -7,12 +7,13 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from clickhouse_sim.simulation.harness import views
 from clickhouse_sim.simulation.model.plans import PLANS
 from clickhouse_sim.simulation.properties.derived_once import NAME
 from clickhouse_sim.simulation.reports.verdict import judge
 from clickhouse_sim.simulation.runners import replicated
 from clickhouse_sim.simulation.runners.replicated import simulate
-from replica.engines.views import Views
+from replica.engines.writes import Writes
 from replica.insert.dependents import Route
 from tests.support.seeds import SEARCH
 
@@ -30,16 +31,21 @@ def test_views_that_come_and_go_make_what_they_have_seen_and_nothing_else() -> N
     assert len(simulate(1, SHORT).acknowledged) == 16
 
 
-def test_it_is_noticed_when_inserts_go_where_the_first_one_went(monkeypatch: pytest.MonkeyPatch) -> None:
-    routes: dict[tuple[Views, tuple[str, str]], Route] = {}
-    route = Views.route
+def test_an_inner_table_behind_a_join_and_a_null_table_gets_each_block_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(views, "SHAPES", [shape for shape in views.SHAPES if shape.rowless])
+    assert len(simulate(1, SHORT).acknowledged) == 16
 
-    def first_route(self: Views, name: tuple[str, str]) -> Route:
+
+def test_it_is_noticed_when_inserts_go_where_the_first_one_went(monkeypatch: pytest.MonkeyPatch) -> None:
+    routes: dict[tuple[Writes, tuple[str, str]], Route] = {}
+    route = Writes._route
+
+    async def first_route(self: Writes, name: tuple[str, str]) -> Route:
         if (self, name) not in routes:
-            routes[self, name] = route(self, name)
+            routes[self, name] = await route(self, name)
         return routes[self, name]
 
-    monkeypatch.setattr(Views, "route", first_route)
+    monkeypatch.setattr(Writes, "_route", first_route)
     assert any(judge(seed, SHORT).property == NAME for seed in SEARCH)
 
 

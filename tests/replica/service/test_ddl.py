@@ -1,0 +1,146 @@
+"""Databases, REPLACE, inner tables, Null and Distributed on a server, across restarts and crashes."""
+
+import asyncio
+from dataclasses import replace
+from functools import partial
+from itertools import count
+
+import pytest
+
+from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
+from clickhouse_sim.simulation.world.disk import SimulatedDisk
+from clickhouse_sim.simulation.world.gate import context_of
+from replica.api.commands import CreateDatabase, CreateMemoryTable, CreateView, DropDatabase, DropTable, InsertOptions
+from replica.api.errors import NotImplementedInModel, ReplicaAlreadyExists, TooDeepRecursion
+from tests.support.cluster import rows
+from tests.support.small_world import play
+from tests.support.sql_session import SqlSession
+
+OTHER = replace(DEFINITION, zookeeper_path="/other/{uuid}", or_replace=True, comment="new")
+VIEW = CreateView("default", "v", "", "", "default", "t", "SELECT k FROM t", inner=replace(OTHER, or_replace=False))
+
+
+async def state(small):
+    server = small.server("r1")
+    tables = await server.scan("system", "tables", ["database", "engine", "comment", "total_rows"])
+    databases = await server.scan("system", "databases", ["name"])
+    return tables.to_pylist(), databases.to_pylist(), await (await small.session()).exists(TABLE.log) is not None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "commands",
+    [
+        [OTHER],
+        [CreateMemoryTable("default", "t", DEFINITION.columns, or_replace=True)],
+        [VIEW],
+        [VIEW, replace(VIEW, or_replace=True, comment="second")],
+        [VIEW, DropTable("default", "v")],
+        [CreateDatabase("d")],
+        [CreateDatabase("d"), DropDatabase("d")],
+    ],
+    ids=["replace", "replace by Memory", "view", "replace view", "drop view", "database", "drop database"],
+)
+def test_a_power_loss_at_any_disk_operation_leaves_the_old_or_the_new_state(commands, monkeypatch):
+    perform = SimulatedDisk._perform
+
+    async def run(step, small):
+        await small.start("r1")
+        await small.create("r1")
+        for command in commands[:-1]:
+            await small.execute("r1", command)
+        await small.insert("r1", 1)
+        old, steps, over = await state(small), count(), asyncio.Event()
+
+        async def counted(*arguments, **options):
+            if next(steps) >= step:
+                over.set()
+            return await perform(*arguments, **options)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(SimulatedDisk, "_perform", counted)
+            gate = small.world.life("r1").gate
+            task = asyncio.create_task(small.server("r1").execute(commands[-1]), context=context_of(gate))
+            task.add_done_callback(lambda _: over.set())
+            await over.wait()
+        new = await state(small) if task.done() else None
+        small.world.crash("r1", lose_unsynced=True)
+        await small.start("r1")
+        await asyncio.sleep(60)
+        return old, new, await state(small)
+
+    found, new = [], None
+    while new is None:
+        old, new, recovered = play(partial(run, len(found)), seed=len(found))
+        found.append(recovered)
+    assert found[-1] == new != old
+    assert [each for each in found if each not in (old, new)] == []
+
+
+@pytest.fixture
+async def sql(cluster):
+    return SqlSession((await cluster.start("r1")).server)
+
+
+async def test_a_schema_survives_a_restart_and_is_dropped_with_its_database(cluster, sql):
+    await sql("CREATE DATABASE `a.b` COMMENT 'mine'")
+    await sql("USE `a.b`")
+    await sql("CREATE TABLE m (k Int8) ENGINE = Memory")
+    await sql(
+        "CREATE MATERIALIZED VIEW v ENGINE = ReplicatedMergeTree('/{cluster}/v', 'r') ORDER BY k AS SELECT k FROM m"
+    )
+    await sql("CREATE VIEW w AS SELECT -k AS n FROM v")
+    await sql("INSERT INTO m VALUES (1)")
+    listing = "SELECT uuid, create_table_query FROM system.tables"
+    before, session = await sql(listing), await cluster.session()
+    await cluster.stop("r1")
+    sql = SqlSession((await cluster.start("r1")).server)
+    assert await sql(listing) == before
+    assert await sql("SELECT n, (SELECT count() FROM `a.b`.m) FROM `a.b`.w") == "-1\t0\n"
+    assert await sql("SELECT comment FROM system.databases WHERE name = 'a.b'") == "mine\n"
+    assert await session.children("/default") == ["v"]
+    await sql("DROP DATABASE `a.b`")
+    assert (await sql(listing), await session.children("/default")) == ("", [])
+
+
+async def test_a_distributed_table_forwards_with_its_own_defaults(sql):
+    await sql("CREATE TABLE t (k Int8, s String, twice ALIAS k * 2) ENGINE = ReplicatedMergeTree ORDER BY k")
+    await sql("CREATE TABLE whole AS t ENGINE = Distributed('{cluster}', currentDatabase(), t, rand())")
+    await sql("CREATE TABLE own (k Int64, s String DEFAULT 'x', twice Int16) ENGINE = Distributed(c, default, t)")
+    for table, key in (("whole", 1), ("whole", 1), ("own", 2)):
+        await sql(f"INSERT INTO {table} (k) VALUES ({key})")
+    for table in ("t", "whole", "own"):
+        assert await sql(f"SELECT k, s, twice FROM {table} ORDER BY k") == "1\t\t2\n2\tx\t4\n"
+    shown = await sql("SHOW CREATE whole FORMAT RawBLOB")
+    assert shown.endswith("ENGINE = Distributed('{cluster}', 'default', 't', rand())")
+
+
+@pytest.mark.parametrize("version", ["old_separate_hashes", "new_unified_hash"])
+@pytest.mark.parametrize("is_async", [False, True])
+async def test_targets_behind_null_drop_only_retries(cluster, version, is_async):
+    server = (await cluster.start("r1")).server
+    sql = SqlSession(server)
+    await sql("CREATE TABLE n (k UInt64, v String) ENGINE = Null")
+    await sql(
+        "CREATE MATERIALIZED VIEW counts ENGINE = ReplicatedMergeTree ORDER BY c "
+        f"SETTINGS insert_deduplication_version = '{version}' AS SELECT count() AS c FROM n"
+    )
+    for key in (1, 2, 1):
+        await server.insert("default", "n", InsertOptions(async_insert=is_async), 0, rows(key))
+    assert await sql("SELECT sum(c) FROM counts") == "2\n"
+
+
+@pytest.mark.parametrize(
+    ("statement", "error", "named"),
+    [
+        ("TABLE t (k Int8) ENGINE = ReplicatedMergeTree('/t', 'r') ORDER BY k", ReplicaAlreadyExists, "replaced"),
+        ("TABLE t (k Int8) ENGINE = ReplacingMergeTree ORDER BY k", NotImplementedInModel, "ReplacingMergeTree"),
+        ("TABLE t (d Date) ORDER BY d TTL d", NotImplementedInModel, "TTL"),
+        ("VIEW t AS SELECT k FROM t", TooDeepRecursion, "itself"),
+    ],
+)
+async def test_a_refused_replacement_keeps_the_table(sql, statement, error, named):
+    await sql("CREATE TABLE t ENGINE = ReplicatedMergeTree('/t', 'r') ORDER BY k AS SELECT 7 AS k")
+    with pytest.raises(error, match=named):
+        await sql(f"CREATE OR REPLACE {statement}")
+    assert await sql("SELECT k FROM t") == "7\n"

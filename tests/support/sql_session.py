@@ -1,0 +1,43 @@
+"""Run SQL through the dispatcher against one in-process server."""
+
+from __future__ import annotations
+
+import asyncio
+import io
+from contextlib import nullcontext
+from itertools import count
+from types import SimpleNamespace
+
+from clickhouse_sim.sql.request import Request, run_request
+from clickhouse_sim.sql.servers import OneServer
+from clickhouse_sim.sql.session import Session
+from replica.api.commands import from_json, to_json
+
+
+class SqlSession:
+    """`await session(sql)` returns TabSeparated text. Commands pass through their wire form."""
+
+    def __init__(self, server):
+        self._server, self._loop, self._session = server, asyncio.get_running_loop(), Session()
+
+    async def __call__(self, sql: str) -> str:
+        request = Request(io.BytesIO(sql.encode()), {"async_insert": "0"})
+        response = await asyncio.to_thread(run_request, request, self._session, OneServer(self))
+        return (await asyncio.to_thread(b"".join, response.chunks)).decode()
+
+    def execute(self, command):
+        return self._wait(self._server.execute(from_json(to_json(command))))
+
+    def scan(self, *arguments, **options):
+        return self._wait(self._server.scan(*arguments, **options))
+
+    def insert(self, database, table, schema, options):
+        numbers = count()
+
+        def send(block):
+            return self._wait(self._server.insert(database, table, options, next(numbers), block))
+
+        return nullcontext(SimpleNamespace(send=send))
+
+    def _wait(self, coroutine):
+        return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
