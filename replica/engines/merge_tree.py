@@ -85,7 +85,7 @@ class PlainTable:
 
     async def optimize(self, command: OptimizeTable) -> list[dict[str, str]]:
         """Merge what OPTIMIZE asks for. Raises as `PlainMerges.optimize`, and what is wrong with the command."""
-        asked = asked_by(command, self.state.structure)
+        asked = await asked_by(command, self.state)
         return [each.to_row() for each in await self.state.requests.wait_for(self._merges.optimize(asked))]
 
     async def alter_partition(self, command: PartitionCommand) -> None:

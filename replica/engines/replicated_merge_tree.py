@@ -157,7 +157,7 @@ class ReplicatedTable:
         Raises TableIsReadOnly, KeeperException when the coordination service fails meanwhile, TimeoutExceeded, and
         what is wrong with the command.
         """
-        asked = asked_by(command, self.state.structure)
+        asked = await asked_by(command, self.state)
         return await self.state.requests.wait_for(self._optimize(asked))
 
     async def _optimize(self, asked: Optimize) -> list[dict[str, str]]:

@@ -66,8 +66,9 @@ def with_columns(block: pa.Table, schema: TableSchema, names: tuple[str, ...]) -
 
 @lru_cache(maxsize=256)
 def check_defaults(schema: TableSchema) -> TableSchema:
-    """Return the schema with its defaults as ClickHouse stores them. Raises what they would raise at every INSERT."""
-    with_columns(_ONE_ROW.slice(0, 0), schema, schema.names)
+    """Return the schema with its defaults as ClickHouse stores them. Raises if one is invalid or cyclic."""
+    # Casts of other columns are not tried: stored tables may have one that fails only when an INSERT needs it.
+    _stages(schema, frozenset(), schema.names)
     defaults = [_default(column, schema) for column in schema.columns]
     with_columns(_ONE_ROW, schema, tuple(each.column.name for each in defaults if each.expression and not each.needs))
     return replace(schema, columns=tuple(each.column for each in defaults))

@@ -1,7 +1,4 @@
-"""Depth limits that keep parsing and compiling an expression fast and within Python's stack.
-
-They apply to new statements only: a stored definition loads even if it exceeds them.
-"""
+"""Keep deeply nested expressions away from sqlglot. They go to the SQL engine instead."""
 
 from __future__ import annotations
 

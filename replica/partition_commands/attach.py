@@ -46,7 +46,7 @@ async def _parts_to_attach(table: StoredTable, command: AttachPartition) -> list
         if name is None:
             raise BadDataPartName(f"Unexpected part name: {command.part[:100]}")
         return [name]
-    meant = meant_partition(table, command.partition, command.partition_id)
+    meant = await meant_partition(table, command.partition, command.partition_id)
     found = [each.part for each in await table.store.detached.names() if each.part is not None and not each.reason]
     parts = [part for part in found if meant is None or part.partition_id == meant]
     widest = PartSet()

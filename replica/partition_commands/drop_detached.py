@@ -24,7 +24,7 @@ async def drop_detached(table: StoredTable, command: DropDetached) -> None:
     if command.part:
         await to_the_end(detached.remove(command.part))
         return
-    meant = meant_partition(table, command.partition, command.partition_id)
+    meant = await meant_partition(table, command.partition, command.partition_id)
     for each in await detached.names():
         busy = each.folder.startswith((ATTACHING_PREFIX, DELETING_PREFIX))
         if each.part is not None and not busy and meant in (None, each.part.partition_id):

@@ -31,7 +31,7 @@ async def drop_partition(state: TableState, command: DropPartition) -> None:
     Raises TableIsReadOnly, CannotAssignAlter, what `clear_range` and `wait_until_done` raise, and CoordinationError.
     """
     check_alter_sync(command.alter_sync)
-    meant = meant_partition(state, command.partition, command.partition_id)
+    meant = await meant_partition(state, command.partition, command.partition_id)
     session, table = state.writable_session(), state.znodes.table
     partitions = await session.children(table.block_numbers) if meant is None else [meant]
     versions = [Set(table.alter_partition_version, b""), Set(table.log, b"")]

@@ -22,7 +22,7 @@ from replica.state.replicated import TableState
 
 async def forget_partition(state: TableState, command: ForgetPartition) -> None:
     """Forget it. Raises CannotForgetPartition for one that is not empty or not known, and CoordinationError."""
-    partition_id = one_partition(state, command.partition, command.partition_id)
+    partition_id = await one_partition(state, command.partition, command.partition_id)
     for _ in range(TRIES):
         await state.puller().pull()
         if await _forget(state, state.writable_session(), partition_id):

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from replica.api.errors import BadArguments, InvalidPartitionValue
 from replica.metadata.partition_id import check_partition_id
+from replica.state.partition_value import id_of_value
 from replica.state.stored_table import StoredTable
 
 
-def meant_partition(table: StoredTable, value: str, partition_id: str) -> str | None:
+async def meant_partition(table: StoredTable, value: str, partition_id: str) -> str | None:
     """The id, of a value's text or given as it is; None when neither is: every partition is meant.
 
     Raises InvalidPartitionValue for what cannot be an id, and for values what `PartitionKey.id_of` raises.
     """
     if value:
-        return table.structure.partition_key.id_of(value)
+        return await id_of_value(table, value)
     if not partition_id:
         return None
     try:
@@ -22,9 +23,9 @@ def meant_partition(table: StoredTable, value: str, partition_id: str) -> str | 
         raise InvalidPartitionValue(f"Invalid partition format: {partition_id[:100]}") from None
 
 
-def one_partition(table: StoredTable, value: str, partition_id: str) -> str:
+async def one_partition(table: StoredTable, value: str, partition_id: str) -> str:
     """As `meant_partition`, where every partition cannot be meant. Raises BadArguments then."""
-    meant = meant_partition(table, value, partition_id)
+    meant = await meant_partition(table, value, partition_id)
     if meant is None:
         raise BadArguments("Specify one partition: PARTITION value or PARTITION ID 'id'")
     return meant

@@ -32,11 +32,11 @@ async def move_partition(state: TableState, command: MovePartition) -> None:
     table at the same time, and KeeperException when the parts are in both because the second commit failed.
     """
     check_alter_sync(command.alter_sync)
+    partition_id = await one_partition(state, command.partition, command.partition_id)
     destination = other_table(state, command.to_database, command.to_table)
     if destination is state:
         raise BadArguments(f"Cannot move a partition from {state.full_name} to the same table")
     check_same_structure(state, destination)
-    partition_id = one_partition(state, command.partition, command.partition_id)
     session = state.writable_session()
     check_copy_fits(destination, session, state, active_parts(state, partition_id))
     _, alter_stat = await session.get(state.znodes.table.alter_partition_version)

@@ -55,7 +55,7 @@ async def carry_out_plain(state: PlainState, command: PartitionCommand) -> None:
 
 
 async def _drop_partition(state: PlainState, command: DropPartition) -> None:
-    meant = meant_partition(state, command.partition, command.partition_id)
+    meant = await meant_partition(state, command.partition, command.partition_id)
 
     def active() -> list[StoredPart]:
         return [part for part in state.store.active_parts() if meant in (None, part.name.partition_id)]

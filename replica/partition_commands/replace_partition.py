@@ -30,9 +30,9 @@ async def replace_partition(state: TableState, command: ReplacePartition) -> Non
     `wait_until_done` raise, and CoordinationError.
     """
     check_alter_sync(command.alter_sync)
+    partition_id = await one_partition(state, command.partition, command.partition_id)
     source = other_table(state, command.from_database, command.from_table)
     check_same_structure(state, source)
-    partition_id = one_partition(state, command.partition, command.partition_id)
     for _ in range(TRIES):
         entry = await _replace(state, source, partition_id, command.replace)
         if entry is not None:

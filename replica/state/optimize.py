@@ -7,8 +7,9 @@ from typing import Protocol
 
 from replica.api.commands import OptimizeTable
 from replica.metadata.partition_id import check_partition_id
-from replica.metadata.table_structure import TableStructure
 from replica.protocol.part_name import PartName
+from replica.state.partition_value import id_of_value
+from replica.state.stored_table import StoredTable
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,11 +22,11 @@ class Optimize:
     deduplicate_by: tuple[str, ...] = ()
 
 
-def asked_by(command: OptimizeTable, structure: TableStructure) -> Optimize:
+async def asked_by(command: OptimizeTable, table: StoredTable) -> Optimize:
     """What the command asks of a table. Raises what is wrong with it."""
     if command.deduplicate_by:
-        structure.check_deduplicate_by(command.deduplicate_by)
-    partition_id = structure.partition_key.id_of(command.partition) if command.partition else command.partition_id
+        table.structure.check_deduplicate_by(command.deduplicate_by)
+    partition_id = await id_of_value(table, command.partition) if command.partition else command.partition_id
     if partition_id:
         check_partition_id(partition_id)
     return Optimize(partition_id or None, command.final, command.deduplicate, command.deduplicate_by)

@@ -16,6 +16,7 @@ import pytest
 from replica.api.errors import ClickHouseError
 from replica.dedup.block_id import block_id, insert_extension
 from replica.expression import compile_expression, compile_key, compile_partition_key, complete, sort_block
+from replica.expression.arrow_evaluator import compile_node
 from replica.expression.dates import OF_DAYS
 from replica.expression.syntax import parse, to_text
 from replica.metadata.partition import PartitionKey
@@ -195,7 +196,7 @@ def test_values_of_every_pair_of_types(engine: Engine, symbol: str) -> None:
         for right in TYPES:
             schema = schema_of({"a": f"Nullable({left})", "b": f"Nullable({right})"})
             try:
-                expression = compile_expression(f"a {symbol} b", schema)
+                expression = compile_node(parse(f"a {symbol} b"), schema)
             except ClickHouseError:
                 continue
             compare_pairs(engine, schema, expression.text)

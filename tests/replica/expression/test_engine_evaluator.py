@@ -7,7 +7,7 @@ import pytest
 
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import ClickHouseError
-from replica.expression import compile_expression, compile_key, complete, sort_block
+from replica.expression import check_defaults, compile_expression, compile_key, complete, sort_block
 from replica.expression.compiled import Modulo
 from replica.expression.engine_evaluator import compile_in_engine, evaluate_in_engine
 from replica.metadata.partition import PartitionKey
@@ -114,3 +114,8 @@ def test_a_default_is_cast_as_by_the_engine(default, kind):
     column = Column("x", parse_type(kind), default)
     (expected,) = evaluate_in_engine([column], BLOCK, SCHEMA)
     assert complete(BLOCK, TableSchema((*SCHEMA.columns, column)))["x"].to_pylist() == expected.to_pylist()
+
+
+def test_a_stored_table_loads_even_if_the_engine_cannot_cast_its_default():
+    schema = TableSchema((*SCHEMA.columns, Column("x", parse_type("IPv4"), "n")))
+    assert check_defaults(schema) == schema

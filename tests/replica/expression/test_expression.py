@@ -423,7 +423,7 @@ def test_legacy_modulo_reaches_every_percent_sign() -> None:
         ("(select 1)", BadArguments, "subquery"),
         ("amount; drop table x", SqlSyntaxError, "Multi-statements"),
         ("*", BadArguments, "*"),
-        ("(" * 5000 + "1" + ")" * 5000, TooDeepRecursion, "depth"),
+        ("(" * 5000 + "1" + ")" * 5000, TooDeepRecursion, "too deep"),
         ("+".join(["amount"] * 5000), ClickHouseError, "too deep"),
     ],
 )  # fmt: skip
