@@ -8,8 +8,6 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, BinaryIO, Self, TypeAlias
 
-from clickhouse_sim.formats import lines
-
 Warn: TypeAlias = Callable[[str], None]
 
 BATCH_BYTES = 8 << 20
@@ -56,14 +54,19 @@ class Records:
     """
 
     def __init__(
-        self, source: BinaryIO, split: Callable[[bytes, bool], tuple[list[bytes], bytes]], block_rows: int
+        self,
+        source: BinaryIO,
+        split: Callable[[bytes, bool], tuple[list[bytes], bytes]],
+        block_rows: int,
+        max_record_bytes: int,
     ) -> None:
         self._source, self._split, self._block_rows = source, split, block_rows
+        self._max_record_bytes = max_record_bytes
         self.rest = b""
 
     @property
     def is_too_long(self) -> bool:
-        return len(self.rest) > lines.MAX_LINE_LENGTH
+        return len(self.rest) > self._max_record_bytes
 
     def __iter__(self) -> Iterator[list[bytes]]:
         read_available = getattr(self._source, "read1", self._source.read)
@@ -71,7 +74,8 @@ class Records:
         size, in_block, at_end = 0, 0, False
         while not at_end:
             # Doubling keeps the rescans of a long record linear.
-            more = self._source.read(len(self.rest)) if len(self.rest) >> 16 else read_available(BATCH_BYTES)
+            doubled = min(len(self.rest), self._max_record_bytes + 1 - len(self.rest))
+            more = self._source.read(doubled) if len(self.rest) >> 16 else read_available(BATCH_BYTES)
             records, self.rest = self._split(self.rest + more, not more)
             at_end = not more or self.is_too_long
             waiting += records

@@ -10,7 +10,7 @@ from typing import BinaryIO
 
 from clickhouse_sim.formats.batch import Batch, Records
 from clickhouse_sim.formats.column_names import Target
-from clickhouse_sim.formats.dialects import CSV_DIALECTS, TSV, Dialect
+from clickhouse_sim.formats.dialects import CSV_DIALECTS, MAX_RECORD_BYTES, TSV, Dialect
 from clickhouse_sim.formats.streams import as_utf8, prepended
 from replica.api.errors import CannotParseText
 from replica.protocol.plurals import counted
@@ -63,7 +63,7 @@ def delimited_batches(
         dialect = next((each for each in dialects if len(_first_fields(head, each)) == len(columns)), dialects[0])
         dialect = dialect if len(columns) > 1 else dialects[0]
     layout = _layout(head, dialect, columns, target)
-    records, count = Records(prepended(head, source), dialect.records, block_rows), 0
+    records, count = Records(prepended(head, source), dialect.records, block_rows, MAX_RECORD_BYTES), 0
     for rows in records:
         rows = _with_nulls(_without_blanks(rows, layout, target), layout, target, null_texts)
         _warn_about_text(rows, dialect, target)

@@ -6,9 +6,10 @@ import re
 from dataclasses import dataclass
 from functools import cached_property
 
-from clickhouse_sim.formats import lines
 from clickhouse_sim.formats.batch import split_by
 from replica.protocol.quoting import escape, literal_bytes
+
+MAX_RECORD_BYTES = 4 << 20
 
 _QUOTED = rb'"[^"]*+(?:""[^"]*+)*+"'
 
@@ -73,8 +74,8 @@ class Dialect:
         if self.is_csv and (wrong := re.match(rb"(?:%b[%b])*+[%b]*+(%b)[%b]*+([^%b\r\n]++)" % parts, rest)):
             quoted, after = (text[-40:].decode("utf-8", "replace") for text in wrong.groups())
             return f"the closing quote of {quoted} is followed by {after!r} instead of a delimiter or the line's end"
-        if len(rest) > lines.MAX_LINE_LENGTH:
-            return f'longer than the limit of {lines.MAX_LINE_LENGTH >> 20} MiB; is a quote (") never closed?'
+        if len(rest) > MAX_RECORD_BYTES:
+            return f'longer than {MAX_RECORD_BYTES:,} bytes; is a quote (") never closed?'
         return 'a quote (") is opened and never closed' if self.is_csv else "the file ends in a backslash"
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cache
+from itertools import chain, islice
 from typing import BinaryIO
 
 import pyarrow as pa
@@ -18,10 +19,11 @@ from clickhouse_sim.formats.staging import Staging
 from clickhouse_sim.formats.strict import strict_blocks
 from clickhouse_sim.formats.values import ValueRows, checked_values, split_values
 from replica.api.errors import IllegalColumn, NoSuchColumnInTable, SqlSyntaxError
-from replica.schema import TableSchema, conform
+from replica.schema import TableSchema
 from replica.sql_engine.engine import connect
 
 _READ_BYTES = 1 << 20
+_UNCOMPRESSED_PIECES = 64  # the engine holds a longer request compressed
 # The formats that `chsim insert` reads too, and whether they have a header.
 _FILE_FORMATS = {
     "csv": ("csv", None),
@@ -48,7 +50,7 @@ def read_insert_data(
     """Yield conformed blocks of the listed columns, or of the ordinary ones if none are listed.
 
     `settings` are those that differ from ClickHouse's defaults. Without `strict`, values are read and blocks are cut
-    as in ClickHouse, and an error in the data or the source comes before the first block. With `strict`, the rules
+    as in ClickHouse, and a parsing error or an error of the source comes before the first block. With `strict`, the rules
     are those of `chsim insert`, and `warn` receives a sentence about anything skipped.
     """
     listed = listed_columns(schema, columns, settings)
@@ -84,15 +86,18 @@ def _like_clickhouse(
             size += len(piece)
             yield piece
 
-    data = [checked_values(b"".join(pieces()))] if format.lower() == "values" else pieces()
+    data = iter([checked_values(b"".join(pieces()))]) if format.lower() == "values" else pieces()
+    head = list(islice(data, _UNCOMPRESSED_PIECES))
     with connect() as connection:
         connection.set(settings)
-        rows = conform(Staging(connection).parse(data, format, listed, schema), listed)
-    if not numeric_setting(settings, "async_insert") or size >= numeric_setting(
-        settings, "async_insert_max_data_size"
-    ):
-        yield from clickhouse_blocks(rows, listed, settings)
-    elif rows.num_rows:  # a queued insert is one block, number 0
+        staging = Staging(connection, compress=len(head) == _UNCOMPRESSED_PIECES)
+        staging.load(chain(head, data), format, listed, schema)
+        is_small = size < numeric_setting(settings, "async_insert_max_data_size")
+        if not (is_small and numeric_setting(settings, "async_insert")):
+            yield from clickhouse_blocks(staging.chunks(listed), listed, settings)
+            return
+        rows = staging.rows(listed)
+    if rows.num_rows:  # a queued insert is one block, number 0
         yield rows
 
 

@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from functools import reduce
 from typing import BinaryIO
 
+from clickhouse_sim.formats import lines
 from clickhouse_sim.formats.batch import Batch, Records, split_by
 from clickhouse_sim.formats.column_names import Target
-from clickhouse_sim.formats.lines import line_too_long
 from clickhouse_sim.formats.streams import as_utf8
 from replica.api.errors import CannotParseText
 
@@ -59,7 +59,7 @@ def json_batches(source: BinaryIO, target: Target, block_rows: int) -> Iterator[
             first, data = data.lstrip()[:1], data.lstrip().removeprefix(b"[")
         return split_by(rb"[\s,;]*+(%b)" % _OBJECT, data)
 
-    records, count = Records(as_utf8(source), split, block_rows), 0
+    records, count = Records(as_utf8(source), split, block_rows, lines.MAX_LINE_LENGTH), 0
     for rows in records:
         count += len(rows)
         yield JsonRows("JSONEachRow", rows, target)
@@ -67,7 +67,7 @@ def json_batches(source: BinaryIO, target: Target, block_rows: int) -> Iterator[
     if rest == (b"]" if first == b"[" else b"") and not records.is_too_long:
         return
     if records.is_too_long and b"\n" not in rest[: len(rest) // 2]:
-        raise line_too_long(count + 1)
+        raise lines.line_too_long(count + 1)
     if not rest:
         raise CannotParseText("the array of rows is never closed: is the file truncated?")
     reason = f" (it is not closed, or has more than {_MAX_DEPTH} levels)" if rest.startswith(b"{") else ""

@@ -14,13 +14,14 @@ from replica.schema import DataType, TableSchema
 from replica.schema.types.wrappers import LowCardinality
 
 
-def clickhouse_blocks(rows: pa.Table, schema: TableSchema, settings: Mapping[str, str]) -> Iterator[pa.Table]:
-    """Return the blocks of a synchronous INSERT whose source produced the chunks of `rows`."""
-    chunks = [chunk for chunk in rows.to_batches() if chunk.num_rows]
+def clickhouse_blocks(
+    chunks: Iterable[pa.RecordBatch], schema: TableSchema, settings: Mapping[str, str]
+) -> Iterator[pa.Table]:
+    """Return the blocks of a synchronous INSERT whose source produced these chunks."""
     min_rows, min_bytes = (numeric_setting(settings, f"min_insert_block_size_{unit}") for unit in ("rows", "bytes"))
     if numeric_setting(settings, "use_strict_insert_block_limits"):
         return _within_limits(chunks, schema, min_rows, min_bytes, numeric_setting(settings, "max_insert_block_size"))
-    return iter([rows]) if len(chunks) == 1 else _squashed(chunks, schema, min_rows, min_bytes)
+    return _squashed(chunks, schema, min_rows, min_bytes)
 
 
 def _within_limits(
@@ -53,11 +54,14 @@ def _squashed(
     rows = size = number = 0
     for number, chunk in enumerate(chunks):
         own_size = _size(chunk, schema)
-        if waiting and (is_enough(rows, size) or is_enough(chunk.num_rows, own_size)):
+        if waiting and is_enough(chunk.num_rows, own_size):
             yield _block(waiting, number - 1)
             waiting, rows, size = [], 0, 0
         waiting.append(chunk)
         rows, size = rows + chunk.num_rows, size + own_size
+        if is_enough(rows, size):
+            yield _block(waiting, number)
+            waiting, rows, size = [], 0, 0
     if waiting:
         yield _block(waiting, number)
 

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from itertools import accumulate, pairwise
 
 import pyarrow as pa
 
 from replica.protocol.quoting import backquote, string_literal
 from replica.schema import Column, TableSchema
 from replica.sql_engine.port import Connection
-from replica.sql_engine.rows import create_table, select_unchecked
+from replica.sql_engine.rows import create_table, select_rows, stream_rows
 
 TABLE = "_inserted"
 
@@ -34,6 +33,7 @@ class Staging:
     """Parses on one connection, under its settings. Methods raise the engine's errors."""
 
     connection: Connection
+    compress: bool = False
     _exists: bool = False
 
     def parse(
@@ -44,9 +44,9 @@ class Staging:
         table: TableSchema | None = None,
         settings: Mapping[str, str] | None = None,
     ) -> pa.Table:
-        """Return the rows of `load`, not yet conformed, with one Arrow chunk for each chunk of the parser."""
+        """Load the data and return its rows."""
         self.load(data, format, listed, table, settings)
-        return self._rows(listed)
+        return self.rows(listed)
 
     def load(
         self,
@@ -63,13 +63,12 @@ class Staging:
         )
         self.connection.load(f"INSERT INTO {TABLE} ({_names(listed)}) SETTINGS {changed}", format, data)
 
-    def select(self, select: str, listed: TableSchema, table: TableSchema | None = None) -> pa.Table:
-        """Return the result of a SELECT, cast by position as an INSERT casts it, and not yet conformed."""
+    def select(self, select: str, listed: TableSchema, table: TableSchema | None = None) -> None:
+        """Replace `TABLE` with the result of a SELECT, cast by position as an INSERT casts it."""
         self._create(listed, table)
         self.connection.query(
             f"INSERT INTO {TABLE} ({_names(listed)}) SETTINGS max_insert_threads = 1, async_insert = 0 {select}"
         )
-        return self._rows(listed)
 
     def _create(self, listed: TableSchema, table: TableSchema | None) -> None:
         """Omitted values get their defaults, which may read other columns of `table`."""
@@ -79,21 +78,22 @@ class Staging:
         if self._exists:
             self.connection.query(f"DROP TEMPORARY TABLE IF EXISTS {TABLE}")
         self._exists = True
-        create_table(self.connection, TABLE, ", ".join(definitions))
-
-    def _rows(self, listed: TableSchema) -> pa.Table:
-        select = f"SELECT {_names(listed)} FROM {TABLE} SETTINGS {_WHOLE_RESULT}"
-        rows = select_unchecked(self.connection, select, listed)
-        if rows.column(0).num_chunks <= 1:
-            return rows
-        # Arrow output cuts a chunk of more than a million rows.
-        sizes = self.connection.query(
-            f"SELECT count() FROM (SELECT blockNumber() AS _chunk FROM {TABLE}) GROUP BY _chunk ORDER BY _chunk "
-            f"SETTINGS {_WHOLE_RESULT}, max_rows_to_group_by = 0, max_rows_to_sort = 0"
+        create_table(
+            self.connection, TABLE, ", ".join(definitions), f"Memory SETTINGS compress = {int(self.compress)}"
         )
-        ends = list(accumulate(map(int, sizes.data.split()), initial=0))
-        assert ends[-1] == rows.num_rows
-        return pa.concat_tables(rows[start:end].combine_chunks() for start, end in pairwise(ends))
+
+    def rows(self, listed: TableSchema) -> pa.Table:
+        """Return the content of `TABLE`, conformed."""
+        return select_rows(self.connection, _select(listed), listed)
+
+    def chunks(self, listed: TableSchema) -> Iterator[pa.RecordBatch]:
+        """Yield the same rows in the chunks in which they were inserted."""
+        for rows in stream_rows(self.connection, _select(listed), listed):
+            yield from rows.to_batches()
+
+
+def _select(listed: TableSchema) -> str:
+    return f"SELECT {_names(listed)} FROM {TABLE} SETTINGS {_WHOLE_RESULT}"
 
 
 def _names(schema: TableSchema) -> str:

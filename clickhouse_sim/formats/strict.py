@@ -101,7 +101,7 @@ class _Parser:
             rows = self._staging.parse([data], batch.format, listed, self._table, batch.settings)
         if _TEXT_FORMAT.match(batch.format) and any(is_checked(column.type) for column in listed.columns):
             _check(self._as_written(batch, data, listed), listed)
-        return conform(rows, listed)
+        return rows
 
     def _convert(self, batch: Columns, listed: TableSchema) -> pa.Table:
         exact = batch.exact(listed)

@@ -23,7 +23,9 @@ _NUMBER = re.compile(r"(?:(?:Nullable|LowCardinality)\()*(U?Int(?:8|16|32|64)|Fl
 
 def selected_rows(connection: Connection, select: str, columns: TableSchema) -> pa.Table:
     """Run a SELECT and cast its columns, by position, as ClickHouse's INSERT does."""
-    return conform(Staging(connection).select(select, columns), columns)
+    staging = Staging(connection)
+    staging.select(select, columns)
+    return staging.rows(columns)
 
 
 def selected_blocks(
@@ -49,8 +51,9 @@ def selected_blocks(
     staging = Staging(connection)
     if strict:
         _refuse_wrapping(staging, select, listed, types)
-    rows = conform(staging.select(select, listed, schema), listed)
-    return cut(rows.to_batches(), MAX_INSERT_BLOCK_SIZE) if strict else clickhouse_blocks(rows, listed, settings)
+    staging.select(select, listed, schema)
+    chunks = list(staging.chunks(listed))  # the caller may close the connection before it reads the blocks
+    return cut(chunks, MAX_INSERT_BLOCK_SIZE) if strict else clickhouse_blocks(chunks, listed, settings)
 
 
 def _refuse_wrapping(staging: Staging, select: str, listed: TableSchema, types: Sequence[str]) -> None:
@@ -62,9 +65,9 @@ def _refuse_wrapping(staging: Staging, select: str, listed: TableSchema, types: 
     }
     if not uncast:
         return
-    rows = staging.select(
-        select, TableSchema(tuple(Column(c.name, uncast.get(c.name, c.type)) for c in listed.columns))
-    )
+    schema = TableSchema(tuple(Column(each.name, uncast.get(each.name, each.type)) for each in listed.columns))
+    staging.select(select, schema)
+    rows = staging.rows(TableSchema(tuple(map(schema.column, uncast))))
     for name, source in uncast.items():
         whole = rows[name] if source.is_integer else pc.trunc(rows[name])
         conform(pa.table({name: whole.fill_null(source.zero)}), listed)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 
 import pyarrow as pa
 
@@ -68,27 +69,38 @@ def describe(connection: Connection, select: str) -> list[tuple[str, str]]:
 
 
 def select_rows(connection: Connection, select: str, schema: TableSchema) -> pa.Table:
-    """Return, conformed, the result of a SELECT whose columns have the schema's names and types.
-
-    Each block of the result is one chunk of the table.
-    """
-    return conform(select_unchecked(connection, select, schema), schema)
+    """Return, conformed, the result of a SELECT whose columns have the schema's names and types."""
+    select, names = _exporting(connection, select, schema)
+    return conform(_read(connection.query(f"SET {_OUTPUT}; {select}", "ArrowStream").data, names, schema), schema)
 
 
-def select_unchecked(connection: Connection, select: str, schema: TableSchema) -> pa.Table:
-    """Return the result in Arrow types that `conform` accepts, leaving that call to the caller."""
-    if not all(survives_arrow(column.type) for column in schema.columns):
-        names = [name for name, _ in describe(connection, select)]
-        columns = (f"{exported(backquote(n), schema.column(n).type)} AS _exported{at}" for at, n in enumerate(names))
-        rows = _arrow(connection, f"SELECT {', '.join(columns)} FROM ({select})").rename_columns(names)
-        return pa.table({name: _restored(rows[name], schema.column(name).type) for name in names})
-    return _arrow(connection, select)
+def stream_rows(connection: Connection, select: str, schema: TableSchema) -> Iterator[pa.Table]:
+    """Yield each block of such a SELECT, conformed and in one chunk. See `Connection.stream`."""
+    select, names = _exporting(connection, select, schema)
+    connection.query(f"SET {_OUTPUT}")
+    first_row = 1
+    for output in connection.stream(select, "ArrowStream"):
+        if output.rows:
+            yield conform(_read(output.data, names, schema), schema, first_row=first_row).combine_chunks()
+            first_row += output.rows
+
+
+def _exporting(connection: Connection, select: str, schema: TableSchema) -> tuple[str, list[str] | None]:
+    """Return the query to run and, if it renames the columns, their names."""
+    if all(survives_arrow(column.type) for column in schema.columns):
+        return select, None
+    names = [name for name, _ in describe(connection, select)]
+    columns = (f"{exported(backquote(n), schema.column(n).type)} AS _exported{at}" for at, n in enumerate(names))
+    return f"SELECT {', '.join(columns)} FROM ({select})", names
+
+
+def _read(data: bytes, names: list[str] | None, schema: TableSchema) -> pa.Table:
+    rows = pa.ipc.open_stream(data).read_all()
+    if names is None:
+        return rows
+    return pa.table({name: _restored(rows.column(at), schema.column(name).type) for at, name in enumerate(names)})
 
 
 def _restored(values: pa.ChunkedArray, data_type: DataType) -> pa.ChunkedArray:
     chunks = [restored(chunk, data_type) for chunk in values.chunks]
     return pa.chunked_array(chunks, None if chunks else data_type.arrow)
-
-
-def _arrow(connection: Connection, select: str) -> pa.Table:
-    return pa.ipc.open_stream(connection.query(f"SET {_OUTPUT}; {select}", "ArrowStream").data).read_all()

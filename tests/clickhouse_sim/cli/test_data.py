@@ -182,7 +182,7 @@ def test_a_row_that_does_not_fit_is_named_and_earlier_blocks_stay(cluster: Any, 
 
 def test_nothing_is_inserted_when_the_first_block_is_bad(cluster: Any, tmp_path: Path) -> None:
     path = tmp_path / "bad.csv"
-    path.write_text("id,dya\n1,2024-01-01\n")
+    path.write_text("dya\n2024-01-01\n")
     result = cluster.chsim("insert", "t", str(path))
     assert (result.exit_code, result.stdout) == (1, "")
     assert "Did you mean 'day'" in result.stderr
@@ -308,7 +308,7 @@ def test_rows_come_from_stdin_too_and_make_the_same_blocks(cluster: Any, three_r
     assert cluster.chsim("insert", "t", "-", stdin=rows).exit_code == 2
     bad = cluster.chsim("insert", "t", "-", "--input-format", "jsonl", stdin='{"idd": 1}')
     assert bad.exit_code == 1
-    assert "stdin into t: Row 1 (block 0): There is no column 'idd'" in bad.stderr
+    assert "stdin into t: The table has none of the columns 'idd'" in bad.stderr
 
 
 @pytest.mark.parametrize("setting", [{}, {"NO_COLOR": "1"}])

@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from clickhouse_sim.formats import batch, lines
+from clickhouse_sim.formats import batch
 from clickhouse_sim.formats.blocks import cut
 from clickhouse_sim.formats.files import STDIN, Reading, read_blocks
 from replica.api.commands import ColumnDefinition
@@ -166,12 +166,11 @@ def test_quotes_are_checked_however_the_file_is_chunked(
 
 
 def test_a_record_without_end_is_refused_before_it_fills_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lines, "MAX_LINE_LENGTH", 1 << 20)
     source = io.BytesIO(b'a\n1\n"' + b"x\n" * (8 << 20))
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(source))
-    with pytest.raises(ClickHouseError, match="Row 2: longer than the limit of 1 MiB"):
+    with pytest.raises(ClickHouseError, match="Row 2: longer than 4,194,304 bytes"):
         rows(STDIN, schema("a String"), format="csv")
-    assert source.tell() < 4 << 20
+    assert source.tell() < 8 << 20
 
 
 @pytest.mark.parametrize(

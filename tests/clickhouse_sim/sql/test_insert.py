@@ -114,8 +114,8 @@ def test_settings_become_options() -> None:
             "UNKNOWN_SETTING",
             "insert_deduplication_token",
         ),
-        ("INSERT INTO t SETTINGS insert_quorum = 'most' VALUES (1)", "BAD_ARGUMENTS", "insert_quorum"),
-        ("INSERT INTO t SETTINGS insert_deduplicate = 2 VALUES (1)", "BAD_ARGUMENTS", "insert_deduplicate"),
+        ("INSERT INTO t SETTINGS insert_quorum = 'most' VALUES (1)", "CANNOT_PARSE", "insert_quorum"),
+        ("INSERT INTO t SETTINGS insert_deduplicate = 2 VALUES (1)", "CANNOT_PARSE_BOOL", "insert_deduplicate"),
     ],
 )
 def test_what_does_not_fit_is_refused_whole(text: str, name: str, part: str) -> None:
