@@ -50,8 +50,8 @@ def read_insert_data(
     """Yield conformed blocks of the listed columns, or of the ordinary ones if none are listed.
 
     `settings` are those that differ from ClickHouse's defaults. Without `strict`, values are read and blocks are cut
-    as in ClickHouse, and a parsing error or an error of the source comes before the first block. With `strict`, the rules
-    are those of `chsim insert`, and `warn` receives a sentence about anything skipped.
+    as in ClickHouse, and a parsing error or an error of the source comes before the first block. With `strict`, the
+    rules are those of `chsim insert`, and `warn` receives a sentence about anything skipped.
     """
     listed = listed_columns(schema, columns, settings)
     session = {**settings, **{f"param_{name}": value for name, value in parameters.items()}}

@@ -40,6 +40,7 @@ def selected_blocks(
     """Return the blocks of INSERT … SELECT. Raises NumberOfColumnsDoesntMatch, and as `listed_columns`.
 
     With `strict`, blocks are cut by row count alone, and a number that does not fit its integer column is refused.
+    The connection must stay open while the blocks are read.
     """
     listed, types = listed_columns(schema, columns, settings), [text for _, text in describe(connection, select)]
     names, width = listed.names, len(types)
@@ -52,7 +53,7 @@ def selected_blocks(
     if strict:
         _refuse_wrapping(staging, select, listed, types)
     staging.select(select, listed, schema)
-    chunks = list(staging.chunks(listed))  # the caller may close the connection before it reads the blocks
+    chunks = staging.chunks(listed)
     return cut(chunks, MAX_INSERT_BLOCK_SIZE) if strict else clickhouse_blocks(chunks, listed, settings)
 
 

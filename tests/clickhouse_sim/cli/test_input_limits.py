@@ -78,7 +78,6 @@ def test_oversized_input_is_rejected_under_a_memory_cap(tmp_path):
         ([*read, deep], too_deep),
         (["dedupe", deep], too_deep),
         ([*sql, TABLE.format("Array(" * 5000 + "Int8" + ")" * 5000, "a")], too_deep),
-        ([*sql, f"INSERT INTO t VALUES ({'[' * 5000}{']' * 5000})"], too_deep),
         *(([*sql, f"SELECT {expression(5000)}"], too_deep) for expression in EXPRESSIONS.values()),
     ]
     script = json.dumps([[*read, good], *(arguments for arguments, _ in cases)])

@@ -81,6 +81,12 @@ def test_only_strict_mode_refuses_wrapping(format: str, data: str) -> None:
         read(data, True, format=format)
 
 
+@both_modes
+def test_deep_nesting_is_refused(strict: bool) -> None:
+    with pytest.raises(ClickHouseError, match=r"depth|deep"):
+        read(f"(1, {'[' * 5000}{']' * 5000})", strict)
+
+
 class Truncated(io.RawIOBase):
     def __init__(self, data: bytes) -> None:
         self._data = io.BytesIO(data)

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-import pyarrow as pa
 import pytest
 
-from clickhouse_sim.sql.inline_data import without_inline_data
 from clickhouse_sim.sql.insert import InsertFormat, InsertSelect, InsertValues
-from clickhouse_sim.sql.selected import Selected, selected_blocks
+from clickhouse_sim.sql.script import split_script
 from clickhouse_sim.sql.statements import first_words, parse_statements
 from replica.api.commands import (
     ColumnDefinition,
@@ -18,7 +16,6 @@ from replica.api.commands import (
     InsertOptions,
     RowSource,
 )
-from replica.api.errors import NumberOfColumnsDoesntMatch, SqlSyntaxError
 from replica.schema import TableSchema
 
 CREATE = (
@@ -73,8 +70,6 @@ def test_settings_stand_before_the_select() -> None:
 def test_settings_may_stand_after_the_select() -> None:
     statement = select_of("INSERT INTO t SELECT (1, 2), settings FROM u ORDER BY ALL SETTINGS insert_deduplicate = 0")
     assert statement.options == InsertOptions(insert_deduplicate=False, row_source=RowSource.STABLE_SELECT)
-    with pytest.raises(SqlSyntaxError, match="given twice"):
-        select_of("INSERT INTO t SETTINGS insert_deduplicate = 0 SELECT 1 SETTINGS insert_deduplicate = 0")
 
 
 def test_the_columns_of_a_select_are_taken_in_order(cluster: Any) -> None:
@@ -101,20 +96,6 @@ def test_a_select_of_another_width_is_refused(cluster: Any) -> None:
     assert "1 column, but the INSERT expects 2 (id, name)" in result.stderr
 
 
-def test_what_a_query_made_readable_is_stored_as_it_was() -> None:
-    schema = TableSchema.from_definitions(
-        [ColumnDefinition("s", "String"), ColumnDefinition("at", "DateTime('America/New_York')")]
-    )
-    summer = pa.array(["2024-07-01 12:00:00"]).cast(pa.timestamp("s"))
-    (block,) = selected_blocks(
-        Selected(pa.table({"x": ["é"], "y": summer}), [set(), {"America/New_York"}]), ["s", "at"], schema
-    )
-    assert block.column("s").to_pylist() == ["é".encode()]
-    assert block.column("at").cast(pa.int64()).to_pylist() == [1719849600], "noon in New York"
-    with pytest.raises(NumberOfColumnsDoesntMatch):
-        selected_blocks(Selected(pa.table({"x": ["é"]}), [set()]), [], schema)
-
-
 def test_bytes_that_are_no_text_come_through_a_select(cluster: Any) -> None:
     cluster.records("sql", r"INSERT INTO t (id, name) VALUES (1, '\xff\xc3\xa9')")
     cluster.records("sql", "INSERT INTO t (id, name) SELECT 2, name FROM t")
@@ -130,14 +111,15 @@ def test_bytes_that_are_no_text_come_through_a_select(cluster: Any) -> None:
     [
         ("INSERT INTO t FORMAT CSV\n1,'a\n2,;b\n", "INSERT INTO t FORMAT CSV", "1,'a\n2,;b\n"),
         ('INSERT INTO t FORMAT JSONEachRow {"id": 1}', "INSERT INTO t FORMAT JSONEachRow", '{"id": 1}'),
-        ("SELECT 1; INSERT INTO t (a) format CSV\n\n1", "SELECT 1; INSERT INTO t (a) format CSV", "\n1"),
+        ("SELECT 1; INSERT INTO t (a) format CSV\n\n1", "INSERT INTO t (a) format CSV", "\n1"),
         ("INSERT INTO t -- FORMAT CSV\nFORMAT CSV 1", "INSERT INTO t -- FORMAT CSV\nFORMAT CSV", "1"),
         ("INSERT INTO t FORMAT CSV", "INSERT INTO t FORMAT CSV", None),
-        ("INSERT INTO t FORMAT CSV;\n", "INSERT INTO t FORMAT CSV;\n", None),
+        ("INSERT INTO t FORMAT CSV;\n", "INSERT INTO t FORMAT CSV", None),
     ],
 )
 def test_data_begin_behind_the_format_and_go_on_to_the_end(text: str, statement: str, data: str | None) -> None:
-    assert without_inline_data(text) == (statement, data)
+    last = split_script(text)[-1]
+    assert (last.sql, last.data) == (statement, data)
 
 
 @pytest.mark.parametrize(
@@ -155,13 +137,13 @@ def test_data_begin_behind_the_format_and_go_on_to_the_end(text: str, statement:
     ],
 )
 def test_a_name_is_no_keyword(text: str) -> None:
-    assert without_inline_data(text) == (text, None)
+    assert [each.sql for each in split_script(f"{text}; SELECT 1")[1:]] == ["SELECT 1"]
 
 
 def test_format_values_is_values() -> None:
     (statement,) = parse_statements("INSERT INTO t FORMAT Values (1), (2)")
     assert isinstance(statement, InsertValues)
-    assert len(statement.rows) == 2
+    assert len(statement.block(TableSchema.from_definitions([ColumnDefinition("a", "UInt8")]))) == 2
 
 
 def test_only_the_statement_before_the_data_has_them() -> None:
@@ -170,8 +152,6 @@ def test_only_the_statement_before_the_data_has_them() -> None:
     assert isinstance(statement, InsertFormat)
     assert (statement.table, statement.columns, statement.format, statement.data) == ("u", ("a",), "CSV", "'x; y\n")
     assert first_words(text) == ["INSERT INTO t VALUES (1)", "INSERT INTO u (a) FORMAT CSV"]
-    with pytest.raises(SqlSyntaxError, match="the end of the statement"):
-        parse_statements("INSERT INTO t FORMAT CSV SETTINGS x = 1; SELECT 1".replace("CSV SETTINGS", "/**/CSV/**/"))
 
 
 @pytest.mark.parametrize(

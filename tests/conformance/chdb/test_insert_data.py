@@ -59,7 +59,7 @@ def computed(
     if format == "SELECT":
         with connect() as connection:
             connection.set(settings)
-            blocks = selected_blocks(connection, data.decode(), schema, list(names), settings, strict=False)
+            blocks = list(selected_blocks(connection, data.decode(), schema, list(names), settings, strict=False))
     else:
         blocks = read_insert_data(io.BytesIO(data), format, schema, list(names), settings, {}, strict=False)
     token = settings.get("insert_deduplication_token", "")
