@@ -116,7 +116,8 @@ def sort_block(block: pa.Table, key: Key) -> pa.Table:
     """
     if not key or block.num_rows < 2:
         return block
-    columns, sort_keys = {}, []
+    columns = {}
+    sort_keys: list[tuple[str, str, str]] = []
     for position, expression in enumerate(key.expressions):
         for column in sort_columns(expression.evaluate(block), expression.type):
             name = str(len(sort_keys))

@@ -5,10 +5,10 @@ Its name and UUID derive from the view's UUID, so they agree on all servers, and
 
 from __future__ import annotations
 
-import uuid
 from dataclasses import replace
 
 from replica.api.commands import CreateView, Definition
+from replica.hashing.siphash import siphash128
 
 _PREFIX = ".inner_id."
 
@@ -34,4 +34,5 @@ def is_inner(definition: Definition) -> bool:
 
 
 def _uuid_of(name: str) -> str:
-    return str(uuid.uuid5(uuid.NAMESPACE_OID, name))
+    digits = "".join(f"{half:016x}" for half in siphash128(name.encode()))
+    return "-".join((digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:]))

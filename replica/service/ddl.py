@@ -31,6 +31,7 @@ from replica.engines.view_checks import checked
 from replica.engines.views import Name
 from replica.metadata.clauses import engine_name
 from replica.metadata.inner_table import inner_name, is_inner, with_inner_name
+from replica.protocol.macros import expanded_where_known
 from replica.runtime.environment import Environment
 from replica.service.catalog import Catalog, Contents
 from replica.service.drop_table import Drops
@@ -161,7 +162,9 @@ class Ddl:
         return table is not None and any(part.rows for part in table.state.store.active_parts())
 
     async def _add(self, definition: Definition, old: Definition | None) -> None:
-        _refuse_unimplemented_merges(definition)
+        if isinstance(definition, CreateTable):
+            _refuse_unimplemented_merges(definition)
+            definition = _with_names_in_path(definition)
         await self._drops.wait(*_name(definition))  # a drop may have begun while this waited for the lock
         instance = await self._lifecycle.prepare(definition)
         if isinstance(old, CreateTable):
@@ -216,9 +219,15 @@ def _name(definition: Definition) -> Name:
     return definition.database, definition.table
 
 
-def _refuse_unimplemented_merges(definition: Definition) -> None:
-    if not isinstance(definition, CreateTable):
-        return
+def _with_names_in_path(table: CreateTable) -> CreateTable:
+    """Expand {database} and {table} for good, so that the replica's path does not depend on the table's name."""
+    names = {"database": table.database, "table": table.table}
+    values = {macro: name for macro, name in names.items() if "{" not in name}  # it would be read as a macro later
+    path, replica = (expanded_where_known(text, values) for text in (table.zookeeper_path, table.replica_name))
+    return replace(table, zookeeper_path=path, replica_name=replica)
+
+
+def _refuse_unimplemented_merges(definition: CreateTable) -> None:
     if definition.merging_mode is not MergingMode.ORDINARY:
         raise NotImplementedInModel(
             f"Table engine {engine_name(definition)} is not supported: use {definition.engine}"

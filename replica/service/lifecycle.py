@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
-from dataclasses import replace
 from functools import partial
 
 from coordinator.api import CoordinationError, RequestTooLarge
@@ -32,7 +31,6 @@ from replica.engines.views import Name, Table
 from replica.insert.retries import KeeperRetries
 from replica.membership.restoration import check_restorable, put_parts_aside
 from replica.metadata.alter_settings import altered
-from replica.metadata.create_statement import canonical
 from replica.metadata.table_structure import compile_schema
 from replica.protocol.znodes import Host
 from replica.schema import TableSchema
@@ -120,10 +118,7 @@ class TableLifecycle:
         async with self.ddl_lock:
             table = self._registry.table(command.database, command.table)
             table.state.check_alterable()  # ClickHouse refuses any ALTER of a read-only table
-            shown = canonical(table.definition, table.state.structure).settings  # new settings follow these
-            definition = await self._workers.run(
-                "compile table", partial(altered, replace(table.definition, settings=shown), command)
-            )
+            definition = await self._workers.run("compile table", partial(altered, table.definition, command))
             await self._catalog.add(definition)
             await table.alter_settings(definition)
 

@@ -41,7 +41,7 @@ def tables(chsim: Chsim) -> list[str]:
         ("SELECT k AS other FROM t", "THERE_IS_NO_COLUMN"),
         ("SELECT nothing AS k FROM t", "UNKNOWN_IDENTIFIER"),
         ("SELECT k FROM absent", "UNKNOWN_TABLE"),
-        ("SELECT 1 AS k", "must read exactly one table"),
+        ("SELECT 1 AS k", "must read a table"),
         ("SELECT FROM WHERE", "SYNTAX_ERROR"),
     ],
 )

@@ -22,12 +22,12 @@ def parse_alias(tree: Node, context: Context) -> CreateAlias:
     """Raises BadArguments and NumberOfArgumentsDoesntMatch."""
     if "columns_list" in tree:
         raise BadArguments("Storage Alias does not support explicit column definitions: omit them")
-    arguments = tuple(_name(each, context) for each in _arguments(tree))
+    arguments = tuple(_name(each) for each in _arguments(tree))
     if not 1 <= len(arguments) <= 2:
         raise NumberOfArgumentsDoesntMatch(
             "Storage Alias requires the name of its target: Alias('table') or Alias('database', 'table')"
         )
-    *_, database, table = context.database, *(arguments if len(arguments) == 2 else _split(arguments[0]))
+    *_, database, table = context.database, *(list(arguments) if len(arguments) == 2 else _split(arguments[0]))
     return CreateAlias(*context.table_of(tree), database, table, arguments)
 
 
@@ -40,7 +40,7 @@ def parse_distributed(tree: Node, context: Context) -> CreateDistributed:
         )
     if children(tree.get("columns_list", {}), "constraints") and not tree.get("as_table"):
         raise NotImplementedInModel("CONSTRAINT of a Distributed table is not supported: put it on the local table")
-    cluster, database, table = (_name(each, context) for each in arguments[:3])
+    cluster, database, table = (_name(each) for each in arguments[:3])
     arguments[:3] = map(string_node, (cluster, database, table))
     name, columns = context.table_of(tree), columns_of(tree)
     if columns:
@@ -66,9 +66,7 @@ def _arguments(tree: Node) -> list[Node]:
     return children(storage["engine"], "arguments")
 
 
-def _name(node: Node, context: Context) -> str:
-    if node["type"] == "Function" and node["name"] == "currentDatabase":
-        return context.database
+def _name(node: Node) -> str:
     name = node["name"] if node["type"] == "Identifier" else string_of(node)
     if name is None:
         raise BadArguments(f"Engine argument {to_sql(node)} must be a name or a string")

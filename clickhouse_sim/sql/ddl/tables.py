@@ -8,6 +8,8 @@ from dataclasses import replace
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.forwarders import parse_alias, parse_distributed
 from clickhouse_sim.sql.ddl.lenient import was_accepted
+from clickhouse_sim.sql.query.result import QueryResult
+from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.sql.servers import Replica
 from replica.api.commands import ColumnDefinition, Definition, DescribeTable, ShowCreateTable, TableDefinition
 from replica.api.errors import ClickHouseError, IncorrectQuery, NotImplementedInModel
@@ -16,13 +18,14 @@ from replica.metadata.settings import is_table_setting
 from replica.metadata.shadow_table import normalised
 from replica.metadata.stored_settings import clickhouse_defaults
 from replica.metadata.table_syntax import KEYS, table_definition
-from replica.sql_engine.syntax import Node, children, parse, settings_of
+from replica.sql_engine.syntax import Node, children, parse, settings_of, string_node, to_sql, walk
 
 _VALIDATION_SETTINGS = ("allow_suspicious_", "allow_experimental_", "enable_", "create_table_empty_primary_key")
 
 
 def parse_table(tree: Node, context: Context) -> Definition:
     """Return the definition of a table of any engine."""
+    fold_arguments(tree, context)
     match _engine(tree):
         case "Alias":
             return parse_alias(tree, context)
@@ -54,6 +57,18 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
         return definition
 
 
+def fold_arguments(tree: Node, context: Context) -> None:
+    """Evaluate, in place, the engine's paths and names that are expressions, such as `'/t/' || currentDatabase()`."""
+    engine = _engine(tree)
+    leading = 3 if engine in ("Alias", "Distributed") else 2 * engine.startswith("Replicated")
+    for argument in children(tree.get("storage", {}).get("engine", {}), "arguments")[:leading]:
+        if argument["type"] == "Function" and all(node["type"] != "Identifier" for node in walk(argument)):
+            query = QueryResult(f"SELECT toString({to_sql(argument)})", context, GivenSource({}))
+            value = "".join(output.text for output in query.formatted("RawBLOB"))
+            argument.clear()
+            argument.update(string_node(value))
+
+
 def set_columns(tree: Node, columns: Iterable[ColumnDefinition]) -> None:
     listed = parse(f"CREATE TABLE t ({', '.join(map(column_text, columns))})")["columns_list"]
     tree["columns_list"] = {**tree.get("columns_list", {}), "columns": listed["columns"]}
@@ -77,7 +92,8 @@ def copy_structure(tree: Node, context: Context, server: Replica) -> None:
         tree["storage"] = {**other["storage"], **tree.get("storage", {})}
     if _engine(tree) == "Alias":
         return
-    elements = tree.setdefault("columns_list", other.get("columns_list", {}))
+    tree.setdefault("columns_list", other.get("columns_list", {}))
+    elements = tree["columns_list"]
     if _engine(tree).endswith("MergeTree"):
         inherited = {key: node for key, node in other.get("storage", {}).items() if key in KEYS}
         tree["storage"] = {**inherited, **tree["storage"]}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.ddl.tables import parse_storing_table
+from clickhouse_sim.sql.ddl.tables import fold_arguments, parse_storing_table
 from clickhouse_sim.sql.references import table_references
 from replica.api.commands import ColumnDefinition, CreateMemoryTable, CreatePlainView, CreateView
 from replica.api.errors import BadArguments, NotImplementedInModel, ThereIsNoColumn
@@ -22,7 +22,9 @@ def parse_materialized_view(tree: Node, context: Context) -> CreateView:
     if target is not None:
         return CreateView(*name, *target, *tables[0], select, _declared(tree, context), joined=tables[1:])
     inner_tree = {key: node for key, node in tree.items() if key != "comment"}
-    inner = parse_storing_table({**inner_tree, "storage": _target(tree).get("inner_engine", {})}, context)
+    inner_tree["storage"] = _target(tree).get("inner_engine", {})
+    fold_arguments(inner_tree, context)
+    inner = parse_storing_table(inner_tree, context)
     return CreateView(*name, name[0], "", *tables[0], select, inner.columns, joined=tables[1:], inner=inner)
 
 

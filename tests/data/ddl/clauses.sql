@@ -25,7 +25,7 @@ CREATE TABLE other_key AS events ENGINE = MergeTree PARTITION BY day;
 SELECT partition_key, sorting_key, sampling_key FROM system.tables WHERE database = 'd' AND name = 'other_key';
 CREATE TABLE inline (a Int PRIMARY KEY, b TEXT PRIMARY KEY);
 SHOW CREATE TABLE inline;
-CREATE TABLE unsorted (a Int8) SETTINGS allow_suspicious_codecs = 1;
+CREATE TABLE unsorted (a Int8) SETTINGS allow_suspicious_codecs = 1, index_granularity = 64;
 SHOW CREATE TABLE unsorted;
 ALTER TABLE unsorted MODIFY SETTING min_rows_for_wide_part = 5;
 ALTER TABLE unsorted MODIFY SETTING min_rows_for_wide_part = 'many';

@@ -97,7 +97,7 @@ async def test_it_is_kept_over_restarts_and_of_one_replica_only(cluster: Cluster
     await cluster.stop("r1")
     r1 = await cluster.start("r1")
     await cluster.writable()
-    assert r1.table().definition.settings == {"index_granularity": "8192", "old_parts_lifetime": "7"}
+    assert r1.table().definition.settings == {"old_parts_lifetime": "7"}
     assert r1.table().state.structure.settings == MergeTreeSettings(old_parts_lifetime=7)
 
 

@@ -103,6 +103,13 @@ async def test_a_schema_survives_a_restart_and_is_dropped_with_its_database(clus
     assert (await sql(listing), await session.children("/default")) == ("", [])
 
 
+async def test_expressions_and_names_in_the_path_are_expanded_at_creation(sql):
+    await sql(
+        "CREATE TABLE t (k Int8) ENGINE = ReplicatedMergeTree('/' || currentDatabase() || '/{table}', '{replica}')"
+    )
+    assert "ReplicatedMergeTree('/default/t', '{replica}')" in await sql("SHOW CREATE t FORMAT RawBLOB")
+
+
 async def test_a_distributed_table_forwards_with_its_own_defaults(sql):
     await sql("CREATE TABLE t (k Int8, s String, twice ALIAS k * 2) ENGINE = ReplicatedMergeTree ORDER BY k")
     await sql("CREATE TABLE whole AS t ENGINE = Distributed('{cluster}', currentDatabase(), t, rand())")
