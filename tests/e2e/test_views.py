@@ -56,7 +56,7 @@ def test_a_bad_select_is_refused_by_name_and_nothing_half_made_remains(chsim: Ch
 def test_a_view_is_made_shown_listed_kept_over_a_restart_and_dropped(chsim: Chsim) -> None:
     chsim.sql(_VIEW)
     (listed,) = chsim.sql("SELECT engine, as_select FROM system.tables WHERE name = 'mv'")
-    assert listed == {"engine": "MaterializedView", "as_select": "SELECT k * 10 AS k, v FROM t"}
+    assert listed == {"engine": "MaterializedView", "as_select": "SELECT k * 10 AS k, v FROM default.t"}
     (shown,) = chsim.sql("SHOW CREATE TABLE mv")
     assert shown["statement"].startswith("CREATE MATERIALIZED VIEW default.mv TO default.big")
 
