@@ -65,7 +65,7 @@ def test_a_key_is_stored_as_clickhouse_stores_it(written: str, stored: str) -> N
         ("(a, 1 + 1)", IllegalColumn, "constants"),
         ("NULL", IllegalColumn, "constants"),
         ("(a, b, a)", BadArguments, "duplicate expression: a"),
-        ("a DESC", SqlSyntaxError, "'a DESC' is not an expression"),
+        ("a AS b", SqlSyntaxError, "is not an expression"),
         ("(a, nb)", UnknownIdentifier, "Did you mean"),
         ("a) + tuple(b", SqlSyntaxError, "parentheses"),
         ("(a", SqlSyntaxError, "parentheses"),
