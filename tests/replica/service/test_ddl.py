@@ -4,6 +4,7 @@ import asyncio
 from dataclasses import replace
 from functools import partial
 from itertools import count
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -12,6 +13,7 @@ from clickhouse_sim.simulation.world.disk import SimulatedDisk
 from clickhouse_sim.simulation.world.gate import context_of
 from replica.api.commands import CreateDatabase, CreateMemoryTable, CreateView, DropDatabase, DropTable, InsertOptions
 from replica.api.errors import NotImplementedInModel, ReplicaAlreadyExists, TooDeepRecursion
+from replica.service.catalog import Catalog
 from tests.support.cluster import rows
 from tests.support.small_world import play
 from tests.support.sql_session import SqlSession
@@ -151,3 +153,14 @@ async def test_a_refused_replacement_keeps_the_table(sql, statement, error, name
     with pytest.raises(error, match=named):
         await sql(f"CREATE OR REPLACE {statement}")
     assert await sql("SELECT k FROM t") == "7\n"
+
+
+async def test_the_unfinished_drop_of_a_replaced_table_spares_the_new_rows(cluster, sql, monkeypatch):
+    await sql("CREATE TABLE t ORDER BY k AS SELECT 1 AS k")
+    with monkeypatch.context() as patch:
+        patch.setattr(Catalog, "forget_dropped", AsyncMock())
+        await sql("REPLACE TABLE t ORDER BY k AS SELECT 2 AS k")
+    await cluster.stop("r1")
+    sql = SqlSession((await cluster.start("r1")).server)
+    await sql("CREATE TABLE IF NOT EXISTS t (k Int8)")  # waits for the drop
+    assert await sql("SELECT k FROM t") == "2\n"
