@@ -10,17 +10,19 @@ from dataclasses import dataclass, replace
 from typing import BinaryIO
 
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet
 
 from clickhouse_sim.formats.batch import Batch
 from clickhouse_sim.formats.blocks import cut
 from clickhouse_sim.formats.column_names import Target
-from clickhouse_sim.formats.ranges import MOMENTS, leaves
+from clickhouse_sim.formats.ranges import LAST_SECOND, MOMENTS, leaves
 from clickhouse_sim.formats.streams import peeked
 from replica.api.errors import CannotParseText, ClickHouseError
 from replica.schema import DataType, Kind, TableSchema, conform
 from replica.schema.conform import shown_value
 from replica.schema.types import plain
+from replica.schema.types.conversions import is_text
 from replica.sql_engine.rows import arrow_stream
 
 _BATCH_ROWS = 1 << 17
@@ -44,16 +46,23 @@ class Columns(Batch):
         for name in self.rows.column_names:
             with suppress(ClickHouseError):
                 pairs = leaves(self.rows[name][:0].combine_chunks(), schema.column(name).type)
-                if all(_means_the_same(values.type, data_type) for values, data_type in pairs):
+                is_same = all(_means_the_same(values.type, data_type) for values, data_type in pairs)
+                if is_same or _are_ticks(self.rows[name], schema.column(name).type):
                     found[name] = conform(self.rows.select([name]), schema)[name]
         return found
+
+
+def _are_ticks(values: pa.ChunkedArray, target: DataType) -> bool:
+    """An integer in a DateTime64 counts seconds, unless it is too large for that."""
+    is_count = target.kind is Kind.DATETIME64 and pa.types.is_integer(values.type)
+    return bool(is_count and (pc.min(values).as_py() or 0) > LAST_SECOND)
 
 
 def _means_the_same(source: pa.DataType, target: DataType) -> bool:
     if target.kind in (Kind.DATE, Kind.DATE32):
         return not pa.types.is_timestamp(source)
     if target.kind in MOMENTS:
-        return bool(pa.types.is_timestamp(source))
+        return bool(pa.types.is_timestamp(source)) or is_text(source)
     if target.kind is Kind.DECIMAL:
         return not pa.types.is_floating(source)
     return True

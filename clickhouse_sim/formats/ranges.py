@@ -16,13 +16,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from replica.api.errors import CannotParseText, ValueIsOutOfRangeOfDataType
-from replica.schema import DataType, Kind, parse_type
+from replica.schema import DataType, Kind, TableSchema, parse_type
 from replica.schema.types import converted, plain
 from replica.schema.types.containers import Array, Map, Tuple, is_list, pairs_of
 from replica.schema.types.conversions import exact_number, is_number, is_text
 
 INTEGERS = (Kind.UNSIGNED, Kind.SIGNED, Kind.WIDE)
 MOMENTS = (Kind.DATE, Kind.DATE32, Kind.DATETIME, Kind.DATETIME64)
+LAST_SECOND = 253_402_300_799  # of the year 9999
 _CHECKED = (*INTEGERS, *MOMENTS, Kind.TIME, Kind.IPV4, Kind.BOOL, Kind.ENUM)
 
 _TEXT, _WIDEST = parse_type("Nullable(String)"), parse_type("Nullable(Int256)")
@@ -87,6 +88,17 @@ def check_values(written: pa.ChunkedArray, data_type: DataType) -> None:
                     _check_leaf(values.drop_null(), leaf)
             except (ValueError, OverflowError, OSError):
                 raise ValueIsOutOfRangeOfDataType(f"A value does not fit {leaf}") from None
+
+
+def checked_years(rows: pa.Table, schema: TableSchema) -> pa.Table:
+    """Return conformed rows, unless a DateTime64 is after the year 9999, as milliseconds taken for seconds are."""
+    for column in schema.columns:
+        for values, leaf in (pair for chunk in rows[column.name].chunks for pair in leaves(chunk, column.type)):
+            if leaf.kind is Kind.DATETIME64:
+                last = pc.max(values).cast(pa.timestamp("s", "UTC"), safe=False).value
+                if last is not None and last > LAST_SECOND:
+                    raise ValueIsOutOfRangeOfDataType(f"A value of column {column.name!r} is after the year 9999")
+    return rows
 
 
 def _check_leaf(values: pa.Array, leaf: DataType) -> None:

@@ -9,6 +9,7 @@ import pyarrow as pa
 
 from replica.protocol.quoting import backquote, string_literal
 from replica.schema import Column, TableSchema
+from replica.schema.types.strings import EnumType
 from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import create_table, select_rows, stream_rows
 
@@ -102,4 +103,8 @@ def _names(schema: TableSchema) -> str:
 
 def _definition(column: Column, kind: str) -> str:
     default = "" if column.default is None else f" {kind} {column.default}"
+    enum = column.type
+    if not default and isinstance(enum, EnumType) and not enum.nullable and all(map(all, enum.members)):
+        # No element is 0 or '', but the parsers would write 0 for an omitted value.
+        default = f" DEFAULT {string_literal(enum.members[0][0])}"
     return f"{backquote(column.name)} {column.type}{default}"

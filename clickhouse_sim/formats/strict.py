@@ -16,11 +16,12 @@ from clickhouse_sim.formats.blocks import cut
 from clickhouse_sim.formats.column_names import Target
 from clickhouse_sim.formats.columnar import Columns
 from clickhouse_sim.formats.json_rows import JsonRows
-from clickhouse_sim.formats.ranges import INTEGERS, MOMENTS, check_values, is_checked, unconverted
+from clickhouse_sim.formats.ranges import INTEGERS, MOMENTS, check_values, checked_years, is_checked, unconverted
 from clickhouse_sim.formats.row_errors import is_about_data, row_error, value_error
 from clickhouse_sim.formats.staging import TABLE, Staging
 from clickhouse_sim.formats.values import ValueRows
 from replica.api.errors import ClickHouseError
+from replica.protocol.quoting import string_literal
 from replica.schema import Column, Kind, TableSchema, conform, parse_type
 from replica.sql_engine.engine import connect
 from replica.sql_engine.rows import loads_from_arrow
@@ -30,6 +31,7 @@ _SKIP_TUPLE_KEYS = "input_format_json_ignore_unknown_keys_in_named_tuple"
 _UNKNOWN_KEY = re.compile(r"Unknown field found while parsing \w+ format: (.*?)(: \(at row|: While exec|$)", re.S)
 _UNKNOWN_TUPLE_KEY = re.compile(r"Tuple doesn't have element with name '(.*?)', enable", re.S)
 _TEXT_FORMAT = re.compile(r"CSV|TSV|TSKV|TabSeparated|CustomSeparated|JSON|NDJSON|Values", re.I)
+_MORE_SPELLINGS: tuple[Kind, ...] = (Kind.BOOL, Kind.TIME, Kind.FIXED_STRING, Kind.DATETIME64)
 _JSON_TEXT = TableSchema((Column("row", parse_type("String")),))
 
 
@@ -94,6 +96,28 @@ class _Parser:
     def _parse(self, batch: Batch, listed: TableSchema) -> pa.Table:
         if isinstance(batch, Columns):
             return self._convert(batch, listed)
+        try:
+            return self._parse_text(batch, listed)
+        except ClickHouseError as error:
+            as_text = TableSchema(tuple(self._as_text(column, batch) for column in listed.columns))
+            if as_text.columns != listed.columns and is_about_data(error) and not isinstance(batch, Document):
+                with suppress(ClickHouseError):
+                    texts = self._parse_text(batch, as_text)
+                    _check(texts.select([c.name for c in listed.columns if c.type.kind is Kind.TIME]), listed)
+                    return checked_years(conform(texts, listed), listed)
+            raise
+
+    def _as_text(self, column: Column, batch: Batch) -> Column:
+        """Read as a String a column for which `conform` knows more spellings, such as a quoted Bool."""
+        kinds = _MORE_SPELLINGS + ((Kind.ARRAY, Kind.MAP) if batch.format.startswith("CSV") else ())
+        name = re.compile(rf"(?<!\w){re.escape(column.name)}(?!\w)")
+        if column.type.kind not in kinds or any(name.search(each.default or "") for each in self._table.columns):
+            return column
+        data_type = string_literal(column.type.text)
+        default = f"CAST({column.default}, {data_type})" if column.default else f"defaultValueOfTypeName({data_type})"
+        return Column(column.name, parse_type("String").with_nullable(column.type.nullable), f"toString({default})")
+
+    def _parse_text(self, batch: Batch, listed: TableSchema) -> pa.Table:
         data = batch.data()
         if isinstance(batch, JsonRows | Document):
             rows = self._reporting_keys(batch, data, listed)
@@ -101,7 +125,7 @@ class _Parser:
             rows = self._staging.parse([data], batch.format, listed, self._table, batch.settings)
         if _TEXT_FORMAT.match(batch.format) and any(is_checked(column.type) for column in listed.columns):
             _check(self._as_written(batch, data, listed), listed)
-        return rows
+        return checked_years(rows, listed)
 
     def _convert(self, batch: Columns, listed: TableSchema) -> pa.Table:
         exact = batch.exact(listed)
@@ -113,14 +137,14 @@ class _Parser:
                 rest = rest.append_column(name, values if usable else pa.nulls(len(values)))
             rows = self._staging.parse([replace(batch, rows=rest).data()], batch.format, listed, self._table)
             exact = dict(zip(listed.names, rows.columns, strict=True)) | exact
-        return conform(pa.table({name: exact[name] for name in listed.names}), listed)
+        return checked_years(conform(pa.table({name: exact[name] for name in listed.names}), listed), listed)
 
     def _as_written(self, batch: Batch, data: bytes | memoryview, listed: TableSchema) -> pa.Table:
         if isinstance(batch, ValueRows) and any(t.kind is Kind.WIDE for c in listed.columns for t in c.type.walk()):
             data = batch.with_long_integers_quoted().data()
-        # Other columns can be skipped by name, except a Tuple, which may take several fields.
-        is_named = not isinstance(batch, ValueRows | Document)
-        columns = [c for c in listed.columns if not is_named or is_checked(c.type) or c.type.kind is Kind.TUPLE]
+        # The engine cannot skip a Tuple that takes several fields, or a NaN in JSON.
+        can_skip = not isinstance(batch, ValueRows | Document | JsonRows)
+        columns = [c for c in listed.columns if not can_skip or is_checked(c.type) or c.type.kind is Kind.TUPLE]
         settings = {**batch.settings, "input_format_with_types_use_header": "0"}
         settings["input_format_json_validate_types_from_metadata"] = "0"
 

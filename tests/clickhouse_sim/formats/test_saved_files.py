@@ -76,6 +76,26 @@ def test_variants_give_the_id_of_the_clean_file(run: Run, name: str) -> None:
     assert id_of(run(name, VARIANTS[name])) == id_of(run("clean.csv", CLEAN))
 
 
+@pytest.mark.parametrize(
+    ("data_type", "name", "content", "plain"),
+    [
+        ("Bool DEFAULT true", "a.csv", 'k,v\n1,"False"\n2,', "1,0\n2,1"),
+        ("Nullable(Bool)", "a.json", '{"k":1,"v":"true"}{"k":2}', "1,1\n2,\\N"),
+        ("Float64", "a.json", '{"k":1,"v":NaN}', "1,nan"),
+        ("Enum8('a' = 1)", "a.csv", "k,v\n1,", "1,a"),
+        ("Enum8('a' = 1)", "a.json", '{"k":1}{"k":2,"v":null}', "1,a\n2,a"),
+        ("Enum8('a' = 1)", "a.arrow", {"k": [1, 2], "v": ["a", None]}, "1,a\n2,a"),
+        ("Enum8('a' = 1)", "a.arrow", {"k": [1]}, "1,a"),
+        ("DateTime64(3)", "a.json", '{"k":1,"v":1700000000123}', "1,2023-11-14 22:13:20.123"),
+        ("DateTime64(3)", "a.arrow", {"k": [1], "v": [1700000000123]}, "1,2023-11-14 22:13:20.123"),
+    ],
+)
+def test_other_spellings(run: Run, data_type: str, name: str, content: str | dict[str, object], plain: str) -> None:
+    data = content if isinstance(content, str) else bytes(arrow_stream(pa.table(content)))
+    columns = f"k UInt8, v {data_type}"
+    assert id_of(run(name, data, columns)) == id_of(run("plain.csv", f"k,v\n{plain}", columns))
+
+
 def test_a_tuple_is_one_field_or_one_for_each_element(run: Run) -> None:
     columns = "v Tuple(UInt8, String), id UInt8"
     assert id_of(run("a.csv", "v,id\n1,x,2\n", columns)) == id_of(run("b.csv", "v,id\n\"(1,'x')\",2\n", columns))
@@ -127,7 +147,7 @@ def test_text_that_the_engine_would_change_is_refused(run: Run, data_type: str, 
         ("Date", [1, 70_000]),
         ("DateTime", [1, 2**32]),
         ("DateTime", pa.array([1500, -5000], pa.timestamp("ms"))),
-        ("DateTime64(3)", [1_772_619_630, 1_772_619_630_000]),
+        ("DateTime64(3)", [1_772_619_630, 1_772_619_630_000_000]),
     ],
 )
 def test_arrow_values_that_the_engine_would_change_are_refused(run: Run, data_type: str, values: object) -> None:
