@@ -463,9 +463,8 @@ class StdException(ClickHouseError):
     code, name = 1001, "STD_EXCEPTION"
 
 
-_BY_NAME: dict[str, type[ClickHouseError]] = {
-    kind.name: kind for kind in [ClickHouseError, *ClickHouseError.__subclasses__()]
-}
+_BY_NAME: dict[str, type[ClickHouseError]] = {kind.name: kind for kind in ClickHouseError.__subclasses__()}
+_BY_NAME[ClickHouseError.name] = ClickHouseError
 
 
 def error_class(code: int, name: str) -> type[ClickHouseError]:
