@@ -1,6 +1,6 @@
 """String, FixedString, and types written as text but stored compactly: enums, UUIDs and IP addresses.
 
-A String is held as `large_binary`: it can contain any bytes, Parquet preserves the type, DuckDB reads it as BLOB,
+A String is held as `large_binary`: it can contain any bytes, Parquet preserves the type,
 chunks can exceed 2 GiB, and the block hash needs 64-bit offsets.
 """
 
