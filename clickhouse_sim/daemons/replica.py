@@ -16,12 +16,15 @@ from clickhouse_sim.access.credentials import Credentials
 from clickhouse_sim.access.secret import exposure_warning, secret_from
 from clickhouse_sim.cluster.folder import hold, write_ready
 from clickhouse_sim.daemons.ports import free_port
+from clickhouse_sim.daemons.process_host import ProcessHost
 from clickhouse_sim.daemons.process_log import log_to_stderr
 from clickhouse_sim.endpoints.http.listener import HttpListener
 from clickhouse_sim.endpoints.peers import listed_peers, peers_in_folder
 from clickhouse_sim.endpoints.running_queries import RunningQueries
 from clickhouse_sim.endpoints.servers import EndpointServers, LocalReplica
 from clickhouse_sim.endpoints.service import Service
+from clickhouse_sim.faults.injector import Injector
+from clickhouse_sim.sql.profiles import network_profile
 from clickhouse_sim.sql.servers import Member
 from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.clients.kazoo_client import KazooCoordinator
@@ -104,7 +107,9 @@ async def _serve(options: ReplicaOptions) -> None:
         proxy=options.proxy,
         secret=secret,
     )
-    environment = replace(_environment(options, workers, transfer), merge_workers=merge_workers)
+    environment = _environment(options, workers, transfer)
+    injector = Injector(ProcessHost(options.folder / "data" / "data"), environment.coordinator)
+    environment = replace(environment, merge_workers=merge_workers, fault_points=injector)
     server = Server(environment, ServerConfig(options.name, options.shard, tcp_port=port, settings=options.settings))
     endpoint = Endpoint(server, host, port, secret)
     running = asyncio.create_task(server.run())
@@ -155,7 +160,13 @@ def _service(options: ReplicaOptions, server: Server, endpoint: Endpoint) -> Ser
     member = Member(name, options.peers.get(name, f"{options.listen[0]}:{endpoint.port}"), options.shard)
     servers = EndpointServers(member, LocalReplica(server, endpoint.answer), peers)
     queries = RunningQueries(options.settings.max_concurrent_queries)
-    return Service(servers, Credentials.configured(), queries, endpoint.answer)
+    return Service(
+        servers,
+        Credentials.configured(),
+        queries,
+        endpoint.answer,
+        network_profile(options.settings.clickhouse_version),
+    )
 
 
 class _KnownTransfer(FlightTransfer):

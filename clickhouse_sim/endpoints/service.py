@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from clickhouse_sim.access.credentials import Credentials
 from clickhouse_sim.endpoints.running_queries import RunningQueries
 from clickhouse_sim.endpoints.servers import OnLoop
+from clickhouse_sim.sql.profiles import CLICKHOUSE, Profile
 from clickhouse_sim.sql.servers import Servers
+from replica.api.errors import ClickHouseError
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, eq=False)
 class Service:
     servers: Servers
     credentials: Credentials
     queries: RunningQueries
     on_loop: OnLoop
+    profile: Profile = CLICKHOUSE
+    on_failed_insert: Callable[[ClickHouseError], None] = lambda error: None

@@ -25,7 +25,7 @@ class Context:
     @property
     def effective_settings(self) -> dict[str, str]:
         """The profile's settings, overridden by those of `compatibility` and then by the explicit ones."""
-        version = self.settings.get("compatibility")
+        version = self.settings.get("compatibility") or self.profile.release
         return {**self.profile.settings, **(insert_defaults_of(version) if version else {}), **self.settings}
 
     def table_of(self, node: Node, prefix: str = "") -> tuple[str, str]:

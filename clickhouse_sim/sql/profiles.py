@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+
+from replica.metadata.releases import CURRENT
 
 
 @dataclass(frozen=True, eq=False)
@@ -18,9 +20,14 @@ class Profile:
     settings: Mapping[str, str]
     strict_input: bool
     ddl_on_cluster: bool
+    release: str = ""  # an earlier ClickHouse release whose INSERT defaults apply
 
 
 CLICKHOUSE = Profile(
     {"async_insert": "1", "max_partitions_per_insert_block": "100"}, strict_input=False, ddl_on_cluster=False
 )
 CLI = Profile({"async_insert": "0", "joined_subquery_requires_alias": "0"}, strict_input=True, ddl_on_cluster=True)
+
+
+def network_profile(release: str) -> Profile:
+    return CLICKHOUSE if release == CURRENT else replace(CLICKHOUSE, release=release)

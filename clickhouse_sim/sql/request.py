@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import io
-from collections.abc import Generator, Mapping
+from collections.abc import Callable, Generator, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -23,7 +23,7 @@ from clickhouse_sim.sql.script import StatementText, next_statement, tokens
 from clickhouse_sim.sql.servers import BlockSink, Servers
 from clickhouse_sim.sql.session import ContextChange, Session
 from clickhouse_sim.sql.statements import parse_statement
-from replica.api.errors import Readonly, SqlSyntaxError, TimeoutExceeded
+from replica.api.errors import ClickHouseError, Readonly, SqlSyntaxError, TimeoutExceeded
 
 _LARGEST_QUERY_BYTES = 2**26
 _HOST_COLUMNS = (
@@ -43,6 +43,7 @@ class Request:
     readonly: bool = False
     query_id: str = ""
     user: str = "default"
+    on_failed_insert: Callable[[ClickHouseError], None] = lambda error: None
 
 
 @dataclass(slots=True)
@@ -71,14 +72,22 @@ def run_request(
     request: Request, session: Session, servers: Servers, cancellation: Cancellation | None = None
 ) -> Response:
     """Run a statement to its end, or prepare a query. Raises ClickHouseError."""
+    sql, data = _read_statement(request.source, {**session.context.settings, **request.settings})
+    try:
+        return _run(request, sql, Dispatcher(servers, session, data, cancellation or Cancellation()))
+    except ClickHouseError as error:
+        if sql[:6].upper() == "INSERT":
+            request.on_failed_insert(error)
+        raise
+
+
+def _run(request: Request, sql: str, dispatcher: Dispatcher) -> Response:
     change = ContextChange(request.database, checked_settings(request.settings), request.parameters)
-    context = replace(change.applied_to(session.context), user=request.user, query_id=request.query_id)
-    sql, data = _read_statement(request.source, context)
+    context = replace(change.applied_to(dispatcher.session.context), user=request.user, query_id=request.query_id)
     parsed = parse_statement(StatementText(sql), context)
     if (request.readonly or context.is_on("readonly")) and not is_read_only(parsed):
         advice = ". For queries over HTTP, method GET implies readonly: use POST" * request.readonly
         raise Readonly(f"Cannot execute query in readonly mode{advice}")
-    dispatcher = Dispatcher(servers, session, data, cancellation or Cancellation())
     dispatcher.require_database(request.database or "default")
     summary, rows = Summary(), None
     with closing(dispatcher.execute(parsed)) as results:
@@ -86,7 +95,7 @@ def run_request(
             if isinstance(result, PendingInsert):
                 result.run(partial(_send, summary, dispatcher.cancellation))
             elif isinstance(result, ExecutedOnCluster):
-                rows = _host_statuses(result, servers, parsed.context)
+                rows = _host_statuses(result, dispatcher.servers, parsed.context)
             elif isinstance(result, QueryResult):
                 rows = result
     settings = (rows or parsed).context.settings
@@ -95,9 +104,9 @@ def run_request(
     return Response(name, _chunks(rows, name, summary), summary, timezone, is_read_only(parsed))
 
 
-def _read_statement(source: BinaryIO, context: Context) -> tuple[str, BinaryIO]:
-    wanted = int(amount(context.settings.get("max_query_size", "262144")))
-    limit = min(wanted or _LARGEST_QUERY_BYTES, _LARGEST_QUERY_BYTES)
+def _read_statement(source: BinaryIO, settings: Mapping[str, str]) -> tuple[str, BinaryIO]:
+    wanted = amount(settings.get("max_query_size", "262144"))
+    limit = int(wanted) if 0 < wanted < _LARGEST_QUERY_BYTES else _LARGEST_QUERY_BYTES
     head = source.read(limit + 1)
     text = head.decode("utf-8", "surrogateescape")
     try:
@@ -141,9 +150,8 @@ def _send(summary: Summary, cancellation: Cancellation, sink: BlockSink, block: 
 def _host_statuses(result: ExecutedOnCluster, servers: Servers, context: Context) -> QueryResult | None:
     """Return the result of ON CLUSTER, or raise, as `distributed_ddl_output_mode` asks."""
     mode = context.settings.get("distributed_ddl_output_mode", "throw")
-    for each in result.outcomes:
-        if each.error is not None and mode != "never_throw":
-            raise type(each.error)(f"There was an error on [{each.replica}]: {each.error.message}")
+    if mode != "never_throw":
+        result.check()
     if result.absent and mode in ("throw", "none"):
         raise TimeoutExceeded(
             f"The statement ran on all servers except {', '.join(result.absent)}: not running. It is not queued, "

@@ -31,6 +31,12 @@ class ExecutedOnCluster:
     outcomes: Sequence[DdlOutcome]
     absent: Sequence[str]
 
+    def check(self) -> None:
+        """Raise the first error."""
+        for each in self.outcomes:
+            if each.error is not None:
+                raise type(each.error)(f"There was an error on [{each.replica}]: {each.error.message}")
+
 
 @dataclass(frozen=True, slots=True)
 class PendingInsert:

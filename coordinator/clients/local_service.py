@@ -128,6 +128,11 @@ class LocalService:
             connection.send_goodbye()
         self._connections.clear()
 
+    def close(self) -> None:
+        """Stop expiring sessions, so that the event loop no longer holds the service."""
+        if self._expiry is not None:
+            self._expiry.cancel()
+
     def session_ids(self) -> list[int]:
         """The sessions that the service keeps at this moment, ascending."""
         return sorted(session.session_id for session in self.processor.sessions.all())

@@ -30,6 +30,7 @@ from replica.api.errors import (
     UnexpectedZooKeeperError,
     UnknownStatusOfInsert,
 )
+from replica.api.fault_points import CoordinatorOutage, Point
 from replica.dedup.hashes import DeduplicationHash
 from replica.insert.piece import Piece
 from replica.insert.piece_commit import Known, PieceCommit
@@ -101,6 +102,7 @@ class PartCommit(PieceCommit):
         if isinstance(taken, Conflict):
             return await self._resolve(session)
         state.server.metrics.allocated(taken.number)
+        await self._reach(Point.BLOCK_NUMBER_ALLOCATED)
         try:
             name = PartName.inserted(piece.partition_id, taken.number)
             part = await state.store.publish(self._temporary, name, state.now())
@@ -109,7 +111,12 @@ class PartCommit(PieceCommit):
             raise
         quorum = self._quorum_operations(part.name)
         try:
+            await self._reach(Point.BEFORE_COMMIT)
             await session.multi_checked(self._commit_operations(part, taken, quorum))
+            await self._reach(Point.AFTER_COMMIT)
+        except CoordinatorOutage:
+            await session.close()
+            return self._unknown(part)
         except MultiFailed as failure:
             self._temporary = await state.store.withdraw(part, piece.image, self._folder_again)
             return await self._refused(session, taken, failure, len(quorum))
@@ -120,6 +127,10 @@ class PartCommit(PieceCommit):
         except SessionLost:
             return await self._find_out(part, taken)
         return await self._stored(part, taken)
+
+    async def _reach(self, point: Point) -> None:
+        state = self._state
+        await state.environment.fault_points.reach(point, state.full_name, state.znodes.table.root)
 
     def _quorum_operations(self, name: PartName) -> list[Operation]:
         if self._quorum is None or self._terms is None:
@@ -270,6 +281,7 @@ class PartCommit(PieceCommit):
         if self._quorum is not None and self._terms is not None:
             try:
                 for name in filter(None, map(PartName.try_parse, names)):
+                    await self._reach(Point.BEFORE_QUORUM)
                     await self._quorum.wait(self._terms, name, repeated=repeated)
             except UnknownStatusOfInsert as unknown:
                 return str(unknown)

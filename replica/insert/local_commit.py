@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from replica.api.commands import InsertStatus, PartOutcome
 from replica.api.errors import ClickHouseError
+from replica.api.fault_points import Point
 from replica.insert.piece import Piece
 from replica.insert.piece_commit import Known, PieceCommit
 from replica.protocol.part_name import PartName
@@ -40,7 +41,10 @@ class LocalCommit(PieceCommit):
             name = PartName.inserted(piece.partition_id, state.next_block_number())
             known = state.known_blocks.known(piece.block_ids)
             if not known:
-                return await self._store(name)
+                await state.environment.fault_points.reach(Point.BEFORE_COMMIT, state.full_name)
+                outcome = await self._store(name)
+                await state.environment.fault_points.reach(Point.AFTER_COMMIT, state.full_name)
+                return outcome
             await state.save_log()  # nobody is told of a duplicate by an id that a crash would take
         return await self._without(
             {each: Known(str(known[each.block_id])) for each in piece.hashes if each.block_id in known}

@@ -14,6 +14,7 @@ import pyarrow as pa
 
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome, ViewOutcome
 from replica.api.errors import ClickHouseError, InsertWasDeduplicated, TooManyParts, UnknownStatusOfInsert
+from replica.api.fault_points import Point
 from replica.dedup.chunk_number import chunk_number
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken, ViewStep
@@ -182,6 +183,8 @@ async def push_to_views(
         elif isinstance(dependent.state, MemoryTable):
             view = await _push_to_memory(dependent.state, dependent, produced)
         else:
+            reach = dependent.state.environment.fault_points.reach
+            await reach(Point.BETWEEN_TABLE_AND_VIEW, dependent.state.full_name)
             version = dependent.state.structure.settings.insert_deduplication_version
             info = source.passed(tuple(map(ViewStep, dependent.views)), version)
             view = await _push(dependent.state, dependent, info, produced, options)
@@ -250,6 +253,8 @@ async def _store(
             code = outcomes[-1].error_code or UnknownStatusOfInsert.code
             outcomes.append(_not_stored(piece, "skipped because an earlier partition of the same block failed", code))
         else:
+            if outcomes:
+                await table.environment.fault_points.reach(Point.BETWEEN_PARTITIONS, table.full_name)
             commit = commit_of(table, piece, temporary, quorum)
             outcomes.append(await commit.run())
             tell_part_log(table, commit, outcomes[-1], started)

@@ -14,6 +14,7 @@ from typing import Any
 from coordinator.api import MAX_REQUEST_BYTES
 from replica.api.errors import BadArguments, UnknownSetting
 from replica.dedup.hashes import DeduplicationVersion
+from replica.metadata.releases import CURRENT, RELEASES
 from replica.metadata.stored_settings import UNCHECKED, check_stored_settings, clickhouse_defaults
 from replica.protocol.log_entry import NEWEST_FORMAT_VERSION, USUAL_FORMAT_VERSION
 
@@ -260,6 +261,7 @@ class ServerSettings:
     max_concurrent_queries: int = 1000
     sql_engine_max_seconds: int = 600
     sql_engine_max_memory_mib: int = 4096
+    clickhouse_version: str = CURRENT
 
     @property
     def merges_mutations_at_once(self) -> int:
@@ -278,6 +280,11 @@ class ServerSettings:
                     f"Unknown server setting {name}: the closest supported setting is {near[0]} "
                     "(docs/server-settings.md)"
                 )
+            if name == "clickhouse_version":
+                if text not in RELEASES:
+                    raise BadArguments(f"Setting {name} must be one of {', '.join(RELEASES)}, not {text!r}")
+                values[name] = text
+                continue
             whole = isinstance(known[name], int)
             value = _whole_number(name, text) if whole else _number(name, text)
             if not value and name != "insert_keeper_max_retries":

@@ -8,12 +8,13 @@ simulated ones in `clickhouse_sim/simulation/`.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
 import pyarrow as pa
 
 from coordinator.api import Coordinator
+from replica.runtime.fault_points import FaultPoints
 from replica.schema.table import TableSchema
 
 T = TypeVar("T")
@@ -194,6 +195,7 @@ class Environment:
     chance: Chance
     merge_workers: Workers | None = None
     query_engine: QueryEngine | None = None
+    fault_points: FaultPoints = field(default_factory=FaultPoints)
 
 
 def shuffled(chance: Chance, label: str, items: Sequence[T]) -> list[T]:

@@ -14,6 +14,7 @@ import pyarrow as pa
 
 from replica.api.commands import (
     AlterSettings,
+    ArmFault,
     BlockOutcome,
     Command,
     CreateDatabase,
@@ -28,6 +29,7 @@ from replica.api.commands import (
     DropTable,
     FlushAsyncInserts,
     InsertOptions,
+    ListFaults,
     ListTables,
     OptimizeTable,
     PartitionCommand,
@@ -43,6 +45,7 @@ from replica.api.errors import (
     BadArguments,
     NoSuchDataPart,
 )
+from replica.api.fault_points import Point
 from replica.async_insert.queue import AsyncInserts
 from replica.dedup.chunk_number import chunk_number
 from replica.dedup.tokens import SourceToken
@@ -52,6 +55,7 @@ from replica.engines.views import Table
 from replica.engines.writes import Writes
 from replica.keeper.session import SessionKeeper
 from replica.metadata.create_statement import laid_out
+from replica.metadata.releases import with_release_defaults
 from replica.runtime.cancellation import to_the_end
 from replica.runtime.environment import Environment, PartFiles, PartRequest
 from replica.scheduling.pools import Pools
@@ -79,6 +83,7 @@ class Server:
     def __init__(self, environment: Environment, config: ServerConfig) -> None:
         self._environment = environment
         self._config = config
+        self._reach = environment.fault_points.reach
         self._registry = TableRegistry(environment.query_engine)
         self._tables = self._registry.tables
         self._views = self._registry.views
@@ -87,6 +92,13 @@ class Server:
         self._async_inserts = AsyncInserts(environment.clock, self.insert_together)
         self._share: ServerShare | None = None
         self.started = asyncio.Event()
+
+    @property
+    def is_writable(self) -> bool:
+        """True if the server has started and has a session, and none of its tables is read-only."""
+        if self._share is None or self._share.sessions.current is None or not self.started.is_set():
+            return False
+        return not any(isinstance(each, ReplicatedTable) and each.state.is_readonly for each in self._tables.values())
 
     async def run(self) -> None:
         """Load the tables, serve parts, keep a session; until cancelled."""
@@ -139,7 +151,7 @@ class Server:
     async def _execute(self, command: Command) -> list[dict[str, Any]]:
         match command:
             case _ if isinstance(command, Definition):
-                await self._ddl.create(command)
+                await self._ddl.create(with_release_defaults(command, self._config.settings.clickhouse_version))
                 return []
             case DropTable():
                 await self._ddl.drop(command)
@@ -183,6 +195,8 @@ class Server:
                 return [self._registry.describe_storage(command)]
             case OptimizeTable():
                 return await self.table(command.database, command.table).optimize(command)
+            case ArmFault() | ListFaults():
+                return self._environment.fault_points.execute(command)
             case ListTables():
                 return self._registry.list_tables()
             case _ if isinstance(command, PartitionCommand):
@@ -214,18 +228,29 @@ class Server:
         With `async_insert` rows that are not those of a SELECT, and not too many, wait for others to be inserted
         with. After a ClickHouseError nothing is written.
         """
+        await self._reach(Point.INSERT_RECEIVED, f"{database}.{table}")
+        outcome = await self._insert(database, table, options, source_number, block)
+        await self._reach(Point.BEFORE_RESPONSE, f"{database}.{table}")
+        return outcome
+
+    async def _insert(
+        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
+    ) -> BlockOutcome:
         is_first_chunk = source_number == 0 and not chunk_number(block)
         if options.async_insert and options.row_source is RowSource.DATA and is_first_chunk and block.num_rows:
             listed = conform(block, self._views.schema((database, table)))
             if listed.nbytes < options.async_insert_max_data_size:
                 decided = self._writes.async_deduplication((database, table), options)
                 return await self._async_inserts.insert(database, table, options, listed, decided)
+        await self._reach(Point.BEFORE_WRITE, f"{database}.{table}")
         return await self._writes.insert((database, table), options, source_number, block)
 
     async def insert_together(
         self, database: str, table: str, options: InsertOptions, tokens: Sequence[SourceToken], block: pa.Table
     ) -> BlockOutcome:
         """Insert a block that asynchronous inserts have put together, as `ReplicatedTable.insert_together`."""
+        await self._reach(Point.BEFORE_ASYNC_FLUSH, f"{database}.{table}")
+        await self._reach(Point.BEFORE_WRITE, f"{database}.{table}")
         return await self._writes.insert_together((database, table), options, tokens, block)
 
     async def scan(
@@ -281,5 +306,6 @@ class Server:
         """A part for another replica. Raises NoSuchDataPart, BadDataPartName."""
         for _, table in sorted(self._tables.items()):
             if isinstance(table, ReplicatedTable) and table.state.znodes.root == request.replica_path:
+                await self._reach(Point.BEFORE_SENDING_PART, table.state.full_name)
                 return await table.send_part(request.part_name)
         raise NoSuchDataPart(f"This server has no table at {request.replica_path[:200]!r}")

@@ -14,10 +14,10 @@ PACKAGES = {
         partition_commands background system_tables engines service
     """,
     "clickhouse_sim": """
-        _moved __init__ terminal access client formats sql ingest cluster inspector endpoints daemons
+        _moved __init__ terminal access client formats sql ingest cluster inspector faults endpoints daemons
         simulation.__init__ simulation.world simulation.model simulation.harness simulation.faults
         simulation.properties simulation.workloads simulation.ingest simulation.scenarios simulation.runners
-        simulation.reports
+        simulation.reports testing verify
         cli.__init__ cli.output cli.actions cli.commands cli.main cli.entry __main__
     """,
 }

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
+from weakref import WeakKeyDictionary
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
@@ -19,6 +21,7 @@ from clickhouse_sim.endpoints.http.sessions import NamedSessions
 from clickhouse_sim.endpoints.service import Service
 from coordinator.primitives.shielded import shielded
 from replica.api.errors import AccessDenied, ClickHouseError, StdException
+from replica.api.fault_points import ConnectionDropped
 
 _OK = "Ok.\n"
 _MAX_URI_BYTES = 2**20
@@ -26,12 +29,15 @@ _SPARE_THREADS = 16  # to refuse and cancel queries while the limit is reached
 _SHUTDOWN_SECONDS = 1.0
 
 
-async def serve(listener: socket.socket, service: Service, guard: HttpGuard) -> None:
-    """Serve on a listening socket until cancelled."""
+async def serve(
+    listener: socket.socket, route: Callable[[], Awaitable[Service]], guard: HttpGuard, max_queries: int
+) -> None:
+    """Serve on a listening socket until cancelled. `route` chooses the server for each request."""
     # Threads start on demand. A query that waits for a quorum or an asynchronous insert holds only its own.
-    threads = ThreadPoolExecutor(service.queries.limit + _SPARE_THREADS, "http")
+    threads = ThreadPoolExecutor(max_queries + _SPARE_THREADS, "http")
+    routes = _Routes(route, guard, threads)
     runner = web.AppRunner(
-        _Routes(service, guard, threads).application(),
+        routes.application(),
         access_log=None,  # a URL may contain the password
         auto_decompress=False,
         handler_cancellation=True,
@@ -43,17 +49,20 @@ async def serve(listener: socket.socket, service: Service, guard: HttpGuard) -> 
         await web.SockSite(runner, listener, backlog=socket.SOMAXCONN).start()
         await asyncio.Event().wait()
     finally:
-        await asyncio.to_thread(service.queries.cancel_all)
+        for service in list(routes.sessions):
+            await asyncio.to_thread(service.queries.cancel_all)
         await runner.cleanup()
         threads.shutdown(wait=False, cancel_futures=True)
 
 
 class _Routes:
-    def __init__(self, service: Service, guard: HttpGuard, threads: ThreadPoolExecutor) -> None:
-        self._service = service
+    def __init__(
+        self, route: Callable[[], Awaitable[Service]], guard: HttpGuard, threads: ThreadPoolExecutor
+    ) -> None:
+        self._route = route
         self._guard = guard
         self._threads = threads
-        self._sessions = NamedSessions()
+        self.sessions: WeakKeyDictionary[Service, NamedSessions] = WeakKeyDictionary()
 
     def application(self) -> web.Application:
         application = web.Application(middlewares=[self._checked], client_max_size=MAX_FORM_BYTES)
@@ -70,6 +79,10 @@ class _Routes:
         except web.HTTPException as problem:
             problem.text = f"{problem.reason}. Use GET or POST / for queries, and GET /ping or /replicas_status.\n"
             raise
+        except ConnectionDropped as error:
+            if request.transport:
+                request.transport.close()
+            return error_response(error, {})
         except ClickHouseError as error:
             return error_response(error, {})
         except Exception as problem:
@@ -77,26 +90,29 @@ class _Routes:
             return error_response(StdException(f"{type(problem).__name__}: {problem}. See the server's log"), {})
 
     async def _ping(self, request: web.Request) -> web.Response:
+        await self._route()
         return web.Response(text=_OK)
 
     async def _replicas_status(self, request: web.Request) -> web.Response:
-        parameters = Parameters(request)
+        parameters, service = Parameters(request), await self._route()
         if verbose := parameters.flag("verbose"):
-            self._service.credentials.require(parameters.credentials())
-        healthy, report = await asyncio.wrap_future(self._threads.submit(replicas_status, self._service.servers))
-        if not verbose and (healthy or self._service.credentials.password):
+            service.credentials.require(parameters.credentials())
+        healthy, report = await asyncio.wrap_future(self._threads.submit(replicas_status, service.servers))
+        if not verbose and (healthy or service.credentials.password):
             report = _OK if healthy else "A table is behind its other replicas. Add verbose=1 for details.\n"
         return web.Response(status=200 if healthy else 503, text=report)
 
     async def _query(self, request: web.Request) -> web.StreamResponse:
         if request.method != "POST" and request.raw_path == "/":
             return await self._ping(request)
-        parameters, client = Parameters(request), ClientConnection(request, self._service.on_loop)
-        self._service.credentials.require(parameters.credentials())
+        service = await self._route()
+        sessions = self.sessions.setdefault(service, NamedSessions(profile=service.profile))
+        parameters, client = Parameters(request), ClientConnection(request, service.on_loop)
+        service.credentials.require(parameters.credentials())
         await (parameters.read_form() if request.content_type == "multipart/form-data" else client.start_body())
-        query = HttpQuery(self._service, client, parameters)
+        query = HttpQuery(service, client, parameters)
         try:
-            return await shielded(asyncio.wrap_future(self._threads.submit(query.run, self._sessions)))
+            return await shielded(asyncio.wrap_future(self._threads.submit(query.run, sessions)))
         except asyncio.CancelledError:
             self._threads.submit(query.abandon)
             raise

@@ -36,7 +36,10 @@ class HttpListener:
             await asyncio.to_thread(import_module, f"{__package__}.application")
             from clickhouse_sim.endpoints.http.application import serve
 
-            await serve(self._socket, service, self._guard(service))
+            async def route() -> Service:
+                return service
+
+            await serve(self._socket, route, self._guard(service), service.queries.limit)
 
     def _guard(self, service: Service) -> HttpGuard:
         """The guard gets no secret, because `Credentials` checks the password."""

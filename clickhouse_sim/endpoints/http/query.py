@@ -28,6 +28,7 @@ from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.request import Request, Response, run_request
 from replica.api.errors import ClickHouseError, InvalidSessionTimeout, LimitExceeded
+from replica.api.fault_points import ConnectionDropped
 from replica.sql_engine.engine import connect
 
 _MEMORY_BUFFER_BYTES = 2**20
@@ -70,6 +71,8 @@ class HttpQuery:
                     if self._is_abandoned:
                         self.abandon()
                     return self._respond(result, output)
+        except ConnectionDropped:
+            raise
         except ClickHouseError as error:
             self.is_complete = self._client.stream is None
             return error_response(error, self._headers) if self._client.stream is None else self._client.stream
@@ -91,6 +94,7 @@ class HttpQuery:
             readonly=self._client.request.method != "POST",
             query_id=self._id,
             user=self._service.credentials.user,
+            on_failed_insert=self._service.on_failed_insert,
         )
 
     def _input(self) -> Iterator[bytes]:

@@ -7,8 +7,9 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
+from clickhouse_sim.sql.profiles import CLICKHOUSE, Profile
 from clickhouse_sim.sql.session import Session
 from replica.api.errors import InvalidSessionTimeout, SessionIsLocked, SessionNotFound
 
@@ -20,14 +21,15 @@ _IN_USE = math.inf
 
 @dataclass(slots=True)
 class _Entry:
-    session: Session = field(default_factory=Session)
+    session: Session
     expires: float = _IN_USE
 
 
 class NamedSessions:
     """Thread-safe. A session serves one request at a time and expires `timeout` seconds after its last one."""
 
-    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, clock: Callable[[], float] = time.monotonic, profile: Profile = CLICKHOUSE) -> None:
+        self._profile = profile
         self._clock = clock
         self._entries: dict[str, _Entry] = {}
         self._lock = threading.Lock()
@@ -41,7 +43,7 @@ class NamedSessions:
         """
         if timeout > _MAX_TIMEOUT:
             raise InvalidSessionTimeout(f"Session timeout {timeout} is larger than the maximum of {_MAX_TIMEOUT} s")
-        entry = self._acquire(name, must_exist) if name else _Entry()
+        entry = self._acquire(name, must_exist) if name else _Entry(Session(self._profile))
         try:
             yield entry.session
         finally:
@@ -57,7 +59,7 @@ class NamedSessions:
             if entry is None or entry.expires <= now:
                 if must_exist:
                     raise SessionNotFound(f"Session {name} not found")
-                entry = self._entries[name] = _Entry()
+                entry = self._entries[name] = _Entry(Session(self._profile))
             elif entry.expires == _IN_USE:
                 raise SessionIsLocked(f"Session {name} is locked by a concurrent client. Use one session per thread")
             entry.expires = _IN_USE

@@ -34,6 +34,7 @@ class SimulatedDisk:
         trace: Trace,
         moved: Callable[[str, str], None] = lambda source, target: None,
         appended: Callable[[str], None] = lambda path: None,
+        durations: Sequence[float] = _DURATIONS,
     ) -> None:
         """`moved` is told of each path that gets another name, or none any more: ""; `appended` of each that grew."""
         self._owner = owner
@@ -41,6 +42,7 @@ class SimulatedDisk:
         self._gate = gate
         self._chance = chance
         self._trace = trace
+        self._durations = durations
         self._moved = moved
         self._appended = appended
         # How far each operation under way may have come when a crash interrupts it, oldest first.
@@ -168,7 +170,7 @@ class SimulatedDisk:
                 done.set_exception(error)
 
         self._under_way[number] = (_nothing, *partly, apply)
-        loop.call_later(self._chance.choose("disk duration", _DURATIONS) * steps, finish)
+        loop.call_later(self._chance.choose("disk duration", self._durations) * steps, finish)
         return await done
 
 

@@ -1,5 +1,6 @@
 """Requests to a server and their results, as immutable values."""
 
+from replica.api.commands.faults import ArmFault, FaultCommand, ListFaults
 from replica.api.commands.inserts import (
     BlockOutcome,
     DeduplicateInsert,
@@ -70,12 +71,14 @@ Command = (
     | AlterCommand
     | PartitionCommand
     | SystemCommand
+    | FaultCommand
 )
 
 __all__ = [
     "Action",
     "AlterCommand",
     "AlterSettings",
+    "ArmFault",
     "AttachPartition",
     "BlockOutcome",
     "ColumnDefinition",
@@ -102,11 +105,13 @@ __all__ = [
     "DropReplica",
     "DropTable",
     "Engine",
+    "FaultCommand",
     "FlushAsyncInserts",
     "ForgetPartition",
     "Index",
     "InsertOptions",
     "InsertStatus",
+    "ListFaults",
     "ListTables",
     "MergingMode",
     "MovePartition",

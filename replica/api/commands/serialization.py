@@ -7,6 +7,7 @@ from collections.abc import Callable
 from enum import StrEnum
 from typing import Any
 
+from replica.api.commands.faults import ArmFault, ListFaults
 from replica.api.commands.inserts import (
     BlockOutcome,
     DeduplicateInsert,
@@ -68,6 +69,7 @@ _KINDS: dict[str, type[Any]] = {
         *(AlterSettings, DropReplica, SwitchAction, SyncReplica, RestartReplica, RestoreReplica, FlushAsyncInserts),
         *(DropPartition, DropPart, AttachPartition, DropDetached, ForgetPartition, ReplacePartition, MovePartition),
         *(CreateMemoryTable, CreatePlainView, CreateDistributed, CreateDatabase, DropDatabase, DescribeStorage),
+        *(ArmFault, ListFaults),
         *(InsertOptions, BlockOutcome),
     )
 }

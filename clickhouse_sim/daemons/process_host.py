@@ -1,0 +1,31 @@
+"""How injected faults end a real replica process."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import signal
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NoReturn
+
+_RESPONSE_SECONDS = 0.5  # an endpoint's thread sends the response meanwhile
+
+
+@dataclass(frozen=True, slots=True)
+class ProcessHost:
+    """See `faults.injector.Host`. `parts` is the folder that holds the parts of all tables."""
+
+    parts: Path
+
+    def crash(self) -> NoReturn:
+        os.kill(os.getpid(), signal.SIGKILL)
+        raise AssertionError("SIGKILL does not return")
+
+    def lose_disk(self) -> None:
+        def lose() -> None:
+            shutil.rmtree(self.parts, ignore_errors=True)
+            self.crash()
+
+        asyncio.get_running_loop().call_later(_RESPONSE_SECONDS, lose)

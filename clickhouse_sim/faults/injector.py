@@ -1,0 +1,121 @@
+"""The adapter of the fault point port: it fires the faults that are armed on one server."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, NoReturn, Protocol
+
+from clickhouse_sim.faults.catalog import Effect, Fault, fault_named
+from coordinator.api import Coordinator, NoNode
+from replica.api.commands import ArmFault, FaultCommand
+from replica.api.errors import BadArguments, TableIsReadOnly, TooManyParts, UnknownStatusOfInsert
+from replica.api.fault_points import ConnectionDropped, CoordinatorOutage, Point
+from replica.dedup.hashes import HashKind
+from replica.protocol.znodes import TableZnodes
+from replica.runtime.fault_points import FaultPoints
+
+log = logging.getLogger(__name__)
+
+
+class Host(Protocol):
+    """What runs the server."""
+
+    def crash(self) -> NoReturn:
+        """End the server at once, as SIGKILL does."""
+        ...
+
+    def lose_disk(self) -> None:
+        """Once the current response has left, end the server and delete its parts."""
+        ...
+
+
+@dataclass(slots=True)
+class _Armed:
+    fault: Fault
+    command: ArmFault
+    skip: int
+    fired: bool = False
+
+
+class Injector(FaultPoints):
+    """Other replicas can fetch from the server only while `sends_allowed` is set."""
+
+    def __init__(self, host: Host, coordinator: Coordinator) -> None:
+        self._host = host
+        self._coordinator = coordinator
+        self._armed: list[_Armed] = []
+        self._written_paths: set[str] = set()
+        self.sends_allowed = asyncio.Event()
+        self.sends_allowed.set()
+
+    def execute(self, command: FaultCommand) -> list[dict[str, Any]]:
+        if isinstance(command, ArmFault):
+            fault = fault_named(command.name)
+            if fault.effect is Effect.KILL_PROGRAM:
+                raise BadArguments(f"{fault.name} works only in `chsim verify`, which runs the program")
+            self._armed.append(_Armed(fault, command, command.skip))
+        elif command.clear:
+            self._armed.clear()
+            self.sends_allowed.set()
+        return [
+            {"fault": each.fault.name, "table": each.command.table, "skip": each.skip, "fired": each.fired}
+            for each in self._armed
+        ]
+
+    async def reach(self, point: Point, table: str, zookeeper_path: str = "") -> None:
+        if zookeeper_path:
+            self._written_paths.add(zookeeper_path)
+        if point is Point.BEFORE_SENDING_PART:
+            await self.sends_allowed.wait()
+        elif point is Point.BEFORE_QUORUM:
+            self.sends_allowed.set()
+        for armed in [each for each in self._armed if not each.fired and each.command.table in ("", table)]:
+            if point is Point.INSERT_RECEIVED and armed.fault.effect is Effect.LOSE_DISK and not armed.skip:
+                self.sends_allowed.clear()
+            if can_fire(armed.fault, point, zookeeper_path):
+                armed.fired, armed.skip = not armed.skip, max(0, armed.skip - 1)
+                if armed.fired:
+                    await self.fire(armed.fault, table, armed.command.seconds)
+                    return
+
+    async def fire(self, fault: Fault, table: str, seconds: float) -> None:
+        log.warning("%s: injecting the fault %s", table, fault.name)
+        match fault.effect:
+            case Effect.KILL_REPLICA:
+                self._host.crash()
+            case Effect.LOSE_DISK:
+                self._host.lose_disk()
+            case Effect.DELAY:
+                await asyncio.sleep(seconds)
+            case Effect.LOSE_SESSION:
+                raise CoordinatorOutage
+            case Effect.READ_ONLY:
+                raise TableIsReadOnly(f"Table is in readonly mode: {table} (injected fault)")
+            case Effect.TOO_MANY_PARTS:
+                raise TooManyParts(f"Too many parts in table {table} (injected fault)")
+            case Effect.QUORUM_TIMEOUT:
+                raise UnknownStatusOfInsert("Unknown quorum status: timeout while waiting for it (injected fault)")
+            case Effect.DROP_CONNECTION | Effect.KILL_PROGRAM | Effect.EVICT_IDS:
+                if fault.effect is Effect.EVICT_IDS:
+                    await self._evict_ids()
+                raise ConnectionDropped(f"The connection was closed by the fault {fault.name}")
+
+    async def _evict_ids(self) -> None:
+        """Empty the deduplication windows of the tables that this server has written to."""
+        session = await self._coordinator.connect()
+        try:
+            for path in sorted(self._written_paths):
+                for directory in map(TableZnodes(path).deduplication_directory, HashKind):
+                    for name in await session.children(directory) if await session.exists(directory) else ():
+                        with suppress(NoNode):
+                            await session.delete(f"{directory}/{name}")
+        finally:
+            await session.close()
+
+
+def can_fire(fault: Fault, point: Point, zookeeper_path: str) -> bool:
+    """Only the commit of a replicated table has a session to lose."""
+    return fault.point is point and (fault.effect is not Effect.LOSE_SESSION or bool(zookeeper_path))

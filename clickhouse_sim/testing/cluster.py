@@ -1,0 +1,223 @@
+"""A cluster inside the calling process, with real HTTP ports and with its data in memory."""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import os
+import socket
+import threading
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import AbstractContextManager, ExitStack, closing, nullcontext
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Self, TypeVar
+
+import pyarrow as pa
+
+from clickhouse_sim.access.credentials import Credentials
+from clickhouse_sim.access.http_guard import HttpGuard
+from clickhouse_sim.cluster.http_ports import listen
+from clickhouse_sim.cluster.settings import LOOPBACK
+from clickhouse_sim.endpoints.http.application import serve
+from clickhouse_sim.endpoints.running_queries import RunningQueries
+from clickhouse_sim.endpoints.servers import LocalReplica
+from clickhouse_sim.endpoints.service import Service
+from clickhouse_sim.sql.dispatch import Dispatcher
+from clickhouse_sim.sql.profiles import CLI, network_profile
+from clickhouse_sim.sql.query.result import QueryResult
+from clickhouse_sim.sql.results import ExecutedOnCluster, PendingInsert
+from clickhouse_sim.sql.servers import BlockSink, Member, Replica
+from clickhouse_sim.sql.session import Session
+from clickhouse_sim.sql.statements import parse_script
+from clickhouse_sim.sql.table_name import parse_table_name
+from clickhouse_sim.testing.replica_host import ReplicaHost, ServerFactory, owned_task
+from clickhouse_sim.testing.replica_set import ReplicaSet
+from replica.api.commands import ArmFault, ListFaults
+from replica.api.errors import BadArguments, ClickHouseError, TimeoutExceeded
+from replica.metadata.settings import ServerSettings
+from replica.runtime.workers import ThreadWorkers
+from replica.service.server import Server
+
+T = TypeVar("T")
+
+
+class ThrowawayCluster:
+    """Replicas named r1, r2, … on loopback ports, which accept any user and password. Use it in a `with` block.
+
+    `url`, `host` and `port` are those of a load balancer that uses one replica until it goes down. `urls` has the
+    URL of each replica. Methods block, and raise `replica.api.errors.ClickHouseError`.
+    """
+
+    host = LOOPBACK
+
+    def __init__(self, replicas: int = 3, *, port: int = 0, clickhouse_version: str = "current") -> None:
+        if replicas < 1:
+            raise BadArguments("A cluster needs at least one replica")
+        self._settings = ServerSettings.from_text({"clickhouse_version": clickhouse_version})
+        self._services: dict[ReplicaHost, Service] = {}
+        self.failed_inserts: list[ClickHouseError] = []
+        """The errors that INSERT statements have returned over HTTP."""
+        with ExitStack() as stack:
+            balancer = stack.enter_context(listen(LOOPBACK, port))
+            sockets = {f"r{n}": stack.enter_context(listen(LOOPBACK, 0)) for n in range(1, replicas + 1)}
+            self.port: int = balancer.getsockname()[1]
+            self.url = _url(balancer)
+            self.urls = {name: _url(each) for name, each in sockets.items()}
+            self._workers = stack.enter_context(closing(ThreadWorkers(os.cpu_count() or 1)))
+            self._loop = stack.enter_context(closing(asyncio.new_event_loop()))
+            self._loop.set_task_factory(owned_task)
+            thread = threading.Thread(target=self._loop.run_forever, name="chsim cluster", daemon=True)
+            thread.start()
+            stack.callback(thread.join)
+            stack.callback(self._loop.call_soon_threadsafe, self._loop.stop)
+            self.replicas = self.call(self._new_replicas(Server))
+            self._listeners = self.call(self._listen([(None, balancer), *sockets.items()]))
+            stack.callback(lambda: self.call(self._shut_down()))
+            self._resources = stack.pop_all()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        self._resources.close()
+
+    def sql(self, text: str, replica: str | None = None) -> list[tuple[Any, ...]]:
+        """Run statements as `chsim sql` does, and return the rows of the last query.
+
+        Without `replica`, DDL runs on all running replicas, and other statements on the one behind `url`.
+        """
+        session, rows = Session(CLI), []
+        for parsed in parse_script(text, session.context):
+            dispatcher = Dispatcher(self.servers(replica), session, io.BytesIO(), pinned=replica is not None)
+            with closing(dispatcher.execute(parsed)) as results:
+                for result in results:
+                    if isinstance(result, QueryResult):
+                        rows = list(result.answer().rows)
+                    elif isinstance(result, PendingInsert):
+                        result.run(_send)
+                    elif isinstance(result, ExecutedOnCluster):
+                        result.check()
+        return rows
+
+    def inject(
+        self, fault: str, *, replica: str | None = None, table: str = "", skip: int = 0, seconds: float = 5.0
+    ) -> None:
+        """Arm a fault on a replica, by default the one behind `url`. See `ArmFault` for the other arguments."""
+        command = ArmFault(fault, table and ".".join(parse_table_name(table)), skip, seconds)
+        self._run(lambda: self.replicas.host(replica).injector.execute(command))
+
+    def pending_faults(self) -> list[str]:
+        """Return the injected faults that have not fired."""
+        faults = self._run(lambda: [each.injector.execute(ListFaults()) for each in self.replicas.hosts])
+        return [row["fault"] for rows in faults for row in rows if not row["fired"]]
+
+    def kill(self, replica: str) -> None:
+        """End a replica as SIGKILL would. Its URL then closes every connection without a response."""
+        self._run(lambda: self.replicas.host(replica).kill())
+
+    def start(self, replica: str) -> None:
+        """Start a replica unless it runs, and wait until it is writable."""
+        self.call(self.replicas.start(replica))
+
+    def wait_until_synced(self, timeout: float = 60.0) -> None:
+        """Flush asynchronous inserts, and wait until the running replicas have all parts. Raises TimeoutExceeded."""
+        self.call(self.replicas.flush(), timeout)
+        self.call(self.replicas.sync(), timeout)
+
+    def reset(self, make_server: ServerFactory = Server) -> None:
+        """Discard all tables, znodes and faults, and start all replicas. The URLs stay the same."""
+        self.call(self.replicas.close())
+        self._services, self.failed_inserts = {}, []
+        self.replicas = self.call(self._new_replicas(make_server))
+
+    def servers(self, replica: str | None = None) -> _Servers:
+        """Return the cluster as the dispatcher sees it from a replica."""
+        return _Servers(self.replicas, self.call(self.replicas.route(replica)))
+
+    def call(self, work: Coroutine[Any, Any, T], timeout: float = 120.0) -> T:
+        """Run a coroutine on the cluster's event loop, such as a method of `replicas`."""
+        future = asyncio.run_coroutine_threadsafe(work, self._loop)
+        try:
+            return future.result(timeout)
+        except TimeoutError:
+            raise TimeoutExceeded(
+                f"The replicas are not ready after {timeout:g} s. Start any that hold the only copy of a part, "
+                "or see system.replication_queue"
+            ) from None
+        finally:
+            future.cancel()
+
+    def _run(self, function: Callable[[], T]) -> T:
+        async def run() -> T:
+            return function()
+
+        return self.call(run())
+
+    async def _new_replicas(self, make_server: ServerFactory) -> ReplicaSet:
+        replicas = ReplicaSet(list(self.urls), self._settings, self._workers, make_server)
+        await replicas.heal()
+        return replicas
+
+    async def _listen(self, sockets: Sequence[tuple[str | None, socket.socket]]) -> list[asyncio.Task[None]]:
+        guard = HttpGuard(LOOPBACK, environment={"CHSIM_ALLOWED_HOSTS": "localhost"})
+        limit = self._settings.max_concurrent_queries
+        return [
+            asyncio.create_task(serve(each, partial(self._service, name), guard, limit)) for name, each in sockets
+        ]
+
+    async def _service(self, name: str | None) -> Service:
+        host = await self.replicas.route(name)
+        if host not in self._services:
+            self._services[host] = Service(
+                _Servers(self.replicas, host),
+                _AnyCredentials(),
+                RunningQueries(self._settings.max_concurrent_queries),
+                host.on_loop,
+                network_profile(self._settings.clickhouse_version),
+                self.failed_inserts.append,
+            )
+        return self._services[host]
+
+    async def _shut_down(self) -> None:
+        self.replicas.restarts = False
+        await self.replicas.close()
+        for task in self._listeners:
+            task.cancel()
+        await asyncio.wait(self._listeners)
+        for task in (left := asyncio.all_tasks() - {asyncio.current_task()}):
+            task.cancel()
+        await asyncio.gather(*left, return_exceptions=True)
+
+
+@dataclass(frozen=True, slots=True)
+class _Servers:
+    replicas: ReplicaSet
+    host: ReplicaHost
+
+    def local(self) -> Member:
+        return Member(self.host.name, f"{LOOPBACK}:0")
+
+    def members(self) -> Sequence[Member]:
+        return [Member(name, f"{LOOPBACK}:0" * (name in self.replicas.running)) for name in self.replicas.names]
+
+    def connect(self, member: Member) -> AbstractContextManager[Replica]:
+        host = self.host if member.name == self.host.name else self.replicas.host(member.name)
+        return nullcontext(LocalReplica(host.server, host.on_loop))
+
+
+class _AnyCredentials(Credentials):
+    def require(self, given: Credentials) -> None:
+        """The program under test may be configured with a user of its own."""
+
+
+def _url(listener: socket.socket) -> str:
+    return f"http://{LOOPBACK}:{listener.getsockname()[1]}"
+
+
+def _send(sink: BlockSink, block: pa.Table) -> None:
+    if error := sink.send(block).failure():
+        raise error

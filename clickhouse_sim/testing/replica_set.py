@@ -1,0 +1,114 @@
+"""The coordinator and replicas of a throwaway cluster, and the choice of the one behind its URL.
+
+Everything here runs on the cluster's event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
+
+from clickhouse_sim.simulation.world.disk_image import DiskImage
+from clickhouse_sim.testing.replica_host import NO_TIMEOUT_SECONDS, ReplicaHost, ServerFactory, Shared
+from coordinator.api import SessionLost
+from coordinator.clients.local_service import LocalService
+from replica.api.commands import FlushAsyncInserts, ListTables, SyncMode, SyncReplica
+from replica.api.errors import BadArguments, KeeperException, TableIsReadOnly
+from replica.api.fault_points import ConnectionDropped
+from replica.background.attach import FORCE_FILE
+from replica.metadata.settings import ServerSettings
+from replica.runtime.environment import Workers
+from replica.service.server import ServerConfig
+
+_POLL_SECONDS = 0.005
+
+
+class ReplicaSet:
+    """`primary` names the replica that the load balancer uses. With `restarts`, it first starts any that crashed."""
+
+    def __init__(
+        self, names: Sequence[str], settings: ServerSettings, workers: Workers, make_server: ServerFactory
+    ) -> None:
+        self.names = names
+        self.primary = names[0]
+        self.restarts = False
+        self.hosts: list[ReplicaHost] = []  # including those that have ended
+        self._settings = settings
+        self._images = {name: DiskImage() for name in names}
+        self._shared = Shared(LocalService(time.time, tick_seconds=NO_TIMEOUT_SECONDS / 4), workers, make_server)
+        self.running = self._shared.running
+
+    def host(self, name: str | None = None) -> ReplicaHost:
+        """Return a running replica; by default the primary, or the next one. Raises ConnectionDropped."""
+        if name is None and self.primary not in self.running:
+            self.fail_over()
+        if (host := self.running.get(self._known(name or self.primary))) is None:
+            raise ConnectionDropped(f"{name} is not running" if name else "No replica is running")
+        return host
+
+    def fail_over(self) -> None:
+        position = self.names.index(self.primary) + 1
+        following = [*self.names[position:], *self.names[:position]]
+        self.primary = next((name for name in following if name in self.running), self.primary)
+
+    async def route(self, name: str | None) -> ReplicaHost:
+        """Return the replica for a request, once it is ready."""
+        if self.restarts:
+            await self.heal()
+        host = self.host(name)
+        await host.call(host.server.started.wait())
+        return host
+
+    async def start(self, name: str) -> None:
+        """Start a replica unless it runs, and wait until its tables are writable."""
+        if self._known(name) not in self.running:
+            # In a tiny table, one uncommitted part exceeds replicated_max_ratio_of_wrong_parts.
+            self._images[name].make_folder(FORCE_FILE.rpartition("/")[0])
+            self._images[name].write(FORCE_FILE, b"")
+            config = ServerConfig(name, settings=self._settings)
+            self.hosts.append(ReplicaHost(self._shared, config, self._images[name]))
+        host = self.running[name]
+        while not host.server.is_writable and self.running.get(name) is host:
+            if host.running.done():
+                host.running.result()
+            await asyncio.sleep(_POLL_SECONDS)
+
+    async def heal(self) -> None:
+        await asyncio.gather(*map(self.start, self.names))
+
+    async def flush(self) -> None:
+        """Flush the asynchronous inserts. A fault may kill a replica meanwhile."""
+        for host in list(self.running.values()):
+            with suppress(ConnectionDropped):
+                await host.call(host.server.execute(FlushAsyncInserts()))
+
+    async def sync(self, mode: SyncMode = SyncMode.LIGHTWEIGHT) -> None:
+        """Wait until every running replica has the parts in the log."""
+        for host in list(self.running.values()):
+            for table in await self.tables(host):
+                while table["engine"].startswith("Replicated"):
+                    with suppress(TableIsReadOnly, SessionLost, KeeperException):
+                        await host.call(host.server.execute(SyncReplica(table["database"], table["name"], mode)))
+                        break
+                    await asyncio.sleep(_POLL_SECONDS)
+
+    async def tables(self, host: ReplicaHost) -> list[dict[str, Any]]:
+        """Return `database`, `name` and `engine` of each table and view."""
+        return [each for each in await host.server.execute(ListTables()) if each["database"] != "system"]
+
+    async def close(self) -> None:
+        for host in self.hosts:
+            host.kill()
+        while tasks := [task for host in self.hosts for task in host.tasks]:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks, timeout=_POLL_SECONDS)
+        self._shared.service.close()
+
+    def _known(self, name: str) -> str:
+        if name not in self.names:
+            raise BadArguments(f"There is no replica {name!r}: use one of {', '.join(self.names)}")
+        return name

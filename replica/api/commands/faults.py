@@ -1,0 +1,28 @@
+"""Commands that inject faults into a server. Each returns one row for every fault that is armed or has fired."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class ArmFault:
+    """Fire a fault once, after its point has been passed `skip` times for `table` (`db.name`; empty for any).
+
+    `seconds` is the delay of a slow response.
+    """
+
+    name: str
+    table: str = ""
+    skip: int = 0
+    seconds: float = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class ListFaults:
+    """With `clear`, first disarm and forget all faults."""
+
+    clear: bool = False
+
+
+FaultCommand = ArmFault | ListFaults

@@ -1,0 +1,31 @@
+"""Named places in the protocol where a test can stop or break a server."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from replica.api.errors import NetworkError
+
+
+class Point(StrEnum):
+    """In the order of an insert. Those of a commit recur for each partition, and for each target of a view."""
+
+    INSERT_RECEIVED = "insert-received"
+    BEFORE_ASYNC_FLUSH = "before-async-flush"
+    BEFORE_WRITE = "before-write"
+    BLOCK_NUMBER_ALLOCATED = "block-number-allocated"
+    BEFORE_COMMIT = "before-commit"
+    AFTER_COMMIT = "after-commit"
+    BEFORE_QUORUM = "before-quorum"
+    BETWEEN_PARTITIONS = "between-partitions"
+    BETWEEN_TABLE_AND_VIEW = "between-table-and-view"
+    BEFORE_RESPONSE = "before-response"
+    BEFORE_SENDING_PART = "before-sending-part"
+
+
+class ConnectionDropped(NetworkError):
+    """Makes an endpoint close the client's connection without a response."""
+
+
+class CoordinatorOutage(Exception):
+    """Raised before or after a replicated commit: the session ends, and the insert's retries are used up."""

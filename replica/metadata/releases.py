@@ -1,0 +1,27 @@
+"""The table defaults of earlier ClickHouse releases that affect deduplication (SettingsChangesHistory.cpp)."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TypeVar
+
+from replica.api.commands import CreateTable, CreateView, Engine
+
+T = TypeVar("T")
+
+CURRENT = "current"
+RELEASES = ("24.8", "25.8", CURRENT)
+
+# The windows changed in 25.9 and 25.10, and unified ids came in 26.
+_OLD_IDS = {"insert_deduplication_version": "old_separate_hashes"}
+_OLD_WINDOW = {"replicated_deduplication_window": "1000", "replicated_deduplication_window_seconds": "604800"}
+
+
+def with_release_defaults(definition: T, release: str) -> T:
+    """Write the release's defaults into the settings of a new table, so that it keeps them."""
+    if release != CURRENT and isinstance(definition, CreateView):
+        return replace(definition, inner=with_release_defaults(definition.inner, release))
+    if release != CURRENT and isinstance(definition, CreateTable):
+        window = _OLD_WINDOW if definition.engine is Engine.REPLICATED_MERGE_TREE else {}
+        return replace(definition, settings={**_OLD_IDS, **window, **definition.settings})
+    return definition

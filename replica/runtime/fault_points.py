@@ -1,0 +1,19 @@
+"""The port through which a server reports reaching a fault point."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from replica.api.commands import FaultCommand
+from replica.api.errors import SupportIsDisabled
+from replica.api.fault_points import Point
+
+
+class FaultPoints:
+    """Does nothing, and does not yield to the event loop. An adapter may wait, raise or end the process."""
+
+    async def reach(self, point: Point, table: str, zookeeper_path: str = "") -> None:
+        """`table` is `db.name`. `zookeeper_path` is given at the points of a replicated commit."""
+
+    def execute(self, command: FaultCommand) -> list[dict[str, Any]]:
+        raise SupportIsDisabled("This server does not inject faults")
