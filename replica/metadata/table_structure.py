@@ -7,7 +7,7 @@ All replicas must agree on it: a joining replica compares it with the `metadata`
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from replica.api.commands import CreateTable, TableDefinition
 from replica.api.errors import IncompatibleColumns, MetadataMismatch, ThereIsNoColumn
@@ -27,7 +27,10 @@ _GRANULARITY_BYTES = "10485760"
 def compile_schema(definition: TableDefinition) -> TableSchema:
     """Return the columns and CHECK constraints of a table. Raises ClickHouseError; may call the SQL engine."""
     checks = [(each.name, each.expression) for each in definition.constraints if each.kind == "CHECK"]
-    return check_defaults(TableSchema.from_definitions(definition.columns, checks))
+    schema = check_defaults(TableSchema.from_definitions(definition.columns, checks))
+    if isinstance(definition, CreateTable) and definition.metadata_version:
+        return replace(schema, version=definition.metadata_version, ids=definition.column_ids)
+    return schema
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,6 @@
 """MERGE_PARTS: make one sorted part of several, or fetch it when another replica has better cards.
 
-ClickHouse: MergeFromLogEntryTask.cpp. Rules 2, 6 and 8 of its preparation concern recompression, alters and
+ClickHouse: MergeFromLogEntryTask.cpp. Rules 2 and 8 of its preparation concern recompression and
 zero-copy, which this model does not have.
 """
 
@@ -20,9 +20,10 @@ from replica.protocol.part_name import PartName
 from replica.runtime.environment import PartCodec, PartFiles
 from replica.scheduling.queue import QueuedEntry
 from replica.state.replicated import TableState
+from replica.storage.current_rows import read_as_current
 from replica.storage.file_names import MERGE_PREFIX
 from replica.storage.merge_rows import merge_rows
-from replica.storage.part_files import PartImage, build_part, read_part
+from replica.storage.part_files import PartImage, build_part
 from replica.storage.part_store import StoredPart
 
 log = logging.getLogger(__name__)
@@ -76,11 +77,13 @@ def result_of(entry: LogEntry) -> PartName:
 
 
 def _own_sources(state: TableState, entry: LogEntry) -> list[StoredPart] | None:
-    """The source parts, if this replica has every one of them itself and active."""
+    """The source parts, if this replica has every one of them itself and active, and knows their schema."""
     sources = []
     for name in entry.source_parts:
         part = state.store.active_containing(name)
         if part is None or part.name != name:
+            return None
+        if part.metadata_version > state.structure.schema.version:
             return None
         sources.append(part)
     return sources
@@ -143,6 +146,6 @@ def merged_image(
     deduplicate_by: tuple[str, ...],
 ) -> PartImage:
     """The merged part as files: a pure job, the same on every replica."""
-    tables = [read_part(files, codec) for files in sources]
+    tables = [read_as_current(files, structure.schema, codec) for files in sources]
     rows = merge_rows(tables, structure.sorting_key, deduplicate, deduplicate_by)
     return build_part(rows, structure.schema, codec)

@@ -72,11 +72,14 @@ class Column:
 class TableSchema:
     """The columns of a table, in order, each name once, and its CHECK constraints as (name, expression).
 
+    `version` and `ids` are the `metadata_version` and `column_ids` of `CreateTable`.
     Raises EmptyListOfColumnsPassed and DuplicateColumn.
     """
 
     columns: tuple[Column, ...]
     constraints: tuple[tuple[str, str], ...] = ()
+    version: int = 0
+    ids: tuple[tuple[str, str], ...] = ()
 
     def __post_init__(self) -> None:
         if not self.columns:
@@ -130,6 +133,15 @@ class TableSchema:
             if dot and column.type.kind is Kind.ARRAY:
                 siblings.setdefault(parent, []).append(column.name)
         return tuple(tuple(names) for names in siblings.values())
+
+    @cached_property
+    def layout(self) -> tuple[tuple[str, str, str], ...]:
+        """The name, type and id of each stored column."""
+        return tuple((each.name, each.type.text, self.column_id(each.name)) for each in self.stored.columns)
+
+    def column_id(self, name: str) -> str:
+        """Return what identifies a column's data: it survives RENAME COLUMN and is not reused after DROP COLUMN."""
+        return dict(self.ids).get(name, name)
 
     def __contains__(self, name: str) -> bool:
         return name in self._by_name

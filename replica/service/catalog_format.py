@@ -34,7 +34,7 @@ _CLAUSES = ("merging_mode", "merging_columns", "sample_by", "ttl", "indices", "p
 _QUERY = ("select", "columns", "joined")
 _KINDS: dict[str, tuple[type[Entry], tuple[str, ...]]] = {
     "CreateDatabase": (CreateDatabase, _DATABASE),
-    "CreateTable": (CreateTable, (*_COMMON, *_STORAGE, *_CLAUSES, "columns")),
+    "CreateTable": (CreateTable, (*_COMMON, *_STORAGE, *_CLAUSES, "columns", "metadata_version", "column_ids")),
     "CreateMemoryTable": (CreateMemoryTable, (*_COMMON, "columns", "discards", "constraints")),
     "CreateView": (CreateView, (*_COMMON, *_TARGET, *_QUERY, "source_database", "source_table", "inner")),
     "CreatePlainView": (CreatePlainView, (*_COMMON, *_QUERY)),

@@ -11,6 +11,7 @@ from replica.protocol.part_name import PartName
 from replica.runtime.environment import PartFiles
 from replica.schema import Column, TableSchema, parse_type
 from replica.state.stored_table import StoredTable
+from replica.storage.current_rows import read_as_current
 
 VIRTUAL_COLUMNS = (
     Column("_part", parse_type("LowCardinality(String)")),
@@ -32,15 +33,17 @@ async def scan_parts(table: StoredTable, columns: list[str] | None, readable: Re
     `columns` may name `VIRTUAL_COLUMNS`. `readable` chooses among the active parts. Raises what it raises,
     NoSuchColumnInTable, CorruptedData, ChecksumDoesntMatch and NoSuchDataPart.
     """
-    stored = table.structure.schema.stored
+    current = table.structure.schema
+    stored = current.stored
     virtual = [each for each in VIRTUAL_COLUMNS if each.name in (columns or ()) and each.name not in stored]
     schema = TableSchema((*stored.columns, *virtual)) if virtual else stored
     names = list(schema.names) if columns is None else [schema.column(name).name for name in columns]
     empty = schema.arrow_schema.empty_table().select(names)
+    read = [name for name in stored.names if name in names]
     parts, files = await _files_of_active_parts(table, readable)
 
     def rows_of(part: PartName, content: PartFiles) -> pa.Table:
-        rows = table.store.decode(content)
+        rows = read_as_current(content, current, table.environment.codec, read)
         for column in virtual:
             rows = rows.append_column(schema.arrow_schema.field(column.name), _virtual(column, part, rows.num_rows))
         return rows.select(names)

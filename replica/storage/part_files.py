@@ -1,13 +1,15 @@
 """A part as files: made from rows, read back with every checksum verified, put on a disk and taken from it.
 
 The files of a part, in this order: the data file (named by its codec), `columns.txt` and `count.txt` (as in a
-part of ClickHouse), `checksums.txt` (`replica.storage.checksums`).
+part of ClickHouse), `checksums.txt` (`replica.storage.checksums`). A part of an altered table also has
+`metadata_version.txt` and `column_ids.json`.
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache, wraps
 from typing import Concatenate, ParamSpec, TypeVar
 
@@ -29,6 +31,8 @@ T = TypeVar("T")
 COLUMNS_FILE = "columns.txt"
 COUNT_FILE = "count.txt"
 CHECKSUMS_FILE = "checksums.txt"
+VERSION_FILE = "metadata_version.txt"
+IDS_FILE = "column_ids.json"
 FILES_IN_A_PART = 4
 
 _SMALL_PART_BYTES = 32 * 1024
@@ -39,7 +43,9 @@ _KNOWN_FILES = {
     ArrowCodec().file_name: 0,
     COLUMNS_FILE: 1,
     COUNT_FILE: 2,
-    CHECKSUMS_FILE: 3,
+    VERSION_FILE: 3,
+    IDS_FILE: 4,
+    CHECKSUMS_FILE: 5,
 }
 
 
@@ -54,6 +60,10 @@ class PartImage:
     def rows(self) -> int:
         """The number of rows."""
         return int(dict(self.files.files)[COUNT_FILE])
+
+    @property
+    def metadata_version(self) -> int:
+        return int(dict(self.files.files).get(VERSION_FILE, 0))
 
     @property
     def size(self) -> int:
@@ -86,7 +96,7 @@ def build_part(rows: pa.Table, schema: TableSchema, codec: PartCodec) -> PartIma
         )
     columns_text = part_columns_text(schema)
     payload = (codec.file_name, codec.encode(rows))
-    plain_files = ((COLUMNS_FILE, columns_text.encode()), (COUNT_FILE, _count_text(rows)))
+    plain_files = ((COLUMNS_FILE, columns_text.encode()), (COUNT_FILE, _count_text(rows)), *_version_files(schema))
     checksums = PartChecksums(_column_checksums(rows, schema), _file_checksums(plain_files), _file_checksum(*payload))
     files = (payload, *plain_files, (CHECKSUMS_FILE, checksums.to_text().encode()))
     return PartImage(PartFiles(files), checksums.header(columns_text))
@@ -96,13 +106,13 @@ def build_part(rows: pa.Table, schema: TableSchema, codec: PartCodec) -> PartIma
 def read_part(part: PartFiles, codec: PartCodec) -> pa.Table:
     """The rows of a part: a pure job for `Workers`.
 
-    Raises CorruptedData or ChecksumDoesntMatch, naming the file, unless the part has exactly its four files and
+    Raises CorruptedData or ChecksumDoesntMatch, naming the file, unless the part has exactly its files and
     each of them is what `build_part` wrote.
     """
     _check_files(part, codec)
     contents = dict(part.files)
     stored = _stored_checksums(contents)
-    schema = _stored_schema(contents)
+    schema = part_schema(part)
     rows = codec.decode(contents[codec.file_name])
     if not rows.schema.equals(schema.arrow_schema):
         raise CorruptedData(
@@ -136,7 +146,8 @@ def checked_header(part: PartFiles, codec: PartCodec) -> PartHeader:
 
 def _check_files(part: PartFiles, codec: PartCodec) -> None:
     contents = dict(part.files)
-    expected = [codec.file_name, COLUMNS_FILE, COUNT_FILE, CHECKSUMS_FILE]
+    versioned = (VERSION_FILE, IDS_FILE) if VERSION_FILE in contents else ()
+    expected = [codec.file_name, COLUMNS_FILE, COUNT_FILE, *versioned, CHECKSUMS_FILE]
     if sorted(name for name, _ in part.files) != sorted(expected):
         raise CorruptedData(f"a part must have the files {expected}, not {[name for name, _ in part.files]}")
     stored = _stored_checksums(contents)
@@ -159,6 +170,27 @@ def part_header(part: PartFiles) -> PartHeader:
     """
     contents = dict(part.files)
     return _stored_checksums(contents).header(_stored_text(contents, COLUMNS_FILE))
+
+
+@_kept_for_small_parts
+def part_schema(part: PartFiles) -> TableSchema:
+    """Return the columns, metadata version and column ids that a part was written with. Raises CorruptedData."""
+    contents = dict(part.files)
+    schema = _stored_schema(contents)
+    if VERSION_FILE not in contents:
+        return schema
+    try:
+        ids = tuple((str(name), str(key)) for name, key in json.loads(_stored_text(contents, IDS_FILE)))
+        return replace(schema, version=int(contents[VERSION_FILE]), ids=ids)
+    except (ValueError, TypeError) as problem:
+        raise CorruptedData(f"{VERSION_FILE} or {IDS_FILE} is invalid: {problem}") from problem
+
+
+def _version_files(schema: TableSchema) -> list[tuple[str, bytes]]:
+    if not schema.version:
+        return []
+    ids = [(name, key) for name, key in schema.ids if name in schema]
+    return [(VERSION_FILE, str(schema.version).encode()), (IDS_FILE, json.dumps(ids).encode())]
 
 
 def part_columns_text(schema: TableSchema) -> str:

@@ -55,6 +55,7 @@ class StoredPart:
     state: PartState = PartState.PRE_ACTIVE
     remove_time: float = 0
     dropped: bool = False
+    metadata_version: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -335,7 +336,9 @@ class PartStore:
 
 def _stored(name: PartName, image: PartImage, now: float) -> StoredPart:
     checksums = dict(image.files.files)[CHECKSUMS_FILE]
-    return StoredPart(name, image.header, checksums, image.rows, image.size, now)
+    return StoredPart(
+        name, image.header, checksums, image.rows, image.size, now, metadata_version=image.metadata_version
+    )
 
 
 def _coverers_first(parts: Iterable[StoredPart]) -> list[StoredPart]:

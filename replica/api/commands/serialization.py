@@ -137,6 +137,7 @@ _DECODERS: dict[str, Callable[[Any], object]] = {
     "indices": lambda records: tuple(Index(**each) for each in records),
     "constraints": lambda records: tuple(Constraint(**each) for each in records),
     "joined": lambda names: tuple((database, table) for database, table in names),
+    "column_ids": lambda pairs: tuple((name, key) for name, key in pairs),
     "engine": Engine,
     "merging_mode": MergingMode,
     "inner": _inner_table,

@@ -73,6 +73,9 @@ class CreateTable:
     sorting key. `zookeeper_path` and `replica_name` still hold their macros (`{shard}`, `{replica}`,
     `{database}`, `{table}`, `{uuid}`), which each server fills in for itself. `merging_columns` are the column
     names among the engine's arguments. Each of the `projections` is `name (SELECT …)`.
+
+    The server maintains the last two fields. `metadata_version` counts ALTERs. `column_ids` has (name, id) for each
+    name that RENAME or DROP COLUMN has touched; the id of any other column is its name.
     """
 
     database: str
@@ -97,6 +100,8 @@ class CreateTable:
     comment: str = ""
     or_replace: bool = False
     must_exist: bool = False
+    metadata_version: int = 0
+    column_ids: tuple[tuple[str, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

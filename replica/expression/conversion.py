@@ -1,0 +1,80 @@
+"""Bring rows that were stored under one schema of a table to another (inplaceBlockConversions.cpp)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import pyarrow as pa
+
+from replica.api.errors import ClickHouseError
+from replica.expression.compile import compile_expression
+from replica.expression.defaults import with_columns
+from replica.expression.engine_evaluator import evaluate_in_engine
+from replica.protocol.quoting import backquote, string_literal
+from replica.schema.table import Column, TableSchema
+
+
+def converted(rows: pa.Table, old: TableSchema, new: TableSchema, names: Sequence[str]) -> pa.Table:
+    """Return the named columns of `new`, given rows with the stored columns of `old`.
+
+    Columns are matched by id and cast to their new type; missing ones get their default. Only the columns that are
+    needed are converted. May call the SQL engine, and raises its errors.
+    """
+    conversion = _Conversion(rows, old, new)
+    for name in names:
+        conversion.add(name)
+    if not names:
+        return rows.select([])
+    return pa.table(conversion.block.select(names).columns, schema=pa.schema(map(new.arrow_schema.field, names)))
+
+
+class _Conversion:
+    def __init__(self, rows: pa.Table, old: TableSchema, new: TableSchema) -> None:
+        by_id = {old.column_id(each.name): each for each in old.stored.columns}
+        self._sources = {name: by_id[key] for name in new.stored.names if (key := new.column_id(name)) in by_id}
+        self._rows = rows
+        self._new = new
+        self.block = pa.table({"": pa.nulls(rows.num_rows)})  # an unnamed column gives it its length
+
+    def add(self, name: str) -> None:
+        if self.block.schema.get_field_index(name) < 0:
+            values = self._values(self._new.column(name))
+            self.block = self.block.append_column(name, values)
+
+    def _values(self, column: Column) -> pa.ChunkedArray:
+        source = self._sources.get(column.name)
+        if source is None:
+            return self._missing(column)
+        if source.type.text == column.type.text:
+            return self._rows[source.name]
+        if source.type.nullable and not column.type.nullable:
+            nullable = string_literal(f"Nullable({column.type.value_type.text})")
+            if column.default is not None:
+                return self._computed(column, f"ifNull(CAST(old, {nullable}), filler)", source, self._default(column))
+        return self._computed(column, "old", source)
+
+    def _missing(self, column: Column) -> pa.ChunkedArray:
+        siblings = next((names for names in self._new.nested_siblings if column.name in names), ())
+        present = [self._sources[name] for name in siblings if name in self._sources]
+        if column.default is None and present:  # the arrays of a Nested have equal sizes
+            return self._computed(column, "arrayResize(filler, length(old))", present[0], self._default(column))
+        return self._default(column)
+
+    def _default(self, column: Column) -> pa.ChunkedArray:
+        if column.default is not None:
+            for name in sorted(compile_expression(column.default, self._new).columns):
+                self.add(name)
+        return with_columns(self.block, self._new, (column.name,))[column.name]
+
+    def _computed(
+        self, column: Column, sql: str, source: Column, filler: pa.ChunkedArray | None = None
+    ) -> pa.ChunkedArray:
+        inputs = TableSchema((Column("old", source.type), Column("filler", column.type)))
+        block = pa.table({"old": self._rows[source.name], **({} if filler is None else {"filler": filler})})
+        try:
+            return evaluate_in_engine([Column("", column.type, sql)], block, inputs)[0]
+        except ClickHouseError as problem:
+            raise type(problem)(
+                f"Cannot convert column {backquote(column.name)} from {source.type.text} to {column.type.text}: "
+                f"{problem.message}"
+            ) from None
