@@ -2,18 +2,29 @@
 
 from __future__ import annotations
 
+from itertools import groupby
+
 from clickhouse_sim.sql.alter_partition import alter_sync, parse_partition_action
 from clickhouse_sim.sql.context import Context
-from replica.api.commands import AlterCommand, AlterSettings, DropPartition, PartitionCommand
+from clickhouse_sim.sql.mutations import parse_mutation
+from replica.api.commands import AlterCommand, AlterSettings, Command, DropPartition, PartitionCommand
 from replica.api.errors import BadArguments, NotImplementedInModel
+from replica.mutations.commands import is_mutation
 from replica.sql_engine.syntax import Node, children, settings_of
 
 
-def parse_alter(tree: Node, context: Context) -> list[AlterCommand | PartitionCommand]:
+def parse_alter(tree: Node, context: Context) -> list[Command]:
     """Return the commands to run, in order. Raises NotImplementedInModel and BadArguments."""
     if tree["alter_object"] != "TABLE":
         raise NotImplementedInModel(f"ALTER {tree['alter_object']}: only ALTER TABLE is supported")
-    return [_command(action, context.table_of(tree), context) for action in children(tree, "command_list")]
+    name = context.table_of(tree)
+    commands: list[Command] = []
+    for mutates, actions in groupby(children(tree, "command_list"), is_mutation):
+        if mutates:
+            commands.append(parse_mutation(list(actions), name, context))
+        else:
+            commands += [_command(action, name, context) for action in actions]
+    return commands
 
 
 def _command(action: Node, name: tuple[str, str], context: Context) -> AlterCommand | PartitionCommand:

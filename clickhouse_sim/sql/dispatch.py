@@ -13,6 +13,7 @@ from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.insert import InsertSelect, InsertStatement, parse_insert
+from clickhouse_sim.sql.mutations import KILL_COLUMNS, KillMutations
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.profiles import CLI
 from clickhouse_sim.sql.query.result import QueryResult
@@ -29,29 +30,37 @@ from replica.api.commands import (
     AlterSettings,
     Command,
     CreateDatabase,
-    CreateTable,
-    CreateView,
     Definition,
     DescribeStorage,
     DescribeTable,
     DropDatabase,
     DropDetached,
     DropTable,
+    Mutate,
     OptimizeTable,
     PartitionCommand,
     ShowCreateTable,
 )
-from replica.api.errors import Readonly, UnknownDatabase, UnknownTable, error_class
+from replica.api.errors import NetworkError, Readonly, UnknownDatabase, UnknownTable, error_class
+from replica.mutations.commands import unknown_status
 from replica.schema import TableSchema
 from replica.sql_engine.syntax import parse
 
 CatalogChange = Definition | DropTable | AlterSettings | CreateDatabase | DropDatabase
 """Commands that change one server's catalog and are never replicated."""
 
-Logged = PartitionCommand | OptimizeTable
+Logged = PartitionCommand | Mutate | OptimizeTable
 """Commands that reach the other replicas of a replicated table through its log."""
 
-_DESCRIBE_COLUMNS = ("name", "type", "default_type", "default_expression", "comment", "codec_expression", "ttl_expression")
+_DESCRIBE_COLUMNS = (
+    "name",
+    "type",
+    "default_type",
+    "default_expression",
+    "comment",
+    "codec_expression",
+    "ttl_expression",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,14 +96,16 @@ class Dispatcher:
             self.session.context = step.applied_to(self.session.context)
         elif isinstance(step, Query):
             yield run.result_of(step, self.servers, self.cancellation)
-        elif isinstance(step, Question):
-            found = self._answer(step, parsed)
+        elif isinstance(step, Question | KillMutations):
+            found = self._kill(step, parsed) if isinstance(step, KillMutations) else self._answer(step, parsed)
             columns = ", ".join(f"{name} {'UInt8' if name == 'result' else 'String'}" for name in found.columns)
             yield QueryResult(constant_select(columns, found.rows), parsed.context, GivenSource({}))
         elif isinstance(step, InsertStatement):
             yield from self._insert(step)
         elif isinstance(step, DerivedCreate):
             yield from self._create_derived(step, parsed)
+        elif isinstance(step, Mutate):
+            yield self._mutate(step, parsed)
         elif isinstance(step, Optimization):
             yield self._optimize(step, parsed)
         else:
@@ -143,6 +154,20 @@ class Dispatcher:
             with self.servers.connect(member) as replica:
                 yield PendingInsert(replica, *name, insert.options, iter(blocks))
 
+    def _mutate(self, step: Mutate, parsed: Parsed) -> Result:
+        try:
+            return self._command(step, parsed)
+        except NetworkError as lost:
+            raise NetworkError(unknown_status(f"{step.database}.{step.table}", step.commands, lost.message)) from lost
+
+    def _kill(self, step: KillMutations, parsed: Parsed) -> Answer:
+        answers = []
+        for member in self.servers.members() if parsed.on_cluster else [self.servers.local()]:
+            if member.address or not parsed.on_cluster:
+                with self.servers.connect(member) as replica:
+                    answers.append(step.run(replica))
+        return Answer(KILL_COLUMNS, tuple(row for each in answers for row in each.rows))
+
     def _optimize(self, step: Optimization, parsed: Parsed) -> Result:
         with self._local() as replica:
             result = self._command(run.optimize_command(step, replica), parsed)
@@ -153,13 +178,17 @@ class Dispatcher:
         return result
 
     def _command(self, command: Command, parsed: Parsed) -> Executed | ExecutedOnCluster:
-        if not parsed.on_cluster and not (parsed.context.profile.ddl_on_cluster and isinstance(command, CatalogChange)):
+        if not parsed.on_cluster and not (
+            parsed.context.profile.ddl_on_cluster and isinstance(command, CatalogChange)
+        ):
             with self._local() as replica:
                 return Executed(command, replica.execute(command))
         members = self._scope(command, parsed)
         with ExitStack() as stack:
             clients = {each.name: stack.enter_context(self.servers.connect(each)) for each in members if each.address}
-            outcomes = run.create(command, clients) if isinstance(command, Definition) else run.run_on_each(command, clients)
+            outcomes = (
+                run.create(command, clients) if isinstance(command, Definition) else run.run_on_each(command, clients)
+            )
         errors = [each.error for each in outcomes if each.error is not None]
         if len(errors) == len(outcomes):
             raise errors[0]

@@ -28,6 +28,7 @@ _NOT_MODELLED = frozenset(
     min_free_disk_bytes_to_perform_insert min_free_disk_ratio_to_perform_insert
     min_insert_block_size_bytes_for_materialized_views min_insert_block_size_rows_for_materialized_views
     optimize_skip_merged_partitions parts_to_throw_insert
+    mutations_execute_nondeterministic_on_initiator mutations_execute_subqueries_on_initiator
     additional_result_filter select order sort filter page database format input_format output_format compression
     """.split()  # noqa: SIM905
 )

@@ -12,6 +12,7 @@ from clickhouse_sim.sql.ddl.create import DerivedCreate, parse_create
 from clickhouse_sim.sql.ddl.drop import parse_drop
 from clickhouse_sim.sql.ddl.lenient import parse_leniently
 from clickhouse_sim.sql.insert import InsertStatement, parse_insert
+from clickhouse_sim.sql.mutations import KillMutations, parse_delete, parse_kill
 from clickhouse_sim.sql.named_partition import with_partition_in_tuple
 from clickhouse_sim.sql.optimize import Optimization, parse_optimize
 from clickhouse_sim.sql.parameters import substitute
@@ -39,7 +40,7 @@ __all__ = [
     "parse_table_name",
 ]
 
-Statement = Command | DerivedCreate | InsertStatement | Question | Optimization | ContextChange
+Statement = Command | DerivedCreate | InsertStatement | Question | Optimization | KillMutations | ContextChange
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +118,10 @@ def _steps(tree: Node, context: Context, data: str | None) -> Sequence[Statement
             return [parse_one(each, context) for each in _for_each_table(tree)]
         case "AlterQuery":
             return parse_alter(tree, context)
+        case "DeleteQuery":
+            return [parse_delete(tree, context)]
+        case "KillQueryQuery":
+            return [parse_kill(tree, context)]
         case "OptimizeQuery":
             return [parse_optimize(tree, context)]
         case "SystemQuery":

@@ -16,6 +16,7 @@ from replica.background.cleanup_period import Cleaned, CleanupPeriod
 from replica.background.deduplication_window import DeduplicationWindows
 from replica.background.log_trimming import trim_log
 from replica.keeper.session import ServerSession
+from replica.mutations.removal import remove_old_mutations
 from replica.runtime.environment import drawn_factor
 from replica.state.replicated import TableState
 from replica.storage.part_store import StoredPart
@@ -38,6 +39,7 @@ async def clean_up(state: TableState, session: ServerSession) -> None:
                 log_entries=await trim_log(state, session),
                 deduplication_ids=await windows.forget_outside(),
             )
+            await remove_old_mutations(state, session)
         except SessionLost:
             return
         except LogicalError:

@@ -13,6 +13,7 @@ from replica.api.errors import AllReplicasLost, ReplicaStatusChanged
 from replica.keeper.batches import batches
 from replica.keeper.entry_znode import read_entry
 from replica.keeper.session import ServerSession
+from replica.mutations.finalisation import reset_progress
 from replica.protocol.log_entry import PART_PRODUCING_TYPES, EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
@@ -46,6 +47,7 @@ async def clone_if_lost(state: TableState, session: ServerSession) -> None:
     if value == b"0":
         return
     source = await _most_advanced(session, znodes)
+    await reset_progress(state, session)
     await _empty_queue(session, znodes)
     snapshot = await _take_over_pointer(state, session, source)
     await _take_over_parts(state, session, snapshot)

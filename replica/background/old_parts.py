@@ -9,12 +9,13 @@ import asyncio
 import contextlib
 import logging
 
-from replica.state.stored_table import StoredTable
+from replica.mutations.non_replicated import remove_old_local_mutations
+from replica.state.non_replicated import PlainState
 
 log = logging.getLogger(__name__)
 
 
-async def delete_old_parts(table: StoredTable) -> None:
+async def delete_old_parts(table: PlainState) -> None:
     """Look at once and every `cleanup_delay_period` seconds; other settings begin it anew."""
     while True:
         table.settings_changed.clear()
@@ -22,6 +23,7 @@ async def delete_old_parts(table: StoredTable) -> None:
         try:
             for part in table.store.outdated_before(table.now() - settings.old_parts_lifetime):
                 await table.delete(part)
+            await remove_old_local_mutations(table)
         except OSError as problem:
             log.warning("%s: cannot delete old parts: %s", table.full_name, problem)
         with contextlib.suppress(TimeoutError):

@@ -22,6 +22,8 @@ from replica.keeper.entry_znode import read_entry
 from replica.keeper.session import ServerSession
 from replica.membership.restoration import attach_restored_parts, check_registered
 from replica.merges.assigner import MergeAssigner
+from replica.mutations.finalisation import finalise_mutations
+from replica.mutations.loading import load_mutations, watch_mutations
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import Host
 from replica.quorum.confirm import confirm_own_parts
@@ -84,6 +86,7 @@ async def _activate(state: TableState, session: ServerSession, host: Host, ident
     await put_failed_parts_away(state, session)
     await clone_if_lost(state, session)
     await _load_queue(state, session)
+    await load_mutations(state, session)
     await fetch_missing_parts(state, session)
     await confirm_own_parts(state, session)
     puller = LogPuller(state, session)
@@ -141,6 +144,8 @@ async def _work_until_lost(state: TableState, session: ServerSession, puller: Lo
         settle_uncertain_parts(state, session),
         attach_restored_parts(state, session),
         check_parts(state, session, puller),
+        watch_mutations(state, session),
+        finalise_mutations(state, session, puller),
     )
     async with asyncio.TaskGroup() as group:
         pulling, dead = group.create_task(puller.run()), group.create_task(session.wait_dead())

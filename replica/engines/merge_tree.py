@@ -19,6 +19,7 @@ from replica.insert.dependents import DIRECT, Route
 from replica.insert.sink import insert_block, insert_tokens
 from replica.merges.non_replicated import PlainMerges
 from replica.metadata.table_structure import TableStructure
+from replica.mutations.non_replicated import load_local_mutations
 from replica.partition_commands.plain import carry_out_plain
 from replica.state.non_replicated import PlainState
 from replica.state.optimize import asked_by
@@ -51,6 +52,7 @@ class PlainTable:
     async def load(self) -> None:
         """Find the parts and the deduplication log on the disk: it can be read and written from then on."""
         await self.state.load()
+        await load_local_mutations(self.state)
 
     def begin(self, tasks: asyncio.TaskGroup) -> None:
         """Merge and clean up in the task group until `shut_down`, or until that is cancelled."""

@@ -70,7 +70,7 @@ def compile_in_engine(text: str, schema: TableSchema, modulo: Modulo = Modulo.MO
         columns,
         compute,
         of_dictionary=isinstance(data_type, LowCardinality),
-        deterministic=_non_deterministic().isdisjoint(call["name"].lower() for call in calls),
+        deterministic=non_deterministic_functions().isdisjoint(call["name"].lower() for call in calls),
         uses_engine=True,
     )
 
@@ -128,7 +128,7 @@ def _columns_read(tree: Node, schema: TableSchema) -> frozenset[str]:
 
 
 @cache
-def _non_deterministic() -> frozenset[str]:
+def non_deterministic_functions() -> frozenset[str]:
     sql = "SELECT lower(name) FROM system.functions WHERE NOT is_aggregate AND NOT ifNull(deterministic, 0)"
     with connect() as connection:
         return frozenset(connection.query(sql).text.split())

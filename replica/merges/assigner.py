@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Sequence
+from dataclasses import replace
 from enum import Enum
 
 from coordinator.api import (
@@ -26,8 +27,9 @@ from replica.api.commands import Action
 from replica.api.errors import ClickHouseError, LogicalError
 from replica.keeper.entry_znode import entry_bytes
 from replica.keeper.session import ServerSession
-from replica.merges.candidates import Choice, by_itself, choices
+from replica.merges.candidates import Choice, by_itself, choices, parts_to_mutate
 from replica.merges.predicate import KeeperMergePredicate, LocalMergePredicate, parse_block_number_locks
+from replica.mutations.loading import load_mutations
 from replica.protocol.log_entry import MERGE_TYPES, EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.quorum.confirm import sequential_quorum_part
@@ -105,7 +107,31 @@ class MergeAssigner:
                 return Assignment.LIMITED
             max_bytes = max_bytes_to_merge(queued, settings.max_replicated_merges_in_queue, None, settings)
             assignment, _ = await self._assign(by_itself(self._state, max_bytes), Optimize())
-            return assignment
+            return await self._assign_mutation() if assignment is Assignment.NOTHING else assignment
+
+    async def _assign_mutation(self) -> Assignment:
+        state = self._state
+        queued = sum(each.entry.type is EntryType.MUTATE_PART for each in state.queue)
+        if queued >= state.structure.settings.max_replicated_mutations_in_queue:
+            return Assignment.LIMITED
+        candidates = {source.name for source, _, _ in parts_to_mutate(state, self._local_predicate())}
+        if not candidates:
+            return Assignment.NOTHING
+        waiting = await sequential_quorum_part(self._session, state.znodes.table)
+        log_version = await self._puller.pull()
+        await load_mutations(state, self._session)
+        for source, result, alter_version in parts_to_mutate(state, self._local_predicate()):
+            if source.name in candidates and source.name != waiting:
+                entry = LogEntry(
+                    type=EntryType.MUTATE_PART,
+                    create_time=int(state.now()),
+                    source_replica=state.znodes.name,
+                    source_parts=(source.name,),
+                    new_part=result,
+                    alter_version=alter_version,
+                )
+                return (await self._append(entry, log_version))[0]
+        return Assignment.NOTHING
 
     # --- because somebody asks -------------------------------------------------------------------------------
 
@@ -133,14 +159,21 @@ class MergeAssigner:
 
     async def _assign(self, choose: Choice, asked: Optimize) -> tuple[Assignment, PartName | str]:
         """Choose by the queue alone; if there is something, choose again by what all replicas know, and write it."""
-        candidates = choose(LocalMergePredicate(self._state.queue.virtual_parts))
+        candidates = choose(self._local_predicate())
         if isinstance(candidates, str):
             return Assignment.NOTHING, candidates
         predicate, log_version = await self._keeper_predicate([candidates[0].name.partition_id])
+        # After the locks were listed: a mutation between two parts then either held its lock or has its znode.
+        await load_mutations(self._state, self._session)
+        predicate = replace(predicate, mutation_numbers=self._local_predicate().mutation_numbers)
         chosen = choose(predicate)
         if isinstance(chosen, str):
             return Assignment.NOTHING, chosen
         return await self._write_entry([part.name for part in chosen], asked, log_version)
+
+    def _local_predicate(self) -> LocalMergePredicate:
+        parts = self._state.queue.virtual_parts
+        return LocalMergePredicate(parts, self._state.mutations.numbers(parts))
 
     async def _keeper_predicate(self, partitions: list[str]) -> tuple[KeeperMergePredicate, int]:
         """The order of these steps is the proof that no block can be missed: see KeeperMergePredicate."""
@@ -161,9 +194,6 @@ class MergeAssigner:
         self, sources: list[PartName], asked: Optimize, log_version: int
     ) -> tuple[Assignment, PartName | str]:
         znodes = self._state.znodes
-        registered = await self._session.get_many([znodes.part(str(name)) for name in sources])
-        if None in registered:
-            return Assignment.RETRY, "a source part is no longer registered"
         entry = LogEntry(
             type=EntryType.MERGE_PARTS,
             create_time=int(self._state.now()),
@@ -173,6 +203,13 @@ class MergeAssigner:
             deduplicate=asked.deduplicate,
             deduplicate_by_columns=asked.deduplicate_by,
         )
+        return await self._append(entry, log_version)
+
+    async def _append(self, entry: LogEntry, log_version: int) -> tuple[Assignment, PartName | str]:
+        znodes, sources = self._state.znodes, entry.source_parts
+        registered = await self._session.get_many([znodes.part(str(name)) for name in sources])
+        if None in registered:
+            return Assignment.RETRY, "a source part is no longer registered"
         create = Create(
             f"{znodes.table.log}/log-", entry_bytes(entry, self._state.structure.settings), sequential=True
         )

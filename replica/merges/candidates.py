@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
 from replica.merges.predicate import MergePredicate, ranges, whole_partition
 from replica.merges.selector import PartToMerge, select_merge
+from replica.mutations.rewrite import next_version
+from replica.protocol.part_name import PartName
 from replica.state.optimize import Optimize
 from replica.state.stored_table import StoredTable
+from replica.storage.part_store import StoredPart
 
 Choice = Callable[[MergePredicate], "Sequence[PartToMerge] | str"]
 """Parts that may become one by the predicate, in order, or the reason why there are none."""
@@ -21,6 +24,13 @@ def parts_to_merge(table: StoredTable) -> list[PartToMerge]:
         PartToMerge(part.name, part.bytes_on_disk, now - part.modification_time)
         for part in table.store.active_parts()
     ]
+
+
+def parts_to_mutate(table: StoredTable, predicate: MergePredicate) -> Iterator[tuple[StoredPart, PartName, int]]:
+    """Yield each unassigned active part that needs a mutation, with the values of `next_version`."""
+    for part in table.store.active_parts() if table.mutations else ():
+        if (version := next_version(table, part.name)) and predicate.why_not_part(part.name) is None:
+            yield part, *version
 
 
 def choices(table: StoredTable, asked: Optimize) -> list[tuple[str, Choice]]:

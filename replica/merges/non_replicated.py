@@ -12,17 +12,19 @@ from functools import partial
 
 from replica.api.commands import Action
 from replica.api.errors import Aborted, ClickHouseError
-from replica.merges.candidates import Choice, by_itself, choices
+from replica.merges.candidates import Choice, by_itself, choices, parts_to_mutate
 from replica.merges.predicate import LocalMergePredicate
+from replica.mutations.non_replicated import MutationBackoff, finish_local_mutations
+from replica.mutations.rewrite import mutated_image
 from replica.operations.merge_parts import merged_image
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.runtime.cancellation import to_the_end
-from replica.scheduling.merge_limits import max_bytes_to_merge
+from replica.scheduling.merge_limits import max_bytes_to_merge, max_bytes_to_mutate
 from replica.scheduling.pools import Pool
 from replica.state.non_replicated import PlainState
 from replica.state.optimize import Assigned, Optimize
-from replica.storage.file_names import MERGE_PREFIX
+from replica.storage.file_names import MERGE_PREFIX, MUTATION_PREFIX
 from replica.storage.part_store import PartState, StoredPart, TemporaryPart
 
 log = logging.getLogger(__name__)
@@ -36,6 +38,7 @@ class PlainMerges:
         self._results: list[PartName] = []
         self._ended = asyncio.Event()
         self._failed = False
+        self._mutation_backoff = MutationBackoff(state)
 
     # --- by itself -------------------------------------------------------------------------------------------
 
@@ -48,6 +51,7 @@ class PlainMerges:
                     state.parts_changed.clear()
                     while (sources := self._worth_it(pool)) and pool.try_start():
                         self._begin(merges, pool, sources)
+                    self._begin_mutations(merges, pool)
                     await self._sleep_until_changed()
                     if self._failed:  # what cannot be merged now is not tried again at once
                         self._failed = False
@@ -88,6 +92,35 @@ class PlainMerges:
     def _sleep_seconds(self) -> float:
         return self._state.structure.settings.merge_selecting_sleep_ms / 1000
 
+    def _begin_mutations(self, tasks: asyncio.TaskGroup, pool: Pool) -> None:
+        state = self._state
+        finish_local_mutations(state)
+        if not state.mutations.unfinished() or state.blockers.is_stopped(Action.MERGES):
+            return
+
+        def end(result: PartName, _: asyncio.Task[None]) -> None:
+            self._release(result)
+            pool.finish()
+
+        for source, result, _ in parts_to_mutate(state, self._predicate()):
+            has_room = max_bytes_to_mutate(pool.running, pool.capacity, None, state.structure.settings) != 0
+            if has_room and self._mutation_backoff.is_over(source.name, result) and pool.try_start():
+                self._results.append(result)
+                tasks.create_task(self._mutate(source, result)).add_done_callback(partial(end, result))
+
+    async def _mutate(self, source: StoredPart, result: PartName) -> None:
+        state = self._state
+        try:
+            with (
+                self._mutation_backoff.attempt(source.name, result),
+                state.running.merge(result, [source]) as running,
+            ):
+                running.image = await mutated_image(state, source.name, result, int(state.now()))
+                temporary = await state.store.write_temporary(MUTATION_PREFIX, running.image)
+                await to_the_end(self._commit(temporary, result, [source]))
+        except (ClickHouseError, OSError) as problem:
+            log.warning("%s: cannot mutate %s: %s", state.full_name, source.name, problem)
+
     # --- because somebody asks -------------------------------------------------------------------------------
 
     async def optimize(self, asked: Optimize) -> list[Assigned]:
@@ -118,10 +151,14 @@ class PlainMerges:
 
     # --- one merge -------------------------------------------------------------------------------------------
 
+    def _predicate(self) -> LocalMergePredicate:
+        parts = PartSet([*(part.name for part in self._state.store.active_parts()), *self._results])
+        return LocalMergePredicate(parts, self._state.mutations.numbers(parts))
+
     def _chosen(self, choose: Choice) -> list[StoredPart] | str:
         """Parts that are in no merge yet, and have none between them that is."""
         active = {part.name: part for part in self._state.store.active_parts()}
-        found = choose(LocalMergePredicate(PartSet([*active, *self._results])))
+        found = choose(self._predicate())
         return found if isinstance(found, str) else [active[part.name] for part in found]
 
     def _reserve(self, sources: Sequence[StoredPart]) -> PartName:
@@ -133,6 +170,8 @@ class PlainMerges:
     def _release(self, result: PartName) -> None:
         self._results.remove(result)
         self._ended.set()
+        if self._state.mutations.unfinished():
+            self._state.parts_changed.set()
 
     async def _merge(self, sources: Sequence[StoredPart], result: PartName, asked: Optimize) -> None:
         state = self._state

@@ -152,9 +152,7 @@ class MergeTreeSettings:
     max_postpone_time_for_failed_replicated_tasks_ms: int = _setting(
         300_000, "Maximum backoff after any other failed entry"
     )
-    max_postpone_time_for_failed_mutations_ms: int = _setting(
-        300_000, "Maximum backoff after a failed mutation; mutations are not supported and always fail"
-    )
+    max_postpone_time_for_failed_mutations_ms: int = _setting(300_000, "Maximum backoff after a failed mutation")
     max_parts_to_merge_at_once: int = _setting(100, "Maximum number of source parts in a merge")
     min_parts_to_merge_at_once: int = _setting(0, "Minimum number of source parts in a merge")
     min_age_to_force_merge_seconds: int = _setting(0, "Parts of this age are merged regardless of size")
@@ -186,9 +184,19 @@ class MergeTreeSettings:
         1, "When cloning, detach local parts that the source lacks; if 0, delete them"
     )
     number_of_free_entries_in_pool_to_execute_mutation: int = _setting(
-        20, "Applies to mutations, which are not supported"
+        20, "Free merge slots that a mutation needs when more than one is busy"
     )
-    max_number_of_mutations_for_replica: int = _setting(0, "Applies to mutations, which are not supported")
+    max_number_of_mutations_for_replica: int = _setting(
+        0, "No mutation starts while this many merge slots are busy; 0 for no limit"
+    )
+    max_replicated_mutations_in_queue: int = _setting(8, "No mutation is assigned while this many are queued")
+    replicated_max_mutations_in_one_entry: int = _setting(
+        10000, "Maximum number of mutations applied to a part in one pass; 0 for no limit"
+    )
+    finished_mutations_to_keep: int = _setting(100, "Finished mutations that cleanup keeps; 0 keeps all")
+    number_of_mutations_to_throw: int = _setting(
+        1000, "New mutations are refused while this many are unfinished; 0 for no limit"
+    )
     max_log_entry_format_version: int = _setting(
         NEWEST_FORMAT_VERSION,
         "Newest log entry format (4 to 7) that the replica reads and writes, to imitate an older release; not a "

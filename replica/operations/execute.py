@@ -11,6 +11,7 @@ from replica.operations.drop_range import drop_range
 from replica.operations.get_part import get_part
 from replica.operations.has_part import has_part
 from replica.operations.merge_parts import merge_parts
+from replica.operations.mutate_part import mutate_part
 from replica.operations.refused import refusal
 from replica.operations.replace_range import replace_range
 from replica.protocol.log_entry import PART_PRODUCING_TYPES, EntryType
@@ -35,6 +36,8 @@ async def execute(state: TableState, session: ServerSession, queued: QueuedEntry
             await attach_part(state, session, queued)
         case EntryType.MERGE_PARTS:
             await merge_parts(state, session, queued)
+        case EntryType.MUTATE_PART:
+            await mutate_part(state, session, queued)
         case EntryType.DROP_RANGE | EntryType.DROP_PART:
             await drop_range(state, session, queued)
         case EntryType.REPLACE_RANGE:

@@ -7,6 +7,7 @@ zero-copy, which this model does not have.
 from __future__ import annotations
 
 import logging
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 from replica.api.commands import Action
@@ -15,7 +16,7 @@ from replica.keeper.session import ServerSession
 from replica.metadata.table_structure import TableStructure
 from replica.operations.commit_part import commit_part
 from replica.operations.get_part import get_part
-from replica.protocol.log_entry import LogEntry
+from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.runtime.environment import PartCodec, PartFiles
 from replica.scheduling.queue import QueuedEntry
@@ -30,9 +31,19 @@ log = logging.getLogger(__name__)
 
 
 async def merge_parts(state: TableState, session: ServerSession, queued: QueuedEntry) -> None:
-    """Merge, or fetch the result. Raises what fetching, merging and committing raise.
+    """Merge, or fetch the result. Raises as `make_or_fetch`."""
+    await make_or_fetch(state, session, queued, _merge)
 
-    Who fetches counts as a fetch, not as a merge: raises NoFreeSlot when enough of them are running.
+
+async def make_or_fetch(
+    state: TableState,
+    session: ServerSession,
+    queued: QueuedEntry,
+    make: Callable[[TableState, ServerSession, QueuedEntry, list[StoredPart]], Awaitable[None]],
+) -> None:
+    """Call `make` with the source parts, or fetch the result. Raises their errors.
+
+    A fetch needs a slot of the fetch pool, and raises NoFreeSlot without one.
     """
     entry = queued.entry
     _check_sources(state, entry)
@@ -41,7 +52,7 @@ async def merge_parts(state: TableState, session: ServerSession, queued: QueuedE
         await _fetch(state, session, queued)
         return
     try:
-        await _merge(state, session, queued, sources)
+        await make(state, session, queued, sources)
     except ChecksumDoesntMatch as problem:
         # The first replica that registered the part defines its content.
         log.warning(
@@ -58,7 +69,8 @@ def becomes_fetch(state: TableState, queued: QueuedEntry) -> bool:
 
 
 def _is_to_fetch(state: TableState, queued: QueuedEntry) -> bool:
-    return queued.becomes_fetch or bool(state.structure.settings.always_fetch_merged_part)
+    is_merge = queued.entry.type is EntryType.MERGE_PARTS
+    return queued.becomes_fetch or (is_merge and bool(state.structure.settings.always_fetch_merged_part))
 
 
 async def _fetch(state: TableState, session: ServerSession, queued: QueuedEntry) -> None:

@@ -74,6 +74,10 @@ class ReplicaZnodes:
         return f"{self.root}/log_pointer"
 
     @property
+    def mutation_pointer(self) -> str:
+        return f"{self.root}/mutation_pointer"
+
+    @property
     def queue(self) -> str:
         return f"{self.root}/queue"
 
@@ -126,6 +130,13 @@ class TableZnodes:
     @property
     def log(self) -> str:
         return f"{self.root}/log"
+
+    @property
+    def mutations(self) -> str:
+        return f"{self.root}/mutations"
+
+    def mutation(self, mutation_id: str) -> str:
+        return f"{self.mutations}/{mutation_id}"
 
     @property
     def block_numbers(self) -> str:

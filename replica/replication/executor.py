@@ -16,7 +16,7 @@ from replica.keeper.session import ServerSession
 from replica.operations import execute
 from replica.operations.merge_parts import becomes_fetch
 from replica.operations.not_done import NotDone
-from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType
+from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES
 from replica.runtime.environment import drawn_factor
 from replica.scheduling.merge_limits import max_bytes_to_merge, max_bytes_to_mutate
 from replica.scheduling.pools import NoFreeSlot, Slot
@@ -76,7 +76,7 @@ class Executor:
     def _is_fetch(self, queued: QueuedEntry) -> bool:
         """Whether the entry would download a part now: slots are counted by what is done, not by what is wanted."""
         kind = queued.entry.type
-        return kind in INSERT_TYPES or (kind is EntryType.MERGE_PARTS and becomes_fetch(self._state, queued))
+        return kind in INSERT_TYPES or (kind in MERGE_TYPES and becomes_fetch(self._state, queued))
 
     def _limits(self) -> Limits:
         settings, merges = self._state.structure.settings, self._pools.merges_mutations

@@ -25,7 +25,8 @@ from replica.api.errors import Aborted, CannotParseText, ClickHouseError, Logica
 from replica.keeper.batches import MAX_MULTI_OPS, batches
 from replica.keeper.entry_znode import read_entry
 from replica.keeper.session import ServerSession
-from replica.protocol.log_entry import LogEntry
+from replica.mutations.loading import load_mutations
+from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.znodes import sequence_number
 from replica.runtime.cancellation import to_the_end
 from replica.state.replicated import TableState, insert_time_operations
@@ -147,6 +148,8 @@ class LogPuller:
     async def _append(self, entries: list[LogEntry], creates: list[Operation], last_name: str) -> None:
         """Put them into the queue, the pointer behind the last one, all in one multi."""
         state = self._state
+        if any(entry.type in (EntryType.MUTATE_PART, EntryType.ALTER_METADATA) for entry in entries):
+            await load_mutations(state, self._session)
         operations = [*creates, Set(self._znodes.log_pointer, str(self._number(last_name) + 1).encode())]
         state.queue.expect_inserts(entries)
         operations += insert_time_operations(state)

@@ -29,8 +29,10 @@ from replica.api.commands import (
     DropTable,
     FlushAsyncInserts,
     InsertOptions,
+    KillMutation,
     ListFaults,
     ListTables,
+    Mutate,
     OptimizeTable,
     PartitionCommand,
     RestartReplica,
@@ -56,6 +58,8 @@ from replica.engines.writes import Writes
 from replica.keeper.session import SessionKeeper
 from replica.metadata.create_statement import laid_out
 from replica.metadata.releases import with_release_defaults
+from replica.mutations.memory import mutate_memory
+from replica.mutations.statements import kill, mutate
 from replica.runtime.cancellation import to_the_end
 from replica.runtime.environment import Environment, PartFiles, PartRequest
 from replica.scheduling.pools import Pools
@@ -109,7 +113,12 @@ class Server:
         server_uuid = await load_server_uuid(environment)
         sessions = SessionKeeper(environment.coordinator, server_uuid, ZooKeeperLog(environment.clock))
         self._share = ServerShare(
-            environment, self._config.settings, sessions, Pools(self._config.settings), server_uuid
+            environment,
+            self._config.settings,
+            sessions,
+            Pools(self._config.settings),
+            server_uuid,
+            snapshots=self._reads.snapshots,
         )
         interserver_address = await environment.transfer.serve(self)
         try:
@@ -197,6 +206,10 @@ class Server:
                 return await self.table(command.database, command.table).optimize(command)
             case ArmFault() | ListFaults():
                 return self._environment.fault_points.execute(command)
+            case Mutate():
+                return [{"mutation_id": await self._mutate(command)}]
+            case KillMutation():
+                return [{"kill_status": await kill(self.table(command.database, command.table).state, command)}]
             case ListTables():
                 return self._registry.list_tables()
             case _ if isinstance(command, PartitionCommand):
@@ -204,6 +217,14 @@ class Server:
                 return []
             case _:
                 raise BadArguments(f"This server does not know the command {command!r}")
+
+    async def _mutate(self, command: Mutate) -> str:
+        memory = self._registry.memory.get(self._registry.owned(command.database, command.table))
+        if memory is None:
+            return await mutate(self.table(command.database, command.table).state, command)
+        assert self._share is not None
+        await mutate_memory(self._share, memory, command)
+        return ""
 
     async def _alter_partition(self, command: PartitionCommand) -> None:
         memory = self._registry.memory.get(self._registry.owned(command.database, command.table))

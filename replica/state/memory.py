@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
+
 import pyarrow as pa
 
 from replica.api.commands import CreateMemoryTable, InsertStatus, PartOutcome
@@ -30,6 +33,15 @@ class MemoryTable:
 
     def rows(self) -> pa.Table:
         return pa.concat_tables([self.schema.stored.arrow_schema.empty_table(), *self._blocks])
+
+    async def rewrite(self, job: Callable[[pa.Table], pa.Table]) -> None:
+        """Replace the present rows by the job's result, keeping rows that are inserted while it runs."""
+        while self._blocks:
+            blocks = list(self._blocks)
+            rows = await self.workers.run("rewrite rows", partial(job, self.rows()))
+            if self._blocks and self._blocks[0] is blocks[0]:  # neither truncated nor rewritten meanwhile
+                self._blocks[: len(blocks)] = [rows]
+                return
 
     def truncate(self) -> None:
         self._blocks.clear()

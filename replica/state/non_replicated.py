@@ -48,7 +48,7 @@ class PlainState(StoredTable):
         """
         await self.store.load(self.now())
         self.known_blocks = await self._log_files.load(self._window, fsync=self.store.fsync)
-        last = max((part.name.max_block for part in self.store.parts()), default=0)
+        last = max((max(part.name.max_block, part.name.mutation) for part in self.store.parts()), default=0)
         self._last_block_number = max(last, self.known_blocks.last_block_number())
         await self._save_log_if_possible()
 
@@ -60,6 +60,10 @@ class PlainState(StoredTable):
         """The numbers of all partitions are one sequence. One that is not used is a gap."""
         self._last_block_number += 1
         return self._last_block_number
+
+    def skip_block_numbers(self, last: int) -> None:
+        """Make the next block number higher than `last`."""
+        self._last_block_number = max(self._last_block_number, last)
 
     def forget_partition(self, partition_id: str) -> None:
         """Let no block of the partition be known any more."""

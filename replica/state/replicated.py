@@ -24,6 +24,7 @@ from replica.metadata.table_structure import TableStructure
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import ReplicaZnodes
 from replica.scheduling.queue import ReplicationQueue
+from replica.state.mutations import Mutation
 from replica.state.optimize import Optimizer
 from replica.state.parts_to_check import PartsToCheck
 from replica.state.stored_table import ServerShare, StoredTable
@@ -58,6 +59,7 @@ class TableState(StoredTable):
         self.recent_ids = RecentIds()
         self.queue_changed = asyncio.Event()
         self.queue_progress = asyncio.Condition()
+        self.loading_mutations = asyncio.Lock()
         self.activation_attempted = asyncio.Event()
         self.restored = asyncio.Event()
         self.uncertain_parts = UncertainParts()
@@ -86,6 +88,18 @@ class TableState(StoredTable):
                 self.check_part(name)
             raise
 
+    def parts_to_do(self, mutation: Mutation) -> list[PartName]:
+        """Parts that the queue will produce count too, in place of those that they cover."""
+        current = self.queue.current_parts
+        queued = {
+            part
+            for each in self.queue
+            for part in each.entry.virtual_parts
+            if mutation.is_pending_for(part) and not part.is_fake_drop_range and current.containing(part) is None
+        }
+        parts = {*queued, *filter(mutation.is_pending_for, current)}
+        return sorted(part for part in parts if not any(other != part and other.contains(part) for other in queued))
+
     # --- the queue moves on ------------------------------------------------------------------------------------
 
     async def wait_for_progress(self, holds: Callable[[], bool]) -> None:
@@ -95,6 +109,9 @@ class TableState(StoredTable):
 
     async def note_progress(self) -> None:
         """Wake those who wait for the queue, the executor among them."""
+        if self.mutations.unfinished():
+            self.mutations.notify()
+            self.parts_changed.set()
         self.queue_changed.set()
         async with self.queue_progress:
             self.queue_progress.notify_all()

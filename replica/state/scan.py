@@ -45,7 +45,9 @@ async def scan_parts(table: StoredTable, columns: list[str] | None, readable: Re
     def rows_of(part: PartName, content: PartFiles) -> pa.Table:
         rows = read_as_current(content, current, table.environment.codec, read)
         for column in virtual:
-            rows = rows.append_column(schema.arrow_schema.field(column.name), _virtual(column, part, rows.num_rows))
+            rows = rows.append_column(
+                schema.arrow_schema.field(column.name), virtual_values(column, part, rows.num_rows)
+            )
         return rows.select(names)
 
     with table.reading(*parts):
@@ -53,7 +55,7 @@ async def scan_parts(table: StoredTable, columns: list[str] | None, readable: Re
     return pa.concat_tables([empty, *tables])
 
 
-def _virtual(column: Column, part: PartName, rows: int) -> pa.Array:
+def virtual_values(column: Column, part: PartName, rows: int) -> pa.Array:
     if column.name == "_part_offset":
         return pa.arange(0, rows).cast(column.type.arrow)
     return pa.repeat(pa.scalar(str(part) if column.name == "_part" else part.partition_id, column.type.arrow), rows)

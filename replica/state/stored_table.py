@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 
@@ -18,9 +19,10 @@ from replica.keeper.session import SessionKeeper
 from replica.metadata.settings import MergeTreeSettings, ServerSettings
 from replica.metadata.table_structure import TableStructure
 from replica.protocol.part_name import PartName
-from replica.runtime.environment import Environment
+from replica.runtime.environment import Environment, OtherTables
 from replica.scheduling.pools import Pools
 from replica.state.blockers import Blockers
+from replica.state.mutations import Failure, Mutation, Mutations
 from replica.state.table_requests import TableRequests
 from replica.storage.part_store import PartStore, StoredPart
 from replica.telemetry.part_log import PartEventType, PartLog, TableOfEvents, TablePartLog
@@ -41,6 +43,7 @@ class ServerShare:
     events: ProfileEvents = field(default_factory=ProfileEvents)
     metrics: CurrentMetrics = field(default_factory=CurrentMetrics)
     tables: dict[tuple[str, str], StoredTable] = field(default_factory=dict)
+    snapshots: Callable[[Sequence[tuple[str, str]]], Awaitable[OtherTables]] | None = None  # for subqueries
 
 
 class StoredTable(ABC):
@@ -68,6 +71,7 @@ class StoredTable(ABC):
         )
         self.running = RunningOperations(self.environment.clock, self.part_log)
         self.blockers = Blockers()
+        self.mutations = Mutations()
         self.requests = TableRequests()
 
     @property
@@ -93,6 +97,15 @@ class StoredTable(ABC):
             rows=part.rows,
             size_in_bytes=part.bytes_on_disk,
         )
+
+    def parts_to_do(self, mutation: Mutation) -> list[PartName]:
+        """Return the parts that the mutation has yet to be applied to."""
+        return [part.name for part in self.store.active_parts() if mutation.is_pending_for(part.name)]
+
+    def failure_of(self, mutation: Mutation) -> Failure | None:
+        """Return the mutation's latest failure, unless that part has been mutated or dropped since."""
+        failure = mutation.failure
+        return failure if failure and failure.part in self.parts_to_do(mutation) else None
 
     def reading(self, *names: PartName) -> AbstractContextManager[None]:
         """While these parts are read; what shows that one is broken, or gone, goes on."""

@@ -14,6 +14,7 @@ _TO_ESCAPE = re.compile(rb"[^0-9A-Za-z_]")
 INSERT_PREFIX = "tmp_insert_"
 FETCH_PREFIX = "tmp-fetch_"
 MERGE_PREFIX = "tmp_merge_"
+MUTATION_PREFIX = "tmp_mut_"
 DELETE_PREFIX = "tmp_delete_"
 CLONE_PREFIX = "tmp_clone_"
 DETACHED = "detached"

@@ -16,6 +16,7 @@ from replica.system_tables.macros import MACROS
 from replica.system_tables.merge_tree_settings import MERGE_TREE_SETTINGS
 from replica.system_tables.merges import MERGES
 from replica.system_tables.metrics import METRICS
+from replica.system_tables.mutations import MUTATIONS
 from replica.system_tables.part_log import PART_LOG
 from replica.system_tables.parts import PARTS
 from replica.system_tables.replicas import REPLICAS
@@ -40,6 +41,7 @@ SYSTEM_TABLES: dict[str, SystemTable] = {
     "merge_tree_settings": MERGE_TREE_SETTINGS,
     "merges": MERGES,
     "metrics": METRICS,
+    "mutations": MUTATIONS,
     "part_log": PART_LOG,
     "parts": PARTS,
     "replicas": REPLICAS,

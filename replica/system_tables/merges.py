@@ -60,12 +60,13 @@ def _row(table: StoredTable, merge: RunningMerge, now: float) -> Row:
         "result_part_path": f"{folder}/{merge.part}/",
         "partition_id": merge.part.partition_id,
         "partition": table.structure.partition_key.value_of(merge.part.partition_id),
+        "is_mutation": int(merge.is_mutation),
         "total_size_bytes_compressed": sum(part.bytes_on_disk for part in merge.sources),
         "rows_read": 0 if merge.image is None else sum(part.rows for part in merge.sources),
         "rows_written": 0 if merge.image is None else merge.image.rows,
         "columns_written": 0 if merge.image is None else len(table.structure.schema.columns),
-        "merge_type": "Regular",
-        "merge_algorithm": "Horizontal",
+        "merge_type": "" if merge.is_mutation else "Regular",
+        "merge_algorithm": "" if merge.is_mutation else "Horizontal",
     }
 
 

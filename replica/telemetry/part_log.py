@@ -28,6 +28,8 @@ class PartEventType(StrEnum):
     DOWNLOAD_PART = "DownloadPart"
     MERGE_PARTS_START = "MergePartsStart"
     MERGE_PARTS = "MergeParts"
+    MUTATE_PART_START = "MutatePartStart"
+    MUTATE_PART = "MutatePart"
     REMOVE_PART = "RemovePart"
 
 

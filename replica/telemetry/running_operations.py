@@ -26,6 +26,11 @@ class RunningMerge:
     sources: tuple[StoredPart, ...]
     image: PartImage | None = None
 
+    @property
+    def is_mutation(self) -> bool:
+        """A merge raises the level; a mutation keeps it."""
+        return any(source.name.level == self.part.level for source in self.sources)
+
 
 @dataclass(slots=True, eq=False)
 class RunningFetch:
@@ -49,12 +54,19 @@ class RunningOperations:
 
     @contextmanager
     def merge(self, result: PartName, sources: Sequence[StoredPart]) -> Iterator[RunningMerge]:
-        """A merge runs as long as the `with` block."""
+        """A merge or mutation runs as long as the `with` block."""
         merge = RunningMerge(result, self._clock.now(), tuple(sources))
-        self._part_log.add(PartEventType.MERGE_PARTS_START, str(result), result.partition_id, sources=sources)
+        self._part_log.add(
+            PartEventType.MUTATE_PART_START if merge.is_mutation else PartEventType.MERGE_PARTS_START,
+            str(result),
+            result.partition_id,
+            sources=sources,
+        )
         self.merges.append(merge)
         try:
-            with self._told(PartEventType.MERGE_PARTS, merge, sources):
+            with self._told(
+                PartEventType.MUTATE_PART if merge.is_mutation else PartEventType.MERGE_PARTS, merge, sources
+            ):
                 yield merge
         finally:
             self.merges.remove(merge)

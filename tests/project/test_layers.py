@@ -10,8 +10,8 @@ PACKAGES = {
     "coordinator": "_aliases _moved __init__ primitives api core wire service clients",
     "replica": """
         _moved __init__ api protocol hashing schema sql_engine expression dedup metadata runtime storage transfer
-        telemetry keeper scheduling state quorum operations replication insert merges membership async_insert
-        partition_commands background system_tables engines service
+        telemetry keeper scheduling state quorum mutations operations replication insert merges membership
+        async_insert partition_commands background system_tables engines service
     """,
     "clickhouse_sim": """
         _moved __init__ terminal access client formats sql ingest cluster inspector faults endpoints daemons

@@ -47,6 +47,7 @@ from replica.api.commands import (
     Definition,
     DropDatabase,
     DropTable,
+    Mutate,
     OptimizeTable,
     SyncReplica,
 )
@@ -140,6 +141,12 @@ class SqlClient:
         if isinstance(result.command, OptimizeTable):
             rows = [tuple(row[column] for column in OPTIMIZE_COLUMNS) for row in result.rows]
             self.renderer.listing(Listing(OPTIMIZE_COLUMNS, rows, when_empty=_NO_ROWS))
+        elif isinstance(result.command, Mutate):
+            name = result.rows[0]["mutation_id"]
+            if name and not result.command.mutations_sync:
+                narrate(f"Mutation {name} runs in the background: see system.mutations, or use mutations_sync = 1.")
+            else:
+                narrate(f"Done on {local.name}.")
         elif isinstance(result.command, Logged):
             narrate(f"Done on {local.name}; any other replicas will apply it from the replication log.")
         else:

@@ -11,6 +11,7 @@ from replica.api.commands.inserts import (
     RowSource,
     ViewOutcome,
 )
+from replica.api.commands.mutations import KillMutation, Mutate
 from replica.api.commands.partitions import (
     AttachPartition,
     DropDetached,
@@ -68,6 +69,8 @@ Command = (
     | DropTable
     | Question
     | OptimizeTable
+    | Mutate
+    | KillMutation
     | AlterCommand
     | PartitionCommand
     | SystemCommand
@@ -111,10 +114,12 @@ __all__ = [
     "Index",
     "InsertOptions",
     "InsertStatus",
+    "KillMutation",
     "ListFaults",
     "ListTables",
     "MergingMode",
     "MovePartition",
+    "Mutate",
     "OptimizeTable",
     "PartOutcome",
     "PartitionCommand",

@@ -18,6 +18,7 @@ from replica.api.commands.inserts import (
     RowSource,
     ViewOutcome,
 )
+from replica.api.commands.mutations import KillMutation, Mutate
 from replica.api.commands.partitions import (
     AttachPartition,
     DropDetached,
@@ -70,6 +71,7 @@ _KINDS: dict[str, type[Any]] = {
         *(DropPartition, DropPart, AttachPartition, DropDetached, ForgetPartition, ReplacePartition, MovePartition),
         *(CreateMemoryTable, CreatePlainView, CreateDistributed, CreateDatabase, DropDatabase, DescribeStorage),
         *(ArmFault, ListFaults),
+        *(Mutate, KillMutation),
         *(InsertOptions, BlockOutcome),
     )
 }

@@ -16,7 +16,6 @@ TEXTS = {
     EntryType.CLEAR_INDEX: f"{CLEAR}clear_index\nit\\'s\nfrom\n0_0_9_999999999\n",
     EntryType.SYNC_PINNED_PART_UUIDS: f"{MOVES}sync_pinned_part_uuids\n\n",
     EntryType.CLONE_PART_FROM_SHARD: f"{MOVES}clone_part_from_shard\n0_0_0_0\nsource_shard: /tables/02/t\n",
-    EntryType.MUTATE_PART: f"{CLEAR}mutate\n0_0_0_0\nto\n0_0_0_0_7\n",
     EntryType.ALTER_METADATA: (
         f"{CLEAR}alter\nalter_version\n1\nhave_mutation\n0\ncolumns_str_size:\n2\nab\nmetadata_str_size:\n0\n\n"
     ),

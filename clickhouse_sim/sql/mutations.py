@@ -1,0 +1,84 @@
+"""Mutation commands of ALTER TABLE, DELETE FROM and KILL MUTATION."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from clickhouse_sim.sql import run
+from clickhouse_sim.sql.alter_partition import alter_sync
+from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.references import qualify, references
+from clickhouse_sim.sql.select import Answer, Query, query_of
+from clickhouse_sim.sql.servers import Replica
+from replica.api.commands import KillMutation, Mutate
+from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled
+from replica.mutations.commands import ROW_EXISTS, VALIDATION_SETTINGS, statement_of
+from replica.sql_engine.syntax import Node, children, parse, parse_expressions, string_node, to_sql, walk
+
+KILL_COLUMNS = ("kill_status", "database", "table", "mutation_id", "command")
+
+
+@dataclass(frozen=True, slots=True)
+class KillMutations:
+    """`query` selects from system.mutations. With `test`, nothing is killed."""
+
+    query: Query
+    test: bool
+
+    def run(self, replica: Replica) -> Answer:
+        def status(database: str, table: str, mutation_id: str) -> str:
+            command = KillMutation(database, table, mutation_id)
+            return "unknown_status" if self.test else str(replica.execute(command)[0]["kill_status"])
+
+        rows = run.answer(self.query, replica).rows
+        return Answer(KILL_COLUMNS, tuple((status(*map(str, row[:3])), *row) for row in rows))
+
+
+def parse_kill(tree: Node, context: Context) -> KillMutations:
+    if tree["kill_type"] != "Mutation":
+        raise NotImplementedInModel(f"KILL {tree['kill_type'].upper()} is not supported")
+    select = f"SELECT {', '.join(KILL_COLUMNS[1:])} FROM system.mutations WHERE {to_sql(tree['where_expression'])}"
+    return KillMutations(query_of(parse(select), context), bool(tree.get("test")))
+
+
+def parse_mutation(actions: Sequence[Node], name: tuple[str, str], context: Context) -> Mutate:
+    """Return one mutation for the actions. ClickHouse counts CLEAR as an ALTER, which `alter_sync` waits for."""
+    clears = any(action["command_type"].startswith("DROP_") for action in actions)
+    sync = max(_sync(context, "mutations_sync", 0), alter_sync(context) if clears else 0)
+    return _mutation(actions, name, context, sync)
+
+
+def parse_delete(tree: Node, context: Context) -> Mutate:
+    """Rewrite a lightweight DELETE as InterpreterDeleteQuery.cpp does."""
+    if not context.is_on("enable_lightweight_delete", default=True):
+        raise SupportIsDisabled("Lightweight DELETE is disabled: set enable_lightweight_delete = 1")
+    (action,) = children(statement_of(f"UPDATE {ROW_EXISTS} = 0 WHERE 1"), "command_list")
+    action.update({key: tree[key] for key in ("predicate", "partition", "partitions") if key in tree})
+    return _mutation([action], context.table_of(tree), context, _sync(context, "lightweight_deletes_sync", 2))
+
+
+def _mutation(actions: Sequence[Node], name: tuple[str, str], context: Context, sync: int) -> Mutate:
+    for action in actions:
+        _bind(action, name, context)
+    settings = {key: text for key, text in context.settings.items() if key in VALIDATION_SETTINGS}
+    return Mutate(*name, ", ".join(map(to_sql, actions)), sync, settings)
+
+
+def _bind(action: Node, name: tuple[str, str], context: Context) -> None:
+    """Make the action independent of the session, because it runs later and in the background."""
+    for each in list(references(action, name[0])):
+        if each.table_expression is None:  # `x IN table`
+            each.replace(*parse_expressions(f"(SELECT * FROM {to_sql(each.node)})"))
+    qualify(action, name[0])
+    for node in walk(action):
+        if node["type"] == "Function" and node["name"] == "currentDatabase":
+            node.clear()
+            node.update(string_node(context.database))
+
+
+def _sync(context: Context, setting: str, default: int) -> int:
+    text = context.settings.get(setting, str(default))
+    if text not in ("0", "1", "2", "3"):
+        raise BadArguments(f"setting {setting} must be 0, 1, 2 or 3, not {text!r}")
+    return int(text)

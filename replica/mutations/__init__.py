@@ -1,0 +1,1 @@
+"""Mutations: validating, recording, computing, finishing and removing them."""

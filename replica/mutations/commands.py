@@ -1,0 +1,105 @@
+"""The commands of a mutation, parsed by the SQL engine (ClickHouse: MutationCommands.cpp). Every call blocks."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import lru_cache
+
+from replica.api.errors import BadArguments, InvalidPartitionValue, SqlSyntaxError
+from replica.metadata.partition import PartitionKey
+from replica.metadata.partition_id import check_partition_id
+from replica.metadata.shadow_table import SHADOW
+from replica.protocol.quoting import abbreviated
+from replica.sql_engine.guard import check_access
+from replica.sql_engine.syntax import Node, children, name_parts, parse, string_of, to_sql, walk
+
+ROW_EXISTS = "_row_exists"
+"""A lightweight DELETE is an UPDATE that sets this column to 0."""
+
+VALIDATION_SETTINGS = ("allow_nondeterministic_mutations", "validate_mutation_query", "number_of_mutations_to_throw")
+
+_OBJECTS = ("COLUMN", "INDEX", "PROJECTION", "STATISTICS")
+_KINDS = (
+    *("UPDATE", "DELETE", "MATERIALIZE_TTL", "APPLY_DELETED_MASK", "REWRITE_PARTS"),
+    *(f"{verb}_{name}" for verb in ("MATERIALIZE", "CLEAR") for name in _OBJECTS),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class MutationCommand:
+    """Expressions are SQL. `partitions` holds the (value, id) pairs of IN PARTITION, with one of the two empty.
+
+    `identifiers` are all names in the command, and `tables` those that its subqueries read.
+    """
+
+    text: str
+    kind: str
+    column: str
+    predicate: str
+    assignments: tuple[tuple[str, str], ...]
+    partitions: tuple[tuple[str, str], ...]
+    identifiers: frozenset[str]
+    has_subquery: bool
+    tables: tuple[tuple[str, str], ...]
+
+    def partition_ids(self, key: PartitionKey) -> list[str]:
+        """Return the ids of IN PARTITION, or none for the whole table. Raises InvalidPartitionValue."""
+        return [key.id_of(value) if value else _checked_id(given) for value, given in self.partitions]
+
+
+def is_mutation(action: Node) -> bool:
+    """Return whether an action of ALTER TABLE rewrites parts without changing the definition."""
+    return _kind(action) in _KINDS
+
+
+def statement_of(commands: str) -> Node:
+    """Return the tree of an ALTER of the shadow table. Raises SqlSyntaxError and AccessDenied."""
+    tree = parse(f"ALTER TABLE {SHADOW} {commands}")
+    check_access(tree)
+    if tree.keys() & {"settings_ast", "format_ast"} or tree.get("cluster") or tree.get("database"):
+        raise SqlSyntaxError(f"{abbreviated(commands)!r} is not a list of ALTER commands")
+    return tree
+
+
+@lru_cache(maxsize=256)
+def parse_commands(commands: str) -> tuple[MutationCommand, ...]:
+    """Raises as `statement_of`."""
+    return tuple(map(_command, children(statement_of(commands), "command_list")))
+
+
+def unknown_status(table: str, commands: str, cause: str) -> str:
+    """Return the message for a mutation whose reply was lost."""
+    return (
+        f"Unknown status of the mutation of {table}: {cause}. Repeating it may apply it twice. Once the replica is "
+        f"writable, look in system.mutations for the command {abbreviated(commands)}"
+    )
+
+
+def _kind(action: Node) -> str:
+    cleared = (f"CLEAR_{name}" for name in _OBJECTS if action.get(f"clear_{name.lower()}"))
+    return next(cleared, str(action["command_type"]))
+
+
+def _command(action: Node) -> MutationCommand:
+    nodes = list(walk(action))
+    partitions = [each for each in nodes if each["type"] == "Partition" and not each.get("all")]
+    has_subquery = any(each["type"] == "Subquery" for each in nodes)
+    tables = [name_parts(each) for each in nodes if each["type"] == "TableIdentifier"]
+    return MutationCommand(
+        to_sql(action),
+        _kind(action),
+        action.get("column", {}).get("name", ""),
+        to_sql(action["predicate"]) if "predicate" in action else "",
+        tuple((each["column_name"], to_sql(each["children"][0])) for each in children(action, "update_assignments")),
+        tuple(("", string_of(p["id"]) or "") if "id" in p else (to_sql(p["value"]), "") for p in partitions),
+        frozenset(each["name"] for each in nodes if each["type"] == "Identifier"),
+        has_subquery,
+        tuple(sorted({(name[0], name[1]) for name in tables if len(name) == 2 and name[0] != "system"})),
+    )
+
+
+def _checked_id(partition_id: str) -> str:
+    try:
+        return check_partition_id(partition_id)
+    except BadArguments:
+        raise InvalidPartitionValue(f"Invalid partition format: {abbreviated(partition_id)!r}") from None

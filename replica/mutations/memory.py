@@ -1,0 +1,28 @@
+"""Mutations of a Memory table, which run at once and leave no entry (ClickHouse: StorageMemory.cpp, `mutate`)."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pyarrow as pa
+
+from replica.api.commands import Mutate
+from replica.mutations.rewrite import read_commands
+from replica.mutations.rows import RowMutator
+from replica.mutations.validation import ANY_PART, check_commands
+from replica.state.memory import MemoryTable
+from replica.state.stored_table import ServerShare
+
+
+async def mutate_memory(server: ServerShare, table: MemoryTable, statement: Mutate) -> None:
+    """Raises ClickHouseError, and has then changed nothing."""
+    commands, others = await read_commands(server, [statement.commands])
+    await table.workers.run("check mutation", partial(check_commands, table.definition, statement, commands))
+
+    def job(rows: pa.Table) -> pa.Table:
+        mutator = RowMutator(table.schema, ANY_PART, server.environment.query_engine, others)
+        for command in commands:
+            rows = mutator.apply(command, rows)
+        return rows
+
+    await table.rewrite(job)

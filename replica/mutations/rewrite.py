@@ -1,0 +1,85 @@
+"""Choose and compute the next version of a part, for replicated and non-replicated tables.
+
+ClickHouse: ReplicatedMergeTreeMergePredicate.cpp, `getDesiredMutationVersion`; MutateTask.cpp.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from replica.api.commands import Action
+from replica.api.errors import Aborted, ClickHouseError
+from replica.mutations.commands import MutationCommand, parse_commands
+from replica.mutations.rows import RowMutator
+from replica.protocol.part_name import PartName
+from replica.runtime.environment import OtherTables
+from replica.state.mutations import Failure, Mutation
+from replica.state.stored_table import ServerShare, StoredTable
+from replica.storage.current_rows import read_as_current
+from replica.storage.part_files import PartImage, build_part
+
+
+def next_version(table: StoredTable, part: PartName) -> tuple[PartName, int] | None:
+    """Return the part's name after its pending mutations, up to the first of an ALTER, and that alter version."""
+    pending = table.mutations.pending_for(part)[
+        : table.structure.settings.replicated_max_mutations_in_one_entry or None
+    ]
+    if not pending:
+        return None
+    last = next((each for each in pending if each.entry.alter_version != -1), pending[-1])
+    return replace(part, mutation=last.number_in(part.partition_id)), last.entry.alter_version
+
+
+async def mutated_image(table: StoredTable, source: PartName, result: PartName, time: int) -> PartImage:
+    """Return the files of the result. TTL expressions are compared with `time`.
+
+    Raises Aborted if merges were stopped or one of the mutations was killed meanwhile. Any other ClickHouseError
+    also becomes the failure that system.mutations shows.
+    """
+    mutations = table.mutations.between(source, result)
+    try:
+        with table.reading(source):
+            image = await _rewrite(table, source, mutations, time)
+    except ClickHouseError as error:
+        _check_not_killed(table, mutations)
+        failure = Failure(source, table.now(), error)
+        for mutation in mutations:
+            mutation.failure = failure
+        table.mutations.notify()
+        raise
+    _check_not_killed(table, mutations)
+    table.blockers.check(Action.MERGES)
+    return image
+
+
+async def read_commands(server: ServerShare, texts: Sequence[str]) -> tuple[list[MutationCommand], OtherTables]:
+    """Parse the commands of mutations, and read the tables of their subqueries. Raises ClickHouseError."""
+    commands = await server.environment.workers.run(
+        "parse mutation", lambda: [command for text in texts for command in parse_commands(text)]
+    )
+    names = sorted({name for command in commands for name in command.tables})
+    return commands, await server.snapshots(names) if server.snapshots else {}
+
+
+def _check_not_killed(table: StoredTable, mutations: Sequence[Mutation]) -> None:
+    if killed := [each.id for each in mutations if table.mutations.get(each.id) is None]:
+        raise Aborted(f"Cancelled mutating parts: mutation {killed[0]} was killed")
+
+
+async def _rewrite(table: StoredTable, source: PartName, mutations: Sequence[Mutation], time: int) -> PartImage:
+    environment = table.environment
+    commands, others = await read_commands(table.server, [each.entry.commands for each in mutations])
+    files = await table.store.files(source)
+    structure = table.structure
+    mutator = RowMutator(structure.schema, source, environment.query_engine, others)
+
+    def job() -> PartImage:
+        rows = read_as_current(files, structure.schema, environment.codec)
+        for command in commands:
+            partitions = command.partition_ids(structure.partition_key)
+            if rows.num_rows and (not partitions or source.partition_id in partitions):
+                rows = mutator.apply(command, rows)
+        return build_part(rows, structure.schema, environment.codec)
+
+    return await (environment.merge_workers or environment.workers).run(f"mutate {source}", job)

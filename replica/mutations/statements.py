@@ -1,0 +1,48 @@
+"""Run a mutation statement or KILL MUTATION on a table with parts."""
+
+from __future__ import annotations
+
+from coordinator.api import CoordinationError
+from replica.api.commands import KillMutation, Mutate
+from replica.api.errors import Aborted, KeeperException, StdException
+from replica.mutations.commands import unknown_status
+from replica.mutations.creation import create_mutation
+from replica.mutations.non_replicated import create_local_mutation, remove_local_mutation
+from replica.mutations.removal import kill_mutation
+from replica.mutations.validation import checked_mutation
+from replica.mutations.waiting import wait_for_mutation
+from replica.state.non_replicated import PlainState
+from replica.state.replicated import TableState
+
+
+async def mutate(table: TableState | PlainState, statement: Mutate) -> str:
+    """Validate, record and wait; return the id. Raises ClickHouseError, which says if the mutation may exist."""
+    table.check_alterable()
+    commands, partitions = await checked_mutation(table, statement)
+
+    async def run() -> str:
+        if isinstance(table, TableState):
+            mutation_id = await create_mutation(table, commands, partitions)
+        else:
+            mutation_id = await create_local_mutation(table, commands)
+        await wait_for_mutation(table, mutation_id, statement.mutations_sync)
+        return mutation_id
+
+    try:
+        return await table.requests.wait_for(run())
+    except Aborted as problem:
+        raise Aborted(unknown_status(table.full_name, commands, problem.message)) from problem
+    except (CoordinationError, OSError) as problem:
+        kind = KeeperException if isinstance(problem, CoordinationError) else StdException
+        raise kind(unknown_status(table.full_name, commands, str(problem))) from problem
+
+
+async def kill(table: TableState | PlainState, statement: KillMutation) -> str:
+    """Return ClickHouse's `kill_status`. Raises ClickHouseError."""
+    name = statement.mutation_id
+    removal = kill_mutation(table, name) if isinstance(table, TableState) else remove_local_mutation(table, name)
+    try:
+        return "waiting" if await table.requests.wait_for(removal) else "finished"
+    except (CoordinationError, OSError) as problem:
+        kind = KeeperException if isinstance(problem, CoordinationError) else StdException
+        raise kind(f"KILL MUTATION {name} of {table.full_name} did not finish: {problem}. Repeat it") from problem

@@ -1,0 +1,97 @@
+"""Refuse an invalid mutation before it is recorded.
+
+ClickHouse: MutationsInterpreter.cpp, `validate`; MergeTreeData.cpp, `delayMutationOrThrowIfNeeded`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from replica.api.commands import CreateTable, Engine, Mutate, TableDefinition
+from replica.api.errors import BadArguments, SupportIsDisabled, error_class
+from replica.expression.engine_evaluator import non_deterministic_functions
+from replica.metadata.shadow_table import normalised
+from replica.mutations.commands import ROW_EXISTS, VALIDATION_SETTINGS, MutationCommand, is_mutation, statement_of
+from replica.mutations.rewrite import read_commands
+from replica.mutations.rows import RowMutator
+from replica.protocol.part_name import PartName
+from replica.sql_engine.syntax import Node, children, parse_expressions, to_sql, walk
+from replica.state.stored_table import StoredTable
+
+ANY_PART = PartName.inserted("all", 0)
+
+
+async def checked_mutation(table: StoredTable, statement: Mutate) -> tuple[str, list[str] | None]:
+    """Return the canonical commands and the partitions that they name, None for all. Raises ClickHouseError."""
+    if statement.mutations_sync not in range(4):
+        raise BadArguments(f"setting mutations_sync must be 0, 1, 2 or 3, not {statement.mutations_sync}")
+    _check_backlog(table, statement.settings)
+    commands, others = await read_commands(table.server, [statement.commands])
+    definition, structure = table.definition, table.structure
+    mutator = RowMutator(structure.schema, ANY_PART, table.environment.query_engine, others)
+
+    def job() -> list[str] | None:
+        partitions = [command.partition_ids(structure.partition_key) for command in commands]
+        check_commands(definition, statement, commands)
+        for command in commands:
+            if command.has_subquery and _is_on(statement.settings.get("validate_mutation_query", "1")):
+                mutator.apply(command, structure.schema.stored.arrow_schema.empty_table())
+        return sorted({each for ids in partitions for each in ids}) if all(partitions) else None
+
+    return ", ".join(command.text for command in commands), await table.environment.workers.run("check mutation", job)
+
+
+def check_commands(definition: TableDefinition, statement: Mutate, commands: Sequence[MutationCommand]) -> None:
+    """Run the commands, without their subqueries, on an empty copy of the table. Blocks; raises ClickHouseError."""
+    tree = statement_of(statement.commands)
+    is_replicated = isinstance(definition, CreateTable) and definition.engine is not Engine.MERGE_TREE
+    for action, command in zip(children(tree, "command_list"), commands, strict=True):
+        if not is_mutation(action):
+            raise BadArguments(f"{command.text} is not a mutation command")
+        if ROW_EXISTS in dict(command.assignments):
+            _check_lightweight_delete(definition)
+        if is_replicated and not _is_on(statement.settings.get("allow_nondeterministic_mutations", "0")):
+            _check_deterministic(action, command)
+        if command.has_subquery:
+            (action["predicate"],) = parse_expressions("1")
+            for each in children(action, "update_assignments"):
+                each["children"] = [{"type": "Identifier", "name": each["column_name"]}]
+    settings = {name: text for name, text in statement.settings.items() if name in VALIDATION_SETTINGS}
+    normalised(definition, to_sql(tree), {**settings, "mutations_sync": "0", "alter_sync": "0"})
+
+
+def _is_on(text: str) -> bool:
+    return text.lower() not in ("0", "false")
+
+
+def _check_backlog(table: StoredTable, settings: Mapping[str, str]) -> None:
+    text = settings.get("number_of_mutations_to_throw", "")
+    limit = (text.isdecimal() and int(text)) or table.structure.settings.number_of_mutations_to_throw
+    if 0 < limit <= (count := len(table.mutations.unfinished())):
+        raise error_class(692, "TOO_MANY_MUTATIONS")(
+            f"Too many unfinished mutations ({count}) in table {table.full_name}: see system.mutations, or raise "
+            "number_of_mutations_to_throw"
+        )
+
+
+def _check_lightweight_delete(definition: TableDefinition) -> None:
+    if not isinstance(definition, CreateTable):
+        raise BadArguments(f"DELETE FROM is not supported for table {definition.table}: use ALTER TABLE … DELETE")
+    if definition.projections and definition.settings.get("lightweight_mutation_projection_mode", "throw") == "throw":
+        raise SupportIsDisabled(
+            f"DELETE FROM is not allowed for table {definition.table}, which has projections: set "
+            "lightweight_mutation_projection_mode to 'drop' or 'rebuild', or use ALTER TABLE … DELETE"
+        )
+
+
+def _check_deterministic(action: Node, command: MutationCommand) -> None:
+    """Each replica evaluates the expressions by itself, at its own time."""
+    advice = "use constants, or set allow_nondeterministic_mutations = 1"
+    if command.has_subquery:
+        raise BadArguments(f"A mutation of a replicated table with a subquery may be nondeterministic: {advice}")
+    for node in walk(action):
+        if node["type"] == "Function" and node["name"].lower() in non_deterministic_functions():
+            raise BadArguments(
+                "A mutation of a replicated table must use only deterministic functions. "
+                f"Function '{node['name']}' is non-deterministic: {advice}"
+            )
