@@ -465,7 +465,6 @@ class StdException(ClickHouseError):
 
 _BY_NAME: dict[str, type[ClickHouseError]] = {kind.name: kind for kind in ClickHouseError.__subclasses__()}
 _BY_NAME[ClickHouseError.name] = ClickHouseError
-_BY_NAME[ClickHouseError.name] = ClickHouseError
 
 
 def error_class(code: int, name: str) -> type[ClickHouseError]:

@@ -7,9 +7,10 @@ from collections.abc import Iterator
 from functools import lru_cache
 from typing import Any
 
-from replica.api.errors import ClickHouseError, SqlSyntaxError
+from replica.api.errors import BadArguments, ClickHouseError, SqlSyntaxError
 from replica.protocol.quoting import abbreviated, escape
 from replica.sql_engine.engine import connect
+from replica.sql_engine.json_arguments import hide_json_arguments, restore_json_arguments
 
 Node = dict[str, Any]
 
@@ -21,6 +22,10 @@ def parse(sql: str) -> Node:
     """Return a new tree of one statement. Raises SqlSyntaxError, and BadArguments if it has no JSON form."""
     try:
         tree: Node = json.loads(_call("parseQueryToJSON", sql))
+    except BadArguments as error:
+        if "ASTObjectTypeArgument" not in error.message or (hidden := hide_json_arguments(sql)) == sql:
+            raise
+        return parse(hidden)
     except RecursionError:
         raise SqlSyntaxError(_TOO_DEEP) from None
     return tree
@@ -29,7 +34,7 @@ def parse(sql: str) -> Node:
 def to_sql(tree: Node) -> str:
     """Format a statement, expression, type or clause on one line."""
     try:
-        return _call("formatQueryFromJSON", json.dumps(tree, ensure_ascii=False))
+        return restore_json_arguments(_call("formatQueryFromJSON", json.dumps(tree, ensure_ascii=False)))
     except RecursionError:
         raise SqlSyntaxError(_TOO_DEEP) from None
 

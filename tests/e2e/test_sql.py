@@ -35,6 +35,8 @@ INSERT INTO orders VALUES
 CREATE TABLE archive.orders (id UInt32, note String) ENGINE = MergeTree ORDER BY id;
 INSERT INTO archive.orders (* EXCEPT note) SELECT number FROM numbers(2);
 CREATE TABLE ids ENGINE = Memory AS SELECT toUInt32(2) AS id;
+CREATE TABLE archive.docs (j JSON(max_dynamic_paths=4, a.b UInt8, SKIP REGEXP 'x.*')) ENGINE = MergeTree ORDER BY ();
+INSERT INTO archive.docs VALUES ('{"a": {"b": 1}, "xy": 2, "c": "d"}');
 CREATE VIEW fresh AS SELECT id, thrice FROM orders WHERE state = 'new' AND id NOT IN ids;
 """
 QUERIES = """
@@ -69,6 +71,7 @@ SELECT * FROM numbers(70000) FORMAT JSONEachRow
 SELECT number AS `a\\n"b` FROM system.numbers LIMIT 70000 FORMAT CSVWithNames
 SELECT * FROM numbers(5) SETTINGS max_block_size = 2
 SELECT * FROM view(SELECT id FROM ids)
+SELECT j, j.a.b, j.c FROM archive.docs
 SELECT nothing FROM orders
 SELECT * FROM nothing
 SELECT * FROM nowhere.orders
