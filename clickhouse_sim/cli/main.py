@@ -10,6 +10,7 @@ import clickhouse_sim
 from clickhouse_sim.cli.output.failures import PoliteGroup
 
 _MODULE_OF = {
+    "verify": "verify",
     "up": "cluster",
     "down": "cluster",
     "status": "cluster",
@@ -19,6 +20,7 @@ _MODULE_OF = {
     "resume": "cluster",
     "partition": "cluster",
     "heal": "cluster",
+    "fault": "verify",
     "logs": "cluster",
     "sql": "data",
     "insert": "data",
@@ -56,6 +58,7 @@ def main() -> None:
     """Run, inspect and test a model of a replicated ClickHouse cluster.
 
     \b
+    chsim verify --schema schema.sql -- python loader.py
     chsim up --replicas 3
     chsim sql "SELECT 1"
     chsim down

@@ -44,6 +44,10 @@ class RunningQueries:
                 del self._running[query_id]
                 self._ended.notify_all()
 
+    @property
+    def count(self) -> int:
+        return len(self._running)
+
     def cancel_all(self) -> None:
         for cancellation in list(self._running.values()):
             cancellation.cancel()

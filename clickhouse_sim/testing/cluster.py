@@ -85,6 +85,11 @@ class ThrowawayCluster:
     def close(self) -> None:
         self._resources.close()
 
+    @property
+    def running_queries(self) -> int:
+        """The number of HTTP requests in progress."""
+        return sum(each.queries.count for each in list(self._services.values()))
+
     def sql(self, text: str, replica: str | None = None) -> list[tuple[Any, ...]]:
         """Run statements as `chsim sql` does, and return the rows of the last query.
 

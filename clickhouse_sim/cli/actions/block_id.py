@@ -15,7 +15,7 @@ from clickhouse_sim.cli.actions.insert import FileInsert, require_usable, warn
 from clickhouse_sim.cli.output.messages import counted, narrate, row_count
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.formats.files import format_of
-from clickhouse_sim.formats.lines import bounded_lines
+from clickhouse_sim.formats.sql_text import read_sql
 from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.block_ids import BlockId, differences_from_clickhouse, ids_of_block
 from clickhouse_sim.sql.inserted_table import parse_inserted_table
@@ -118,8 +118,8 @@ def _ids(request: FileInsert, structure: TableStructure) -> Iterator[tuple[int, 
 def _definition(ddl: Path) -> CreateTable:
     """The one CREATE TABLE that the file has."""
     try:
-        with ddl.open(encoding="utf-8-sig") as source:
-            return parse_inserted_table("".join(bounded_lines(source)))
+        with ddl.open("rb") as source:
+            return parse_inserted_table(read_sql(source))
     except UnicodeDecodeError as problem:
         raise click.UsageError(f"{ddl.name} is not UTF-8: {problem}") from None
     except ClickHouseError as error:

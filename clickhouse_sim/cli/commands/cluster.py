@@ -8,7 +8,13 @@ from typing import TYPE_CHECKING
 import click
 
 from clickhouse_sim.cli.commands.completers import complete_member
-from clickhouse_sim.cli.commands.options import FiniteRange, cluster_folder, output_format, watch_option
+from clickhouse_sim.cli.commands.options import (
+    FiniteRange,
+    clickhouse_version,
+    cluster_folder,
+    output_format,
+    watch_option,
+)
 from clickhouse_sim.cli.commands.serve import server_settings
 from clickhouse_sim.cli.commands.zookeeper_address import ZooKeeperAddress
 from clickhouse_sim.cli.output.messages import counted, narrate
@@ -61,6 +67,7 @@ _WHAT_NEXT = """Try next:
     help="Route traffic between processes through a proxy so that chsim partition works. Not needed for "
     "containers. Default: the saved value, or direct.",
 )
+@clickhouse_version(None)
 @server_settings
 @cluster_folder
 def up(
@@ -73,6 +80,7 @@ def up(
     partitionable: bool | None,
     settings: tuple[tuple[str, str], ...],
     folder: Path,
+    clickhouse_version: str | None = None,
 ) -> None:
     """Start a coordinator and replicas in the background.
 
@@ -93,6 +101,8 @@ def up(
     coordination = _coordination(coordinator, servers, zookeeper)
     cluster = _cluster(folder)
     chosen = Backend(backend) if backend else None
+    if clickhouse_version:
+        settings += (("clickhouse_version", clickhouse_version),)
     with terminated_as_interrupted():
         started = cluster.up(replicas, session_timeout, coordination, dict(settings), chosen, partitionable)
     last = started.replica_names[-1]

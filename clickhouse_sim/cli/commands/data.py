@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
@@ -16,7 +16,7 @@ from clickhouse_sim.cli.commands.options import (
     reading_options,
     replica_option,
 )
-from clickhouse_sim.terminal.standard_streams import standard_text
+from clickhouse_sim.terminal.standard_streams import standard_input
 
 if TYPE_CHECKING:
     from clickhouse_sim.cli.output.render import Renderer
@@ -32,13 +32,13 @@ class _SqlCommand(click.Command):
 
 @click.command(cls=_SqlCommand)
 @click.argument("text", required=False)
-@click.option("-f", "--file", type=click.File(encoding="utf-8"), help="Read the statements from a file; - is stdin.")
+@click.option("-f", "--file", type=click.File("rb"), help="Read the statements from a file; - is stdin.")
 @replica_option(
     "Replica to run on. Default: all running replicas for CREATE, DROP and setting changes, otherwise the first."
 )
 @cluster_folder
 @output_format
-def sql(text: str | None, file: IO[str] | None, replica: str | None, folder: Path, renderer: Renderer) -> None:
+def sql(text: str | None, file: BinaryIO | None, replica: str | None, folder: Path, renderer: Renderer) -> None:
     """Run SQL statements.
 
     \b
@@ -54,7 +54,7 @@ def sql(text: str | None, file: IO[str] | None, replica: str | None, folder: Pat
     if text is not None and file is not None:
         raise click.UsageError("Give the statements as TEXT or with --file, not both.")
     ENGINE.start()  # it loads while the modules below are imported
-    if text in (None, "-") and file is None and standard_text().isatty() and sys.stdout.isatty():
+    if text in (None, "-") and file is None and standard_input().isatty() and sys.stdout.isatty():
         from clickhouse_sim.cli.actions.shell import run_shell
 
         run_shell(folder, replica, renderer)
@@ -62,17 +62,17 @@ def sql(text: str | None, file: IO[str] | None, replica: str | None, folder: Pat
     from clickhouse_sim.cli.actions.sql import run_sql
 
     if text is None or text == "-":
-        text = _read_statements(file or standard_text())
+        text = _read_statements(file or standard_input())
     run_sql(text, folder, replica, renderer)
 
 
-def _read_statements(source: IO[str]) -> str:
-    from clickhouse_sim.formats.lines import bounded_lines
+def _read_statements(source: BinaryIO) -> str:
+    from clickhouse_sim.formats.sql_text import read_sql
 
-    if source is sys.stdin and source.isatty():
+    if source.isatty():
         raise click.UsageError('No statement given. Example: chsim sql "SELECT 1"')
     try:
-        return "".join(bounded_lines(source))
+        return read_sql(source)
     except UnicodeDecodeError as problem:
         raise click.UsageError(f"The statements are not UTF-8: {problem}") from None
 

@@ -116,3 +116,15 @@ def reading_options(command: _Command) -> _Command:
     for option in reversed(_READING_OPTIONS):
         command = option(command)
     return command
+
+
+def clickhouse_version(default: str | None) -> Callable[[_Command], _Command]:
+    return click.option(
+        "--clickhouse-version",
+        type=click.Choice(["24.8", "25.8", "current"]),
+        default=default,
+        help=(
+            f"Use this release's insert and deduplication defaults. Default: "
+            f"{default or 'the saved value, or current'}."
+        ),
+    )

@@ -1,4 +1,4 @@
-"""The insert progress bar, shown on stderr if it is a terminal that supports redrawing."""
+"""Progress bars, shown on stderr if it is a terminal that supports redrawing."""
 
 from __future__ import annotations
 
@@ -16,32 +16,41 @@ Advance = Callable[[int, int, int], None]
 
 
 @contextmanager
-def insert_progress(what: str) -> Iterator[Advance]:
-    """A bar with rows, rows a second, blocks and duplicates; gone when the insert ends."""
+def progress_bar(what: str) -> Iterator[Callable[[str, int, int], None]]:
+    """Yield a function that sets the text, the steps done and their total, 0 if unknown. The bar is transient."""
     if not sys.stderr.isatty():
-        yield lambda rows, blocks, duplicates: None
+        yield lambda text, done, total: None
         return
     from clickhouse_sim.cli.output.pretty import console_of, is_plain
 
     if is_plain(sys.stderr):
-        yield lambda rows, blocks, duplicates: None
+        yield lambda text, done, total: None
         return
     from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
     columns = (TextColumn("{task.description}", markup=False), BarColumn(bar_width=12), TimeElapsedColumn())
-    begun = time.monotonic()
-    what = " ".join(printable(what).split())  # The bar must stay on one line.
     console = console_of(sys.stderr)
     bar = Progress(*columns, console=console, transient=True, redirect_stdout=False, redirect_stderr=False)
     with showing(bar):
-        task = bar.add_task(what, total=None)
+        task = bar.add_task(_one_line(what), total=None)
+        yield lambda text, done, total: bar.update(
+            task, description=_one_line(text), completed=done, total=total or None
+        )
+
+
+def _one_line(text: str) -> str:
+    return " ".join(printable(text).split())
+
+
+@contextmanager
+def insert_progress(what: str) -> Iterator[Advance]:
+    """Show the rows, rows per second, blocks and duplicates of an insert."""
+    begun = time.monotonic()
+    with progress_bar(what) as update:
 
         def advance(rows: int, blocks: int, duplicates: int) -> None:
             rate = rows / max(time.monotonic() - begun, 1e-3)
-            counts = (
-                f"{counted(rows, 'row')}, {rate:,.0f} rows/s, {counted(blocks, 'block')}, "
-                f"{counted(duplicates, 'duplicate')}"
-            )
-            bar.update(task, description=f"{what}: {counts}")
+            counts = f"{counted(blocks, 'block')}, {counted(duplicates, 'duplicate')}"
+            update(f"{what}: {counted(rows, 'row')}, {rate:,.0f} rows/s, {counts}", 0, 0)
 
         yield advance

@@ -9,6 +9,7 @@ import pytest
 from clickhouse_sim.testing import ThrowawayCluster
 from clickhouse_sim.testing.pytest_plugin import chsim_cluster  # noqa: F401  # also without an installed entry point
 from replica.api.errors import BadArguments, TimeoutExceeded
+from tests.support.paths import ROOT
 
 SCHEMA = """
 CREATE TABLE t (a UInt8) ENGINE = ReplicatedMergeTree PARTITION BY a ORDER BY a;
@@ -106,3 +107,10 @@ def test_an_earlier_release_does_not_deduplicate_in_views(version):
         cluster.sql(SCHEMA)
         assert (insert(cluster.url), insert(cluster.url), counts(cluster)) == (0, 0, (2, 4))
         assert "replicated_deduplication_window = 1000," in cluster.sql("SHOW CREATE t")[0][0]
+
+
+def test_the_example_in_the_manual(chsim_cluster):  # noqa: F811
+    names = {}
+    exec((ROOT / "docs/testing.md").read_text().split("```")[1].removeprefix("python"), names)
+    names["test_a_lost_response_is_stored_once"](chsim_cluster)
+    assert chsim_cluster.pending_faults() == []

@@ -1,0 +1,170 @@
+"""The `verify` and `fault` commands."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from clickhouse_sim.cli.commands.options import (
+    FiniteRange,
+    clickhouse_version,
+    cluster_folder,
+    output_format,
+    replica_option,
+)
+
+if TYPE_CHECKING:
+    from clickhouse_sim.cli.output.render import Renderer
+
+_OUTPUT_FILE = click.Path(dir_okay=False, writable=True, path_type=Path)
+_delay = click.option(
+    "--delay", type=FiniteRange(0, 3000), default=5.0, show_default=True, help="Seconds that slow-response waits."
+)
+
+
+def _fault_names(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
+    from clickhouse_sim.faults.catalog import fault_named
+    from replica.api.errors import BadArguments
+
+    try:
+        return tuple(dict.fromkeys(fault_named(name.strip()).name for value in values for name in value.split(",")))
+    except BadArguments as error:
+        raise click.BadParameter(f"{error.message}.") from None
+
+
+def _keys(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> dict[str, tuple[str, ...]]:
+    keys: dict[str, tuple[str, ...]] = {}
+    for value in values:
+        table = ""
+        for item in value.split(","):
+            named, _, column = (part.strip() for part in item.rpartition("="))
+            if not (table := named or table) or not column:
+                raise click.BadParameter(f"{value!r} is not TABLE=COLUMN[,COLUMN...].")
+            keys[table] = (*keys.get(table, ()), column)
+    return keys
+
+
+@click.command(context_settings={"allow_interspersed_args": False})
+@click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...")
+@click.option(
+    "--schema",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="SQL to run before each run. Omit it if the program creates its tables.",
+)
+@click.option(
+    "--key",
+    "keys",
+    multiple=True,
+    callback=_keys,
+    metavar="TABLE=COLUMN,...",
+    help="Compare only these columns of a table. Repeatable.",
+)
+@click.option(
+    "--faults",
+    multiple=True,
+    callback=_fault_names,
+    metavar="NAME,...",
+    help="Faults to run in place of the default ones; see chsim fault --list.",
+)
+@click.option(
+    "--position",
+    "positions",
+    multiple=True,
+    type=click.IntRange(1),
+    help="Inject only at the insert with this number. Repeatable.",
+)
+@click.option(
+    "--max-positions",
+    type=click.IntRange(1),
+    default=10,
+    show_default=True,
+    help="Sample this many inserts for each fault.",
+)
+@click.option("--seed", type=int, default=0, show_default=True, help="Seed of that sample.")
+@click.option("--replicas", type=click.IntRange(1, 32), default=3, show_default=True, help="Number of replicas.")
+@click.option("--port", type=click.IntRange(0, 65535), default=0, help="Port of CLICKHOUSE_URL. Default: a free one.")
+@clickhouse_version("current")
+@click.option(
+    "--timeout",
+    type=FiniteRange(0.1, 86_400),
+    default=120.0,
+    show_default=True,
+    help="Seconds allowed for each run of the program.",
+)
+@_delay
+@click.option(
+    "--format",
+    "output",
+    type=click.Choice(["pretty", "json"]),
+    default="pretty",
+    show_default=True,
+    help="Format of stdout.",
+)
+@click.option("--junit", type=_OUTPUT_FILE, help="Also write a JUnit XML report.")
+@click.option("--html", type=_OUTPUT_FILE, help="Also write an HTML report.")
+def verify(output: str, junit: Path | None, html: Path | None, **options: Any) -> None:
+    """Check whether a program loses or duplicates rows.
+
+    \b
+    chsim verify --schema schema.sql -- python loader.py
+    chsim verify --key events=id --faults lost-response -- node loader.mjs
+
+    The program runs many times, each time against an empty throwaway cluster: twice without faults, then once for
+    each fault and insert. It finds the cluster in CLICKHOUSE_URL, or in CLICKHOUSE_HOST and CLICKHOUSE_PORT.
+    CLICKHOUSE_URLS lists the replicas, and CHSIM_STATE_DIR is an empty folder for its checkpoints.
+
+    Exit codes: 0 exactly once, 1 rows lost or duplicated, 2 usage error, 3 inconclusive or the program gave up.
+    """
+    from replica.sql_engine.engine import ENGINE
+
+    ENGINE.start()  # it loads while the modules below are imported
+    from clickhouse_sim.cli.actions.verify import run_verify
+    from clickhouse_sim.verify.options import Options
+
+    raise click.exceptions.Exit(run_verify(Options(**options), junit, html, as_json=output == "json"))
+
+
+@click.command()
+@click.argument("names", nargs=-1, callback=_fault_names, metavar="[NAME]...")
+@click.option("--list", "describe", is_flag=True, help="Describe all faults.")
+@click.option("--clear", is_flag=True, help="Disarm all faults.")
+@replica_option("Replica to act on. Default: the first running one to arm, all of them to show or clear.")
+@click.option("--table", default="", help="Fire only for this table.")
+@click.option("--skip", type=click.IntRange(0), default=0, help="Let the fault's point pass this many times first.")
+@_delay
+@cluster_folder
+@output_format
+def fault(
+    names: tuple[str, ...],
+    describe: bool,
+    clear: bool,
+    replica: str | None,
+    table: str,
+    skip: int,
+    delay: float,
+    folder: Path,
+    renderer: Renderer,
+) -> None:
+    """Make an insert fail at an exact point.
+
+    \b
+    chsim fault --list
+    chsim fault lost-response --replica r1
+    chsim fault kill-after-commit --table events --skip 2
+
+    A fault fires once. Without NAME, shows the faults that are armed or have fired. The fault lost-disk deletes all
+    parts of the replica.
+    """
+    from clickhouse_sim.cli.actions.fault import describe_faults, run_fault_commands
+    from clickhouse_sim.sql.table_name import parse_table_name
+    from replica.api.commands import ArmFault
+
+    if describe + clear + bool(names) > 1:
+        raise click.UsageError("Give only one of NAME, --list and --clear.")
+    if describe:
+        describe_faults(renderer)
+    else:
+        commands = [ArmFault(name, table and ".".join(parse_table_name(table)), skip, delay) for name in names]
+        run_fault_commands(commands, folder, replica, renderer, clear=clear)

@@ -1,0 +1,1 @@
+"""`chsim verify`: run a program under faults and check that it stores each row exactly once."""

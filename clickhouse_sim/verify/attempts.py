@@ -1,0 +1,81 @@
+"""An insert as a replica received it, and what became of it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass, field
+from functools import cached_property
+
+import pyarrow as pa
+
+from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
+from replica.api.fault_points import Point
+from replica.schema import readable
+
+
+@dataclass(eq=False)
+class Attempt:
+    """One block, numbered from 1 in order of arrival; a retry has a number of its own.
+
+    `outcome` is what the server did, if it finished; the program may not have learned it. `error` is what the program
+    got instead of success, and `flush_error` is why a queued block failed later. `points` holds each fault point that
+    it passed, with the ZooKeeper path of a replicated commit.
+    """
+
+    number: int
+    replica: str
+    table: str
+    options: InsertOptions
+    block: pa.Table
+    points: set[tuple[Point, str]] = field(default_factory=set)
+    outcome: BlockOutcome | None = None
+    error: str = ""
+    flush_error: str = ""
+    is_unconfirmed: bool = False  # acknowledged before it was written
+
+    @property
+    def token(self) -> str:
+        return self.options.insert_deduplication_token
+
+    @property
+    def has_quorum(self) -> bool:
+        return self.options.insert_quorum not in ("0", "1")
+
+    @cached_property
+    def values(self) -> dict[str, list[str]]:
+        """The values of each column in a comparable form."""
+        return {name: list(map(repr, _values(self.block[name]))) for name in self.block.column_names}
+
+    @cached_property
+    def rows(self) -> Counter[tuple[str, ...]]:
+        return Counter(zip(*(values for _, values in sorted(self.values.items())), strict=True))
+
+    def has_rows_of(self, other: Attempt) -> bool:
+        return self.block.equals(other.block) or self.rows == other.rows
+
+    def sample(self, count: int) -> tuple[str, ...]:
+        columns = map(_values, readable(self.block.slice(0, count)).columns)
+        return tuple("\t".join(map(str, row)) for row in zip(*columns, strict=True))
+
+    def parts(self) -> list[tuple[str, PartOutcome]]:
+        """Return the parts in the table and in the targets of its views, each with its table's name."""
+        if self.outcome is None:
+            return []
+        own = [(self.table, part) for part in self.outcome.parts]
+        return own + [(view.table, part) for view in self.outcome.views for part in view.parts]
+
+    def deduplicated(self) -> list[tuple[str, PartOutcome]]:
+        """Return the parts that lost rows to deduplication."""
+        return [
+            (name, part) for name, part in self.parts() if part.removed_rows or part.status is InsertStatus.DUPLICATE
+        ]
+
+
+def _values(column: pa.ChunkedArray) -> list[object]:
+    try:
+        return list(column.to_pylist())
+    except (ValueError, OverflowError):  # nanoseconds and years that Python's datetime lacks
+        return [
+            column.slice(row, 1).to_string(window=2**30, container_window=2**30, skip_new_lines=True)
+            for row in range(len(column))
+        ]

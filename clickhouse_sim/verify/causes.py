@@ -1,0 +1,186 @@
+"""Explain lost and duplicated rows from the inserts that the replicas received."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.attempts import Attempt
+from clickhouse_sim.verify.comparison import SAMPLE_ROWS
+from clickhouse_sim.verify.observation import Observation
+from clickhouse_sim.verify.report import Cause, Difference
+from replica.api.commands import InsertStatus, RowSource
+from replica.api.errors import UnknownStatusOfInsert
+from replica.protocol.plurals import counted
+
+_RETRY_CANDIDATES = 50
+_SAME_BATCH = "Retry with the same rows in the same order, and put new rows into the next batch."
+_OWN_TOKEN = (
+    "Give each batch its own insert_deduplication_token, such as its source and offsets, and keep it on retries."
+)
+
+
+def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tuple[Cause, Difference]]:
+    """Yield the inserts that were deduplicated although they were not retries.
+
+    An insert that repeats both the token and the rows of an earlier one is taken to be deliberate.
+    """
+    attempts = seen.trial.attempts
+    for attempt in attempts:
+        parts = attempt.deduplicated()
+        others = [each for each in attempts if parts and each is not attempt and each.token == attempt.token]
+        if attempt.token:
+            others = [each for each in others if each.number < attempt.number or not each.deduplicated()]
+        equal = [each for each in others if each.table == attempt.table and attempt.has_rows_of(each)]
+        if attempt.token and others and not equal:
+            why = f"it has the token {attempt.token!r} of insert {others[0].number}, but other rows"
+            kind = "reused-token"
+        elif equal and not attempt.token and not retries_expected and not equal[0].error:
+            why, kind = (
+                f"it has the same rows, and so the same block id, as insert {equal[0].number}",
+                "equal-batches",
+            )
+        elif parts and not attempt.token and not retries_expected and not equal:
+            why, kind = "its rows in one partition equal those of an earlier insert", "equal-batches"
+        else:
+            continue
+        table = parts[0][0]
+        lost = sum(part.removed_rows or part.rows for name, part in parts if name == table)
+        rows = sum(part.rows for name, part in attempt.parts() if name == table)
+        columns, sample = tuple(attempt.block.column_names), attempt.sample(SAMPLE_ROWS)
+        yield (
+            Cause(kind, f"Insert {attempt.number} was acknowledged but dropped: {why}.", _OWN_TOKEN),
+            Difference(seen.tables.shown(table), (), columns, rows, rows - lost, lost, missing_sample=sample),
+        )
+
+
+def unconfirmed_loss(attempts: Sequence[Attempt]) -> Cause | None:
+    for each in attempts:
+        if (
+            each.is_unconfirmed
+            and not each.error
+            and (each.flush_error or each.parts()[0][1].status is InsertStatus.QUEUED)
+        ):
+            return Cause(
+                "unconfirmed-insert",
+                f"Insert {each.number} was acknowledged while it was only queued, and its flush ended with "
+                f"{each.flush_error or 'a crash of the replica'}.",
+                "Set wait_for_async_insert = 1, so that the program learns of failures.",
+            )
+    return None
+
+
+def cause_of_loss(seen: Observation, clean: Observation, target: Attempt, effect: Effect) -> Cause | None:
+    insert = f"insert {target.number}"
+    if cause := unconfirmed_loss(seen.trial.attempts):
+        return cause
+    if effect is Effect.LOSE_DISK:
+        return Cause(
+            "single-copy",
+            f"The rows of {insert} were acknowledged while only {target.replica} had them.",
+            "Use a replicated table with insert_quorum = 2 or 'auto'.",
+        )
+    for cause, _ in dropped_inserts(seen, retries_expected=True):
+        return cause
+    if _rows_sent(seen, target.table) > _rows_sent(clean, target.table):
+        return None
+    if effect is Effect.KILL_PROGRAM:
+        return Cause(
+            "early-checkpoint",
+            f"After its restart, the program did not repeat {insert}, which had not been acknowledged.",
+            "Record progress only after the insert has succeeded.",
+        )
+    retry = "Retry the same insert until it succeeds, or exit with an error."
+    if target.error == UnknownStatusOfInsert.name:
+        why = f"The program took {target.error} for success, but {insert} was not stored completely."
+        return Cause("unknown-status", why, f"{retry} A stored block is deduplicated.")
+    return Cause(
+        "ignored-error",
+        f"The program got {target.error or 'a late response'} for {insert} and went on without repeating it.",
+        retry,
+    )
+
+
+def cause_of_duplicates(seen: Observation, target: Attempt, effect: Effect, tables: set[str]) -> Cause | None:
+    """`tables` are those that have duplicates."""
+    later = [each for each in seen.trial.attempts[target.number :] if each.table == target.table]
+    if not later:
+        return None
+    retry = max(later[:_RETRY_CANDIDATES], key=lambda each: _similarity(target, each))
+    if cause := _deduplication_off(seen, target, retry, tables) or _changed_retry(target, retry):
+        return cause
+    if effect is Effect.EVICT_IDS:
+        return Cause(
+            "window-passed",
+            f"The retry of insert {target.number} arrived after its id had left the deduplication window.",
+            "Make replicated_deduplication_window and its _seconds outlast your retries, or use ReplacingMergeTree.",
+        )
+    if any(name == target.table and part.status is InsertStatus.STORED for name, part in retry.parts()):
+        return Cause(
+            "id-not-found",
+            f"The retry of insert {target.number} was equal, but reached another partition or a server "
+            f"without its id.",
+            "Use a replicated table, and do not compute the partition key from now() or random defaults.",
+        )
+    return None
+
+
+def _deduplication_off(seen: Observation, target: Attempt, retry: Attempt, tables: set[str]) -> Cause | None:
+    if retry.outcome is None:
+        return None
+    decisions = [(seen.tables.shown(view.table), view.deduplication) for view in retry.outcome.views]
+    if tables - {name for name, _ in decisions}:
+        decisions = [(retry.table, retry.outcome.deduplication)]
+    for table, decision in decisions:
+        if decision.startswith("off") and (table in tables or table == retry.table):
+            reason = decision.removeprefix("off: ")
+            if "non_replicated" in reason or " = " not in reason:
+                remedy = "Use a replicated engine, or MergeTree with non_replicated_deduplication_window."
+            elif retry.options.row_source is RowSource.UNSTABLE_SELECT and not retry.token:
+                remedy = "Add ORDER BY ALL or an insert_deduplication_token to the INSERT … SELECT."
+            else:
+                remedy = f"Enable {reason.partition(' = ')[0]}."
+            why = (
+                f"The retry of insert {target.number} was stored again because {table} did not deduplicate it: "
+                f"{reason}."
+            )
+            return Cause("deduplication-off", why, remedy)
+    return None
+
+
+def _changed_retry(target: Attempt, retry: Attempt) -> Cause | None:
+    because = f"The retry of insert {target.number} has another block id because"
+    if retry.token != target.token:
+        return Cause(
+            "changed-token", f"{because} its token is {retry.token!r} instead of {target.token!r}.", _OWN_TOKEN
+        )
+    if retry.token or list(retry.values.items()) == list(target.values.items()):
+        return None
+    if retry.block.column_names != target.block.column_names:
+        return Cause(
+            "changed-columns", f"{because} its column list differs.", "List the same columns in the same order."
+        )
+    if retry.rows == target.rows:
+        return Cause("changed-order", f"{because} its rows are in another order.", _SAME_BATCH)
+    changed = [f"`{name}`" for name, values in target.values.items() if values != retry.values[name]]
+    shared = (retry.rows & target.rows).total()
+    if retry.block.num_rows == target.block.num_rows and len(changed) < len(target.values) and not shared:
+        return Cause(
+            "changed-value",
+            f"{because} column{'s' * (len(changed) > 1)} {', '.join(changed)} changed.",
+            "Set insert_deduplication_token or compute the value once.",
+        )
+    sizes = (
+        f"it has {counted(retry.block.num_rows, 'row')}, including {shared:,} of the original "
+        f"{target.block.num_rows:,}"
+    )
+    return Cause("rebuilt-batch", f"{because} the batch was rebuilt: {sizes}.", _SAME_BATCH)
+
+
+def _similarity(one: Attempt, other: Attempt) -> int:
+    """Count shared distinct values, which gives identifying columns the most weight."""
+    return sum(len(set(values) & set(other.values.get(name, ()))) for name, values in one.values.items())
+
+
+def _rows_sent(seen: Observation, table: str) -> int:
+    return sum(each.block.num_rows for each in seen.trial.attempts if each.table == table)

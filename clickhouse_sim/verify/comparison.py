@@ -1,0 +1,94 @@
+"""Compare the tables of a run with those of the run without faults."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from decimal import Decimal
+from itertools import islice
+
+from clickhouse_sim.sql.table_name import parse_table_name
+from clickhouse_sim.verify.contents import Contents, Rows, Tables
+from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.report import Difference
+from replica.protocol.quoting import abbreviated, did_you_mean
+
+Keys = Mapping[str, tuple[str, ...]]
+
+SAMPLE_ROWS = 3
+_NUMBER = re.compile(r"\d+(?:\.\d+)?")
+
+
+def resolved_keys(keys: Keys, tables: Tables) -> dict[str, tuple[str, ...]]:
+    """Return the keys by full table name. The database may be omitted if the name is unique. Raises BadOptions."""
+    resolved = {}
+    for given, columns in keys.items():
+        name = ".".join(parse_table_name(given))
+        matches = (
+            [name] if name in tables.contents else [each for each in tables.contents if each.endswith(f".{given}")]
+        )
+        if len(matches) != 1:
+            raise BadOptions(f"--key {given} must name one of the tables {', '.join(tables.contents)}")
+        known = tables.contents[matches[0]].columns
+        for column in columns:
+            if column not in known:
+                raise BadOptions(f"--key {given}: there is no column {column!r}.{did_you_mean(column, known)}")
+        resolved[matches[0]] = columns
+    return resolved
+
+
+def varying_columns(table: str, first: Tables, second: Tables) -> list[str]:
+    """Return the columns whose values differ between two runs."""
+    if table not in first.contents or table not in second.contents:
+        return []
+    one, other = first.contents[table], second.contents[table]
+    return [name for name in one.columns if one.projected((name,)).rows != other.projected((name,)).rows]
+
+
+def with_stable_totals(keys: Keys, first: Tables, second: Tables) -> Keys:
+    """Add the repeatable columns to the key of each summing table, where a key alone would hide duplicates."""
+    extended = dict(keys)
+    for table, key in keys.items():
+        if (contents := first.contents[table]).sums:
+            varying = varying_columns(table, first, second)
+            extended[table] = tuple(name for name in contents.columns if name in key or name not in varying)
+    return extended
+
+
+def differences(expected: Tables, found: Tables, keys: Keys) -> Iterator[Difference]:
+    """Yield one difference for each table and group of replicas with equal rows. A missing table counts as empty."""
+    for table, either in {**found.contents, **expected.contents}.items():
+        wanted, actual = (
+            each.contents.get(table, replace(either, copies={"": Counter()})) for each in (expected, found)
+        )
+        if table in keys:
+            wanted, actual = wanted.projected(keys[table]), actual.projected(keys[table])
+        wrong = {replica: rows for replica, rows in actual.copies.items() if rows != wanted.rows}
+        while wrong:
+            rows = next(iter(wrong.values()))
+            yield _difference(
+                table, tuple(name for name, each in wrong.items() if name and each == rows), wanted, rows
+            )
+            wrong = {name: each for name, each in wrong.items() if each != rows}
+
+
+def _difference(table: str, replicas: tuple[str, ...], wanted: Contents, rows: Rows) -> Difference:
+    missing, extra = wanted.rows - rows, rows - wanted.rows
+    # A row that the clean run lacks is paired with a missing one, as the same row with other values.
+    changed = min(missing.total(), sum(count for row, count in extra.items() if row not in wanted.rows))
+    lost, duplicated = missing.total() - changed, extra.total() - changed
+    if wanted.sums and changed and (growth := _magnitude(extra) - _magnitude(missing)):
+        lost, duplicated, changed = lost + changed * (growth < 0), duplicated + changed * (growth > 0), 0
+    counts = (wanted.rows.total(), rows.total(), lost, duplicated, changed)
+    return Difference(table, replicas, wanted.columns, *counts, _sample(missing), _sample(extra))
+
+
+def _magnitude(rows: Rows) -> Decimal:
+    """Add up all numbers, ignoring signs. Between rows with equal keys, only the totals remain."""
+    return sum((Decimal(number) for row in rows.elements() for number in _NUMBER.findall(" ".join(row))), Decimal())
+
+
+def _sample(rows: Rows) -> tuple[str, ...]:
+    return tuple(abbreviated("\t".join(row)) for row in islice(rows, SAMPLE_ROWS))

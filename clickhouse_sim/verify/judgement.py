@@ -1,0 +1,136 @@
+"""Give each run its verdict. A run passes only if nothing stands in the way."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from clickhouse_sim.verify.causes import cause_of_duplicates, cause_of_loss, dropped_inserts, unconfirmed_loss
+from clickhouse_sim.verify.comparison import Keys, differences, varying_columns
+from clickhouse_sim.verify.observation import Observation
+from clickhouse_sim.verify.report import Cause, Difference, Verdict
+from clickhouse_sim.verify.safer_model import reliance
+
+_UNEXPLAINED = Cause(
+    "unexplained",
+    "The program sent other inserts after the fault than without it.",
+    "Compare the inserts of this run, which --html and --format json list, with the sample rows.",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Judgement:
+    verdict: Verdict
+    cause: Cause | None = None
+    differences: Sequence[Difference] = ()
+
+
+PASSED = Judgement(Verdict.EXACTLY_ONCE)
+
+
+def inconclusive(kind: str, explanation: str, remedy: str, found: Sequence[Difference] = ()) -> Judgement:
+    return Judgement(Verdict.INCONCLUSIVE, Cause(kind, explanation, remedy), found)
+
+
+def judge_clean(seen: Observation) -> Judgement:
+    """Judge a run without faults by itself."""
+    if unfinished := _unfinished(seen):
+        return unfinished
+    errors = [f" An INSERT failed: {each.message} ({each.name})." for each in seen.failed_inserts[:1]]
+    if seen.exit.status:
+        why = f"The program exited with status {seen.exit.status} although there was no fault.{''.join(errors)}"
+        return inconclusive("program-failed", why, "See its output. If it needs tables, pass them with --schema.")
+    if errors:
+        why = f"The program exited with status 0, but not all of its rows may be stored.{errors[0]}"
+        return inconclusive("failed-insert", why, "Make every insert succeed when there is no fault.")
+    if cause := unconfirmed_loss(seen.trial.attempts):
+        return Judgement(Verdict.LOST, cause)
+    if dropped := list(dropped_inserts(seen, retries_expected=False)):
+        return Judgement(
+            Verdict.LOST,
+            dropped[0][0],
+            [
+                _total(table, [each for _, each in dropped], seen)
+                for table in dict.fromkeys(each.table for _, each in dropped)
+            ],
+        )
+    if not seen.trial.attempts:
+        return inconclusive(
+            "no-inserts",
+            "The program inserted nothing.",
+            "Make it connect to $CLICKHOUSE_URL or use --port, and keep any record of its progress in "
+            "$CHSIM_STATE_DIR.",
+        )
+    if not any(each.rows for each in seen.tables.contents.values()):
+        return inconclusive(
+            "no-rows", "All tables are empty after the run.", "Do not drop or expire the inserted rows."
+        )
+    return PASSED
+
+
+def _total(table: str, dropped: Sequence[Difference], seen: Observation) -> Difference:
+    own = [each for each in dropped if each.table == table]
+    parts = (part for each in seen.trial.attempts for name, part in each.parts() if seen.tables.shown(name) == table)
+    sent, lost = sum(part.rows for part in parts), sum(each.lost for each in own)
+    return Difference(table, (), own[0].columns, sent, sent - lost, lost, missing_sample=own[0].missing_sample)
+
+
+def judge_repetition(first: Observation, again: Observation, keys: Keys) -> Judgement:
+    """Judge another run without faults, which must store the same rows as the first."""
+    if (alone := judge_clean(again)) is not PASSED:
+        return alone
+    if not (found := list(differences(first.tables, again.tables, keys))):
+        return PASSED
+    table = found[0].table
+    varying = [name for name in varying_columns(table, first.tables, again.tables) if name in found[0].columns]
+    stable = ",".join(name for name in found[0].columns if name not in varying)
+    remedy = "Make the program read the same input in every run."
+    if varying and stable:
+        remedy = f"Name the columns that identify a row, for example with --key {table}={stable}."
+    where = f", in {', '.join(f'`{name}`' for name in varying)}" * bool(varying)
+    return inconclusive(
+        "not-repeatable", f"Two runs without faults left different rows in {table}{where}.", remedy, found
+    )
+
+
+def judge_fault(seen: Observation, clean: Observation, keys: Keys) -> Judgement:
+    if unfinished := _unfinished(seen):
+        return unfinished
+    injection, target = seen.trial.injection, seen.trial.target
+    if injection is None or target is None or not seen.trial.fired:
+        why = "The fault did not fire, because the program's inserts differed from those of the run without faults."
+        return inconclusive(
+            "not-fired", why, "Make the program send the same batches in the same order in every run."
+        )
+    effect, found = injection.fault.effect, list(differences(clean.tables, seen.tables, keys))
+    duplicated = {each.table for each in found if each.duplicated}
+    duplication = cause_of_duplicates(seen, target, effect, duplicated) if duplicated else None
+    if seen.exit.status and not duplication:
+        why = (
+            f"The program exited with status {seen.exit.status} after {target.error or 'the fault'} at insert "
+            f"{target.number}."
+        )
+        remedy = "Retry the same insert after an error. If a supervisor restarts the program, verify that command."
+        return Judgement(Verdict.GAVE_UP, Cause("gave-up", why, remedy), found)
+    if not found:
+        relied = reliance(seen.trial, target, injection.fault)
+        return Judgement(Verdict.INCONCLUSIVE, relied) if relied else PASSED
+    loss = None if seen.exit.status else cause_of_loss(seen, clean, target, effect)
+    if (any(each.lost for each in found) and not seen.exit.status) or (loss and not duplication):
+        return Judgement(Verdict.LOST, loss or _UNEXPLAINED, found)
+    if duplicated:
+        return Judgement(Verdict.DUPLICATED, duplication or _UNEXPLAINED, found)
+    why = f"{found[0].table} has the right number of rows, but some have other values than without the fault."
+    return inconclusive("changed-rows", why, "If that is intended, name the identifying columns with --key.", found)
+
+
+def _unfinished(seen: Observation) -> Judgement | None:
+    if seen.exit.status is None:
+        why = f"The program was still running after {seen.exit.seconds:.0f} s and was killed."
+        return inconclusive("timeout", why, "Make it exit when its input ends, or raise --timeout.")
+    if seen.problem:
+        why = f"The tables could not be compared: {seen.problem}."
+        return inconclusive(
+            "not-settled", why, "Check that the program leaves no queue stopped and no mutation failing."
+        )
+    return None

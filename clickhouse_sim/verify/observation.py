@@ -1,0 +1,71 @@
+"""Run the program once on empty tables, heal the cluster, and collect what happened."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from dataclasses import dataclass
+from functools import partial
+
+from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.verify.contents import Tables, read_tables
+from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.program import Exit, Program
+from clickhouse_sim.verify.recording import RecordingServer
+from clickhouse_sim.verify.trial import Injection, Trial
+from replica.api.errors import ClickHouseError
+
+_SETTLE_SECONDS = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class Observation:
+    """If the cluster did not recover, `problem` says why and `tables` is empty."""
+
+    trial: Trial
+    exit: Exit
+    tables: Tables
+    failed_inserts: tuple[ClickHouseError, ...]
+    problem: str
+
+
+def observe(cluster: ThrowawayCluster, options: Options, schema: str, injection: Injection | None) -> Observation:
+    """Raises BadOptions if the schema cannot be applied or the command cannot start."""
+    program = Program(options.command, _environment(cluster), options.timeout)
+    trial = Trial(cluster, program, injection)
+    cluster.reset(partial(RecordingServer, trial))
+    try:
+        if options.schema is not None:
+            cluster.sql(schema)
+    except ClickHouseError as error:
+        raise BadOptions(f"Cannot apply {options.schema}: {error.message} ({error.name})") from None
+    cluster.replicas.restarts = trial.is_recording = True
+    exit = program.run()
+    tables, problem = Tables({}, {}), ""
+    try:
+        cluster.call(_settle(cluster, trial), _SETTLE_SECONDS)
+        tables = read_tables(cluster)
+    except ClickHouseError as error:
+        problem = f"{error.message} ({error.name})"
+    return Observation(trial, exit, tables, tuple(cluster.failed_inserts), problem)
+
+
+async def _settle(cluster: ThrowawayCluster, trial: Trial) -> None:
+    trial.move_on()
+    while cluster.running_queries:  # those that the program abandoned
+        await asyncio.sleep(0.005)
+    await cluster.replicas.flush()
+    await cluster.replicas.heal()
+    await cluster.replicas.sync()
+
+
+def _environment(cluster: ThrowawayCluster) -> dict[str, str]:
+    no_proxy = ",".join(filter(None, (os.environ.get("no_proxy") or os.environ.get("NO_PROXY"), cluster.host)))
+    return {
+        "CLICKHOUSE_URL": cluster.url,
+        "CLICKHOUSE_HOST": cluster.host,
+        "CLICKHOUSE_PORT": str(cluster.port),
+        "CLICKHOUSE_URLS": ",".join(cluster.urls.values()),
+        "no_proxy": no_proxy,
+        "NO_PROXY": no_proxy,
+    }

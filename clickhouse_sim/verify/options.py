@@ -1,0 +1,41 @@
+"""What to verify, and the command that repeats one run of it."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping
+from dataclasses import dataclass, field, fields
+from pathlib import Path
+
+
+class BadOptions(Exception):
+    """The schema, a key, a position or the command cannot be used."""
+
+
+@dataclass(frozen=True, slots=True)
+class Options:
+    """The options of `chsim verify`. `keys` maps table names to columns. Empty `faults` means the default ones."""
+
+    command: tuple[str, ...]
+    schema: Path | None = None
+    keys: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    faults: tuple[str, ...] = ()
+    positions: tuple[int, ...] = ()
+    max_positions: int = 10
+    seed: int = 0
+    replicas: int = 3
+    port: int = 0
+    clickhouse_version: str = "current"
+    timeout: float = 120.0
+    delay: float = 5.0
+
+    def repeat_command(self, fault: str, position: int) -> str:
+        words = ["chsim", "verify"]
+        for each in fields(self):
+            is_shared = each.name in ("schema", "replicas", "port", "clickhouse_version", "timeout", "delay")
+            if is_shared and (value := getattr(self, each.name)) != each.default:
+                words += [f"--{each.name.replace('_', '-')}", str(value)]
+        for table, columns in self.keys.items():
+            words += ["--key", f"{table}={','.join(columns)}"]
+        words += ["--faults", fault] * bool(fault) + ["--position", str(position)] * bool(position)
+        return shlex.join([*words, "--", *self.command])

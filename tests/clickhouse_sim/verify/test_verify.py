@@ -1,0 +1,194 @@
+"""`chsim verify` gives each kind of program its verdict and cause."""
+
+import json
+import os
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from xml.etree import ElementTree
+
+import psutil
+import pytest
+from click.testing import CliRunner
+
+from clickhouse_sim.cli.main import main
+from tests.support.paths import ROOT
+
+pytestmark = pytest.mark.slow
+
+EXAMPLES = ROOT / "examples"
+TABLE = (EXAMPLES / "schema.sql").read_text()
+TOTALS = (
+    "CREATE MATERIALIZED VIEW totals ENGINE = ReplicatedSummingMergeTree ORDER BY k AS SELECT 1 AS k, id FROM events"
+)
+PRELUDE = """
+import os, sys, time, uuid
+from urllib.request import urlopen
+from common import BATCHES, EVENTS, insert
+def sql(text): return urlopen(os.environ["CLICKHOUSE_URL"], text.encode()).read().decode().strip()
+def retry(rows, **settings):
+    while insert(rows, **settings): pass
+"""
+CHECKS_FIRST = "while insert(EVENTS) and sql('SELECT count() FROM events') == '0': pass"
+PASSED = ("exactly once", None)
+
+
+@pytest.fixture(autouse=True)
+def import_path(monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, (ROOT, EXAMPLES))))
+
+
+@pytest.fixture
+def verify(tmp_path):
+    def verify(options, program, schema=TABLE):
+        (tmp_path / "schema.sql").write_text(schema)
+        given = ["--schema", str(tmp_path / "schema.sql")] * bool(schema)
+        command = [sys.executable, "-c", PRELUDE + program] if isinstance(program, str) else program
+        arguments = ["verify", "--format", "json", *given, *options.split(), "--", *map(str, command)]
+        return CliRunner().invoke(main, arguments, catch_exceptions=False)
+
+    return verify
+
+
+def finding(result):
+    """Return the verdict and the kind of its cause, after checking the exit code."""
+    report = json.loads(result.stdout)
+    verdict = report["verdict"]
+    assert result.exit_code == {"exactly once": 0, "lost": 1, "duplicated": 1}.get(verdict, 3)
+    (kind,) = {run["cause"] and run["cause"]["kind"] for run in report["runs"] if run["verdict"] == verdict}
+    return verdict, kind
+
+
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [
+        ("fresh_timestamp", ("duplicated", "changed-value")),
+        ("rebuilt_batch", ("duplicated", "rebuilt-batch")),
+        ("reused_token", ("lost", "reused-token")),
+        ("unknown_status", ("lost", "unknown-status")),
+    ],
+)
+def test_example_and_its_fix(verify, name, expected):
+    options = "--key events=id --faults lost-response,session-lost-before-commit --position 2"
+    assert finding(verify(options, [sys.executable, EXAMPLES / f"{name}.py"])) == expected
+    assert finding(verify(options, [sys.executable, EXAMPLES / f"{name}_fixed.py"])) == PASSED
+
+
+def test_example_through_the_log(verify):
+    options = "--faults kill-program-before-insert,kill-program-after-insert --position 2"
+    assert finding(verify(options, [sys.executable, EXAMPLES / "through_the_log.py"])) == PASSED
+
+
+@pytest.mark.skipif(not shutil.which("node"), reason="Node.js is not installed")
+def test_example_in_node(verify):
+    assert finding(verify("--faults kill-after-commit --position 2", ["node", EXAMPLES / "loader.mjs"])) == PASSED
+
+
+def test_every_default_fault_fires_and_a_plain_retry_survives_it(verify):
+    schema = TABLE.replace("ORDER", "PARTITION BY id % 2 ORDER") + TOTALS
+    result = verify("--delay 0.05", "retry(EVENTS, insert_quorum=2)", schema)
+    assert finding(result) == PASSED
+    assert len({run["fault"] for run in json.loads(result.stdout)["runs"]} - {""}) == 13
+
+
+@pytest.mark.parametrize(
+    ("options", "program", "verdict", "cause"),
+    [
+        ("lost-response", "while insert(EVENTS): EVENTS.reverse()", "duplicated", "changed-order"),
+        (
+            "lost-response",
+            "while insert(EVENTS, insert_deduplication_token=uuid.uuid4()): pass",
+            "duplicated",
+            "changed-token",
+        ),
+        (
+            "lost-response --clickhouse-version 24.8",
+            "retry(EVENTS, async_insert=1)",
+            "duplicated",
+            "deduplication-off",
+        ),
+        ("late-retry", "retry(EVENTS)", "duplicated", "window-passed"),
+        ("lost-disk", "retry(EVENTS)", "lost", "single-copy"),
+        ("too-many-parts", "insert(EVENTS)", "lost", "ignored-error"),
+        ("kill-before-async-flush,read-only", "retry(EVENTS, wait_for_async_insert=0)", "lost", "unconfirmed-insert"),
+        ("read-only", "retry(EVENTS); retry(EVENTS)", "lost", "equal-batches"),
+        (
+            "kill-program-before-insert",
+            "os.chdir(os.environ['CHSIM_STATE_DIR']); os.listdir() or os.mkdir('done') or retry(EVENTS)",
+            "lost",
+            "early-checkpoint",
+        ),
+        ("read-only", "sys.exit(insert(EVENTS))", "gave up", "gave-up"),
+        ("quorum-timeout", "retry(EVENTS)", "inconclusive", "not-fired"),
+        ("read-only", "pass", "inconclusive", "no-inserts"),
+        ("read-only", "retry(EVENTS); sql('TRUNCATE events')", "inconclusive", "no-rows"),
+        ("read-only", "sys.exit(4)", "inconclusive", "program-failed"),
+        ("read-only", "insert([{'id': 'x'}]); retry(EVENTS)", "inconclusive", "failed-insert"),
+        ("read-only --timeout 0.1", "time.sleep(600)", "inconclusive", "timeout"),
+        ("read-only", "retry([{'loaded_at': int(time.time())}])", "inconclusive", "not-repeatable"),
+        ("session-lost-before-commit --replicas 1", CHECKS_FIRST, "inconclusive", "safer-model"),
+    ],
+    ids=lambda value: value[:20],
+)
+def test_verdict(verify, options, program, verdict, cause):
+    assert finding(verify(f"--faults {options}", program)) == (verdict, cause)
+
+
+def test_a_key_does_not_hide_doubled_totals_in_a_view(verify):
+    options = "--faults lost-response --clickhouse-version 25.8 --key totals=k"
+    result = verify(options, "retry(EVENTS)", TABLE + TOTALS)
+    assert finding(result) == ("duplicated", "deduplication-off")
+    (difference,) = json.loads(result.stdout)["runs"][-1]["differences"]
+    assert (difference["table"], difference["extra_sample"]) == ("default.totals", ["1\t42"])
+
+
+def test_final_absorbs_duplicates_in_a_table_that_the_program_creates_on_one_server(verify):
+    program = "sql('CREATE TABLE events (id UInt64) ENGINE = ReplacingMergeTree ORDER BY id'); retry(EVENTS)"
+    assert finding(verify("--faults kill-after-commit", program, schema="")) == PASSED
+
+
+def test_reports_keep_markup_as_text_and_repeat_the_run(verify, tmp_path):
+    options = f"--faults lost-request --html {tmp_path}/r.html --junit {tmp_path}/r.xml"
+    report = json.loads(verify(options, r"retry(EVENTS); insert([{'name': '<img>\x1b'}])").stdout)
+    page = (tmp_path / "r.html").read_text()
+    assert "&lt;img&gt;" in page
+    assert "<img>" not in page
+    (failure,) = ElementTree.parse(tmp_path / "r.xml").findall(".//failure")
+    assert "name=<img>" in failure.text
+    again = CliRunner().invoke(main, shlex.split(report["runs"][-1]["repeat"])[1:], color=True)
+    assert "LOST: lost-request at insert 2" in again.stdout
+    assert "\x1b" not in again.stdout
+
+
+@pytest.mark.parametrize(
+    ("options", "program", "schema", "message"),
+    [
+        ("--faults lost-respons", "", TABLE, "Did you mean 'lost-response'"),
+        ("--key id", "", TABLE, "TABLE=COLUMN"),
+        ("--key events=idd", "retry(EVENTS)", TABLE, "Did you mean 'id'"),
+        ("--position 2", "retry(EVENTS)", TABLE, "makes 1 insert"),
+        ("", ["no-such-program"], TABLE, "Cannot run no-such-program"),
+        ("", "", "CREATE TABLE", "SYNTAX_ERROR"),
+    ],
+    ids=lambda value: str(value)[:12],
+)
+def test_usage_errors(verify, options, program, schema, message):
+    result = verify(options, program, schema)
+    assert (result.exit_code, result.stdout) == (2, "")
+    assert message in result.stderr
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_an_interrupt_leaves_no_process(number):
+    command = [sys.executable, "-m", "clickhouse_sim", "verify", "--", "sh", "-c", "sleep 600 & wait"]
+    with psutil.Popen(
+        command, stderr=subprocess.PIPE, preexec_fn=lambda: signal.signal(number, signal.SIG_DFL)
+    ) as run:
+        while len(started := run.children(recursive=True)) < 3:  # the SQL engine, sh and sleep
+            time.sleep(0.05)
+        run.send_signal(number)
+        assert (run.communicate()[1], run.returncode) == (b"", 130)
+    assert all(each.status() == psutil.STATUS_ZOMBIE for each in psutil.wait_procs(started, 2)[1])
