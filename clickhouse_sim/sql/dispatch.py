@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+import uuid
+from collections.abc import Callable, Generator, Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, suppress
 from dataclasses import dataclass, field, replace
 from typing import BinaryIO
@@ -72,6 +73,7 @@ class Dispatcher:
     data: BinaryIO
     cancellation: Cancellation = field(default_factory=Cancellation)
     pinned: bool = False
+    new_uuid: Callable[[], object] = uuid.uuid4
 
     def execute(self, parsed: Parsed) -> Generator[Result]:
         """Run each step as its result is requested. Raises ClickHouseError."""
@@ -184,11 +186,11 @@ class Dispatcher:
             with self._local() as replica:
                 return Executed(command, replica.execute(command))
         members = self._scope(command, parsed)
+        if isinstance(command, Definition) and not command.uuid:
+            command = replace(command, uuid=str(self.new_uuid()))
         with ExitStack() as stack:
             clients = {each.name: stack.enter_context(self.servers.connect(each)) for each in members if each.address}
-            outcomes = (
-                run.create(command, clients) if isinstance(command, Definition) else run.run_on_each(command, clients)
-            )
+            outcomes = run.run_on_each(command, clients)
         errors = [each.error for each in outcomes if each.error is not None]
         if len(errors) == len(outcomes):
             raise errors[0]

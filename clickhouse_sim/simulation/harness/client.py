@@ -48,7 +48,9 @@ def answer_with(server: Server, answered: Answered = lambda options, outcome: No
                 options = from_json(record["options"])
                 number = record["source_number"]
                 assert isinstance(options, InsertOptions)
-                outcome = await server.insert(DEFAULT_DATABASE, record["table"], options, number, _to_table(payload))
+                outcome = await server.insert(
+                    record["database"], record["table"], options, number, _to_table(payload)
+                )
                 answered(options, outcome)
                 return to_json(outcome).encode()
             case "insert together":
@@ -116,10 +118,11 @@ class SimulatedClient:
         self._habits = habits
         self._recording = recording
 
-    async def execute(self, replica: str, command: Command) -> None:
+    async def execute(self, replica: str, command: Command) -> list[dict[str, Any]]:
         """Raises ClickHouseError; NetworkError when no answer came in time."""
         with self._recorded(replica, json.loads(to_json(command))):
-            await self._ask(replica, {"what": "execute", "command": to_json(command)}, b"", self._deadline_seconds)
+            header = {"what": "execute", "command": to_json(command)}
+            return list(json.loads(await self._ask(replica, header, b"", self._deadline_seconds)))
 
     async def execute_until_done(self, replica: str, command: Command) -> None:
         """After a failure it is asked for once more, at a time when the one before cannot come any more."""
@@ -139,10 +142,18 @@ class SimulatedClient:
             return list(rows.column("k").to_pylist())
 
     async def insert(
-        self, replica: str, table: str, options: InsertOptions, block: pa.Table, source_number: int = 0
+        self,
+        replica: str,
+        table: str,
+        options: InsertOptions,
+        block: pa.Table,
+        source_number: int = 0,
+        *,
+        database: str = DEFAULT_DATABASE,
     ) -> BlockOutcome:
         """Raises ClickHouseError; NetworkError when no answer came in time: the block may be stored or not."""
         header = {"what": "insert", "table": table, "options": to_json(options), "source_number": source_number}
+        header["database"] = database
         return await self._outcome(replica, header, block)
 
     async def insert_together(

@@ -28,6 +28,7 @@ from replica.api.errors import BadArguments, ChecksumDoesntMatch, CorruptedData,
 from replica.metadata.settings import ServerSettings
 from replica.protocol.znodes import TableZnodes, sequence_number
 from replica.runtime.environment import Environment, PartFiles, QueryEngine
+from replica.runtime.fault_points import FaultPoints
 from replica.scheduling.queue import QueuedEntry
 from replica.service.catalog import Catalog
 from replica.service.server import DEFAULT_DATABASE, SERVER_UUID_FILE, Server, ServerConfig
@@ -62,8 +63,10 @@ class SimulatedCluster:
         settings: ServerSettings = DEFAULTS,
         targets: Mapping[str, TableZnodes] = NO_TARGETS,
         query_engine: QueryEngine | None = None,
+        fault_points: Callable[[str, Environment], FaultPoints] = lambda name, environment: FaultPoints(),
     ) -> None:
         def make_server(name: str, environment: Environment) -> Server:
+            environment = replace(environment, fault_points=fault_points(name, environment))
             return Server(environment, ServerConfig(name, settings=settings))
 
         if recording is not None:
@@ -82,8 +85,8 @@ class SimulatedCluster:
         self._tape = tape
         self.habits = Habits()
         self.table = table
-        self._table_name = table_name
-        self._tables = {table_name: table, **targets}
+        self._table_name = (DEFAULT_DATABASE, table_name)
+        self.tables = {(DEFAULT_DATABASE, name): each for name, each in {table_name: table, **targets}.items()}
         self._recording = recording
         self._answered = answered
         if recording is not None:
@@ -154,38 +157,52 @@ class SimulatedCluster:
                 queues[name] = self._queue(name, self._table_name)
         return queues
 
+    async def find_tables(self) -> None:
+        """From now on, wait for the replicated tables that all running replicas have."""
+        found = []
+        for name in self.world.running:
+            rows = (await self.server(name).scan("system", "tables")).to_pylist()
+            found.append({(row["database"], row["name"]) for row in rows if row["engine"].startswith("Replicated")})
+        if found:
+            server = self.server(self.world.running[0])
+            self.tables = {
+                each: server.replicated_table(*each).state.znodes.table for each in sorted(set.intersection(*found))
+            }
+
     async def is_quiet(self, session: Session) -> bool:
         """Every replica is writable, has copied the whole log and has an empty queue, and no insert is open."""
         return await self.why_not_quiet(session) is None
 
     async def why_not_quiet(self, session: Session) -> str | None:
         """What there is still to do, the first of it; None when `is_quiet`."""
-        logs = {name: past(await session.children(table.log)) for name, table in self._tables.items()}
+        logs = {name: past(await session.children(table.log)) for name, table in self.tables.items()}
         for table_name, past_log in logs.items():
             if reason := await self._why_table_not_quiet(session, table_name, past_log):
                 return reason
         for table_name, past_log in logs.items():
-            if past(await session.children(self._tables[table_name].log)) != past_log:
-                return f"the log of {table_name} is still growing"
+            if past(await session.children(self.tables[table_name].log)) != past_log:
+                return f"the log of {table_name[1]} is still growing"
         return None
 
-    async def _why_table_not_quiet(self, session: Session, table_name: str, past_log: int) -> str | None:
-        table = self._tables[table_name]
+    async def _why_table_not_quiet(self, session: Session, table_name: tuple[str, str], past_log: int) -> str | None:
+        table = self.tables[table_name]
         for name in self.replicas:
             if reason := await self._why_not_idle(session, name, table_name, past_log):
                 return f"{name} {reason}"
         for partition in await session.children(table.block_numbers):
             if locks := await session.children(table.partition(partition)):
-                return f"partition {partition} of {table_name} has the locks {', '.join(locks[:5])}"
+                return f"partition {partition} of {table_name[1]} has the locks {', '.join(locks[:5])}"
         return None
 
-    async def _why_not_idle(self, session: Session, name: str, table_name: str, past_log: int) -> str | None:
+    async def _why_not_idle(
+        self, session: Session, name: str, table_name: tuple[str, str], past_log: int
+    ) -> str | None:
         if name not in self.world.running:
             return "is down"
         rows = (await self.server(name).scan("system", "replicas")).to_pylist()
-        state = next((row for row in rows if row["table"] == table_name), None)
+        state = next((row for row in rows if (row["database"], row["table"]) == table_name), None)
         if state is None:
-            return f"has no table {table_name}"
+            return f"has no table {table_name[1]}"
         if state["is_readonly"]:
             return f"is read-only: {state['zookeeper_exception']}"
         if state["log_pointer"] < past_log:
@@ -193,7 +210,7 @@ class SimulatedCluster:
             return f"has copied the log up to {state['log_pointer']} of {past_log}: {why}"
         if state["parts_to_check"]:
             return f"has {state['parts_to_check']} parts to check"
-        if waiting := await session.children(self._tables[table_name].replica(name).queue):
+        if waiting := await session.children(self.tables[table_name].replica(name).queue):
             why = {
                 each.znode_name: each.postpone_reason or each.last_exception for each in self._queue(name, table_name)
             }
@@ -203,11 +220,11 @@ class SimulatedCluster:
             return f"does not know yet whether these parts were committed: {', '.join(undecided[:5])}"
         return None
 
-    def _queue(self, name: str, table_name: str) -> list[QueuedEntry]:
-        return list(self.server(name).replicated_table(DEFAULT_DATABASE, table_name).state.queue)
+    def _queue(self, name: str, table_name: tuple[str, str]) -> list[QueuedEntry]:
+        return list(self.server(name).replicated_table(*table_name).state.queue)
 
-    def _undecided_parts(self, name: str, table_name: str) -> list[str]:
-        parts = self.server(name).replicated_table(DEFAULT_DATABASE, table_name).state.store.parts()
+    def _undecided_parts(self, name: str, table_name: tuple[str, str]) -> list[str]:
+        parts = self.server(name).replicated_table(*table_name).state.store.parts()
         return [str(part.name) for part in parts if part.state is PartState.PRE_ACTIVE]
 
 

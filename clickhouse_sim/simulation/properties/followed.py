@@ -50,7 +50,14 @@ class FollowedProperties:
     `disks_are_lost`: a replica may find parts gone that it had registered.
     """
 
-    def __init__(self, table: TableZnodes, is_safe: Callable[[str, str], bool], disks_are_lost: bool = False) -> None:
+    def __init__(
+        self,
+        table: TableZnodes,
+        is_safe: Callable[[str, str], bool],
+        disks_are_lost: bool = False,
+        folder: str = FOLDER,
+    ) -> None:
+        self._folder = folder
         self.broken: PropertyBroken | None = None
         self.on_broken: Callable[[], object] = bool
         self._table = table
@@ -72,9 +79,9 @@ class FollowedProperties:
         self._duplicates = DuplicatesHaveOriginals()
         holders = PartHolders()
         self._quorums = QuorumIsTold(
-            holders, lambda name, part: self._is_safe(name, f"{FOLDER}/{part}"), self._disks_are_lost
+            holders, lambda name, part: self._is_safe(name, f"{self._folder}/{part}"), self._disks_are_lost
         )
-        self._files = RegisteredKeepsItsFiles(FOLDER, self._is_safe)
+        self._files = RegisteredKeepsItsFiles(self._folder, self._is_safe)
         self._failed = FailedIsNotShown()
         self._asked = NothingIsAskedTwice(table)
         self._followers = (

@@ -3,29 +3,35 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import replace
 
-from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.client_history import block_of
 from clickhouse_sim.simulation.model.errors import ScenarioError
 from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.properties.followed import FollowedProperties
 from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
+from clickhouse_sim.simulation.scenarios.expectations import EXPECTATIONS, unmet
+from clickhouse_sim.simulation.scenarios.fault_points import PausingInjector, SimulatedHost, lose_disk
 from clickhouse_sim.simulation.scenarios.scenario import Scenario, Step
+from clickhouse_sim.simulation.scenarios.sql import Link
+from clickhouse_sim.simulation.scenarios.tables import ScenarioTables
 from clickhouse_sim.simulation.world.loop import SimulationError
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Tape
-from clickhouse_sim.sql.optimize import Optimization
+from clickhouse_sim.sql.profiles import CLI
+from clickhouse_sim.sql.script import tokens
+from clickhouse_sim.sql.session import Session
+from clickhouse_sim.sql.settings import insert_options
 from clickhouse_sim.sql.statements import parse_statements
-from replica.api.commands import Command, CreateTable, InsertOptions, InsertStatus
+from clickhouse_sim.sql.view_select import ViewEngine
+from replica.api.commands import ArmFault, BlockOutcome, InsertOptions, ListFaults
 from replica.api.errors import ClickHouseError, NetworkError
-from replica.service.server import DEFAULT_DATABASE
+from replica.api.fault_points import Point
+from replica.runtime.environment import Environment
+from replica.sql_engine.syntax import parse, settings_of
 
 EXPECTED = "what the scenario expects"
 _LONGEST_WAIT_SECONDS = 3600
@@ -34,17 +40,12 @@ _TOLD = frozenset(
 )
 # How the multis of a replica begin.
 _MULTIS = {"commit": "Create,Delete", "block number": "CheckNotExists,Create", "pull": "Create,SetData"}
-_STATUS = {
-    InsertStatus.STORED: "stored",
-    InsertStatus.QUEUED: "queued",
-    InsertStatus.DUPLICATE: "duplicate",
-    InsertStatus.NOT_STORED: "not stored",
-    InsertStatus.UNKNOWN: "unknown",
-}
+_POLL_SECONDS = 0.01
+_LONGEST_APPROACH_SECONDS = 30
 
 
 def play_scenario(scenario: Scenario, tell: Callable[[str], None], recording: Recording, tape: Tape) -> None:
-    """Play it; `tell` gets the transcript line by line.
+    """Run a scenario, passing each line of its transcript to `tell`.
 
     Raises PropertyBroken, for an expectation too, ScenarioError for what cannot be played, and SimulationError.
     """
@@ -59,9 +60,14 @@ class _Play:
         self._tape = tape
         self._told = 0
         self._begun: dict[str, asyncio.Task[str]] = {}
-        self._followed = FollowedProperties(TABLE, lambda replica, path: self._cluster.is_safe(replica, path))
-        self._commands = {step.line: _commands(step) for step in scenario.steps if "sql" in step.values}
-        self._definition = _definition(scenario)
+        self._sessions: dict[str, Session] = {}
+        self._injectors: list[tuple[str, PausingInjector]] = []
+        lost = any(step.kind == "lose disk" or step.values.get("fault") == "lost-disk" for step in scenario.steps)
+        self._tables = ScenarioTables(
+            lambda name, path: lost or self._cluster.is_safe(name, path), disks_are_lost=lost
+        )
+        for step in scenario.steps:
+            _check_sql(step)
 
     async def run(self) -> None:
         scenario = self._scenario
@@ -71,27 +77,55 @@ class _Play:
             "t",
             TABLE,
             recording=self._recording,
-            follow=self._followed.follow,
-            moved=self._followed.moved,
+            follow=self._tables.follow,
+            moved=self._tables.moved,
+            query_engine=ViewEngine(),
+            fault_points=self._new_injector,
         )
         self._session = await self._cluster.observer()
-        operator = self._cluster.client("operator")
-        with _mistakes_in("the table of the scenario"):
-            for name in scenario.replicas:
-                await operator.execute(name, self._definition)
+        await self._create_tables()
         await self._everything_is_done("at the beginning")
         self._told = len(self._recording.events)
         self._tell(scenario.title)
         for step in scenario.steps:
+            self._tables.line = step.line
             with _mistakes_in(f"line {step.line}: {step.text!r}"):
                 outcome = await self._take(step)
-            self._tell(f"  {step.text.partition(' -> ')[0]}{f'  -> {outcome}' if outcome else ''}")
+                is_expected = not step.expected or _matches(outcome, step.expected)
+            self._tell(f"  {step.text.removesuffix(f' -> {step.expected}')}{f'  -> {outcome}' if outcome else ''}")
             self._tell_events()
-            if self._followed.broken is not None:
-                raise self._followed.broken
-            if step.expected and outcome.partition(" (")[0] != step.expected:
+            self._tables.check()
+            if not is_expected:
                 raise PropertyBroken(EXPECTED, f"line {step.line}: {step.text!r}, but it was {outcome}")
+        async for loss in self._tables.losses(self._cluster):
+            self._tell(f"LOST: {loss}")
+        for name, injector in self._injectors:
+            if unused := injector.pauses + [
+                row["fault"] for row in injector.execute(ListFaults()) if not row["fired"]
+            ]:
+                raise PropertyBroken(EXPECTED, f"{name} never reached {unused[0]}")
         await self._session.close()
+
+    async def _create_tables(self) -> None:
+        operator = self._link("operator", self._scenario.replicas[0])
+        with _mistakes_in("the table of the scenario"):
+            if self._scenario.create_table:
+                await operator.run(self._scenario.create_table, Session(CLI), pinned=False)
+            if self._tables.first is None:
+                self._tables.executing(DEFINITION)
+                for name in self._scenario.replicas:
+                    await operator.client.execute(name, DEFINITION)
+        assert self._tables.first is not None
+        self._table = self._tables.first
+
+    def _new_injector(self, name: str, environment: Environment) -> PausingInjector:
+        injector = PausingInjector(SimulatedHost(lambda: self._cluster.world, name), environment.coordinator)
+        self._injectors.append((name, injector))
+        return injector
+
+    def _injector(self, name: str) -> PausingInjector:
+        self._cluster.world.life(name)  # raises if it is down
+        return dict(self._injectors)[name]
 
     def _tell_events(self) -> None:
         """What the protocol did meanwhile."""
@@ -103,24 +137,27 @@ class _Play:
     # --- steps -----------------------------------------------------------------------------------------------
 
     async def _take(self, step: Step) -> str:
-        if step.kind == "insert":
-            return await self._insert(step)
-        if step.kind in ("begin", "begin asking"):
-            begun = self._insert(step) if step.kind == "begin" else self._ask(step)
-            self._begun[step.values["who"]] = asyncio.create_task(begun)
-            return ""
-        if step.kind == "answer":
-            return await self._answer(step)
-        if step.kind == "ask":
-            return await self._ask(step)
-        if step.kind in ("wait", "quiet"):
-            await self._wait(step)
-        elif step.kind in _EXPECTATIONS:
-            problem = await _EXPECTATIONS[step.kind](self, step)
-            if problem:
-                raise PropertyBroken(EXPECTED, f"line {step.line}: {step.text!r}, but {problem}")
-        else:
-            self._fault(step)
+        match step.kind:
+            case "insert" | "ask":
+                return await self._request(step)
+            case "begin" | "begin asking":
+                self._begun[step.values["who"]] = asyncio.create_task(self._request(step))
+            case "answer":
+                return await self._pending(step)
+            case "cancel":
+                self._pending(step).cancel()
+                self._cluster.world.network.cancel_requests_of(step.values["who"])
+            case "wait":
+                await asyncio.sleep(float(step.values["seconds"]))
+            case "quiet":
+                await self._everything_is_done(f"line {step.line}")
+            case "at point":
+                await self._wait_for_pause(step)
+            case kind if kind in EXPECTATIONS:
+                if problem := await unmet(step, self._cluster, self._table, self._session):
+                    raise PropertyBroken(EXPECTED, f"line {step.line}: {step.text!r}, but {problem}")
+            case _:
+                self._fault(step)
         return ""
 
     def _fault(self, step: Step) -> None:
@@ -129,6 +166,14 @@ class _Play:
         match step.kind:
             case "crash" | "power":
                 world.crash(who, lose_unsynced=step.kind == "power")
+            case "lose disk":
+                lose_disk(world, who)
+            case "fault":
+                self._injector(who).execute(ArmFault(step.values["fault"]))
+            case "pause at":
+                self._injector(who).pauses.append(Point(step.values["point"]))
+            case "continue":
+                self._injector(who).release()
             case "start":
                 self._cluster.start(who)
             case "pause":
@@ -153,126 +198,76 @@ class _Play:
                 for session_id in world.service.sessions_of(who):
                     world.service.expire(session_id)
 
-    async def _insert(self, step: Step) -> str:
-        client, options = self._client(step), InsertOptions()
-        if "token" in step.values:
-            options = replace(options, insert_deduplication_token=step.values["token"])
+    async def _request(self, step: Step) -> str:
+        link = self._link(step.values["who"], step.values["replica"])
         try:
-            outcome = await client.insert(step.values["replica"], "t", options, block_of(int(step.values["block"])))
+            if "sql" in step.values:
+                result = await link.run(
+                    step.values["sql"], self._sessions.setdefault(step.values["who"], Session(CLI))
+                )
+            else:
+                result = await link.send(self._table, _options(step), block_of(int(step.values["block"])))
         except NetworkError:
             return "unknown"
         except ClickHouseError as problem:
             return f"refused ({problem.name})"
-        parts = ", ".join(part.part_name for part in outcome.parts if part.part_name)
-        return _STATUS[outcome.status] + (f" ({parts})" if parts else "")
+        if isinstance(result, BlockOutcome):
+            parts = ", ".join(part.part_name for part in result.parts if part.part_name)
+            return result.status + (f" ({parts})" if parts else "")
+        return "done" if result is None else f"rows {result}" if result else "no rows"
 
-    async def _answer(self, step: Step) -> str:
-        """To what the client began last."""
+    def _pending(self, step: Step) -> asyncio.Task[str]:
         try:
-            return await self._begun.pop(step.values["who"])
+            return self._begun.pop(step.values["who"])
         except KeyError:
             raise ScenarioError(f"line {step.line}: {step.values['who']} has no pending request") from None
 
-    async def _ask(self, step: Step) -> str:
-        try:
-            for command in self._commands[step.line]:
-                await self._client(step).execute(step.values["replica"], command)
-        except NetworkError:
-            return "unknown"
-        except ClickHouseError as problem:
-            return f"refused ({problem.name})"
-        return "done"
-
-    async def _wait(self, step: Step) -> None:
-        if step.kind == "quiet":
-            await self._everything_is_done(f"line {step.line}")
-        else:
-            await asyncio.sleep(float(step.values["seconds"]))
+    async def _wait_for_pause(self, step: Step) -> None:
+        for _ in range(round(_LONGEST_APPROACH_SECONDS / _POLL_SECONDS)):
+            if any(point == step.values["point"] for point, _ in self._injector(step.values["who"]).held):
+                return
+            await asyncio.sleep(_POLL_SECONDS)
+        raise PropertyBroken(EXPECTED, f"line {step.line}: {step.text!r}, but it has not paused there")
 
     async def _everything_is_done(self, where: str) -> None:
         try:
             async with asyncio.timeout(_LONGEST_WAIT_SECONDS):
+                await self._cluster.find_tables()
                 while not await self._cluster.is_quiet(self._session):
                     await asyncio.sleep(1)
         except TimeoutError:
             left = await self._cluster.why_not_quiet(self._session)
             raise PropertyBroken(EXPECTED, f"{where}: after {_LONGEST_WAIT_SECONDS} s {left}") from None
 
-    def _client(self, step: Step) -> SimulatedClient:
-        return self._cluster.client(step.values["who"])
-
-    # --- expectations: what is wrong, empty if nothing is --------------------------------------------------------
-
-    async def _once(self, step: Step) -> str:
-        wanted = 0 if step.kind == "not there" else 1
-        for name in step.values["names"].split():
-            rows = await self._cluster.server(name).scan(DEFAULT_DATABASE, "t")
-            copies = Counter(rows.column("k").to_pylist())
-            found = [copies[key] for key in block_of(int(step.values["block"])).column("k").to_pylist()]
-            if set(found) != {wanted}:
-                return f"{name} has its rows {found} times"
-        return ""
-
-    async def _parts(self, step: Step) -> str:
-        rows = (await self._cluster.server(step.values["who"]).scan("system", "parts")).to_pylist()
-        active = sorted(row["name"] for row in rows if row["active"])
-        return "" if active == sorted(step.values["parts"].split()) else f"it has {' '.join(active) or 'none'}"
-
-    async def _queue(self, step: Step) -> str:
-        waiting = await self._session.children(TABLE.replica(step.values["who"]).queue)
-        return "" if len(waiting) == int(step.values["count"]) else f"it has {len(waiting)}"
-
-    async def _writable(self, step: Step) -> str:
-        (row,) = (await self._cluster.server(step.values["who"]).scan("system", "replicas")).to_pylist()
-        return "" if bool(row["is_readonly"]) == (step.kind == "readonly") else "it is not"
-
-
-_EXPECTATIONS: dict[str, Callable[[_Play, Step], Awaitable[str]]] = {
-    "once": _Play._once,
-    "not there": _Play._once,
-    "parts": _Play._parts,
-    "queue": _Play._queue,
-    "readonly": _Play._writable,
-    "writable": _Play._writable,
-}
+    def _link(self, client: str, replica: str) -> Link:
+        return Link(self._cluster, self._cluster.client(client), replica, self._tables)
 
 
 @contextmanager
 def _mistakes_in(where: str) -> Iterator[None]:
-    """What cannot be done there is the story's fault, not the protocol's."""
+    """Report a step that cannot run as a mistake in the scenario."""
     try:
         yield
     except (ClickHouseError, SimulationError) as problem:
         raise ScenarioError(f"{where} cannot be executed: {problem}") from problem
 
 
-def _commands(step: Step) -> list[Command]:
-    """What the SQL of a step asks of a server."""
-    commands: list[Command] = []
+def _check_sql(step: Step) -> None:
+    """Report invalid SQL and settings before the run begins."""
     try:
-        for statement in parse_statements(step.values["sql"]):
-            command = statement.command if isinstance(statement, Optimization) else statement
-            if not isinstance(command, Command):
-                raise ScenarioError(
-                    f"line {step.line}: 'asks' does not support SELECT or INSERT; use an 'inserts block' step"
-                )
-            commands.append(command)
+        _options(step)
+        if "sql" in step.values:
+            parse_statements(step.values["sql"])
     except ClickHouseError as problem:
         raise ScenarioError(f"line {step.line}: {problem.message}") from problem
-    return commands
 
 
-def _definition(scenario: Scenario) -> CreateTable:
-    if not scenario.create_table:
-        return DEFINITION
-    try:
-        (statement,) = parse_statements(scenario.create_table)
-    except (ClickHouseError, ValueError) as problem:
-        raise ScenarioError(f"cannot parse the scenario's CREATE TABLE: {problem}") from problem
-    assert isinstance(statement, CreateTable)
-    if (statement.table, statement.zookeeper_path) != ("t", DEFINITION.zookeeper_path):
-        raise ScenarioError(f"the scenario's table must be named t and use the path {DEFINITION.zookeeper_path}")
-    if not {each.name for each in DEFINITION.columns} <= {each.name for each in statement.columns}:
-        needed = ", ".join(f"{each.name} {each.type}" for each in DEFINITION.columns)
-        raise ScenarioError(f"the scenario's table must have these columns: {needed}")
-    return statement
+def _options(step: Step) -> InsertOptions:
+    settings = settings_of(parse(f"SET {step.values['settings']}")) if "settings" in step.values else {}
+    return insert_options({"insert_deduplication_token": step.values.get("token", ""), **settings})
+
+
+def _matches(outcome: str, expected: str) -> bool:
+    if expected.startswith("rows "):
+        return [each[0] for each in tokens(outcome)] == [each[0] for each in tokens(expected)]
+    return expected in (outcome, outcome.partition(" (")[0])

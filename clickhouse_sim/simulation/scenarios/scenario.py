@@ -12,19 +12,28 @@ from dataclasses import dataclass
 from types import MappingProxyType
 
 from clickhouse_sim.simulation.model.errors import ScenarioError
+from replica.api.fault_points import Point
 
-OUTCOMES = ("stored", "queued", "duplicate", "not stored", "unknown", "done", "refused")
+OUTCOMES = ("stored", "queued", "duplicate", "not stored", "unknown", "done", "refused", "no rows")
+_EXPECTATION = re.compile(rf"(.*?) -> ((?:{'|'.join(OUTCOMES)})(?: \(.*\))?|rows \(.*)")
 
 _NAME = r"[A-Za-z][A-Za-z0-9_-]*"
 _WHO = rf"(?P<who>{_NAME})"
 _BLOCK = rf"block (?P<block>\d{{1,15}}) into (?P<replica>{_NAME})(?: with token (?P<token>\S+))?"
+_BLOCK += r"(?: with settings (?P<settings>.+))?"
 
 GRAMMAR = MappingProxyType(
     {
         "replicas": rf"replicas (?P<names>{_NAME}(?: {_NAME})*)",
-        "table": r"table (?P<sql>CREATE TABLE .+)",
+        "table": r"table (?P<sql>CREATE .+)",
         "crash": rf"{_WHO} is killed",
         "power": rf"{_WHO} loses power",
+        "lose disk": rf"{_WHO} loses its disk",
+        "fault": rf"{_WHO} gets the fault (?P<fault>\S+)",
+        "pause at": rf"{_WHO} will pause at (?P<point>\S+)",
+        "at point": rf"{_WHO} is at (?P<point>\S+)",
+        "continue": rf"{_WHO} continues",
+        "cancel": rf"{_WHO} cancels",
         "start": rf"{_WHO} starts",
         "pause": rf"{_WHO} is paused",
         "resume": rf"{_WHO} goes on",
@@ -54,7 +63,7 @@ GRAMMAR = MappingProxyType(
 """The steps: how each is written. `coordinator` is a machine's name like those of replicas."""
 
 _ASKED = frozenset({"insert", "answer", "ask"})
-_CLIENTS = _ASKED | {"begin", "begin asking"}
+_CLIENTS = _ASKED | {"begin", "begin asking", "cancel"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +79,7 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """A story: its title, its replicas, the CREATE TABLE (empty: the standard one), and the steps."""
+    """`create_table` holds the CREATE statements; without any, the standard table is used."""
 
     title: str
     replicas: tuple[str, ...]
@@ -90,31 +99,36 @@ class Scenario:
             raise ScenarioError("the scenario is empty; its first line must be a title")
         named = [step for step in steps if step.kind == "replicas"]
         created = [step for step in steps if step.kind == "table"]
-        for again in (named[1:] or created[1:])[:1]:
+        for again in named[1:2]:
             raise ScenarioError(f"line {again.line}: {again.kind} may appear only once: {again.text!r}")
         replicas = tuple(named[0].values["names"].split()) if named else ("r1", "r2", "r3")
         story = tuple(step for step in steps if step.kind not in ("replicas", "table"))
         _check_names(story, replicas)
-        return cls(title, replicas, created[0].values["sql"] if created else "", story)
+        return cls(title, replicas, "\n;".join(step.values["sql"] for step in created), story)
 
 
 def _lines(text: str) -> Iterator[tuple[int, str]]:
     for number, line in enumerate(text.splitlines(), start=1):
-        line = re.sub(r"(^|\s)#.*", "", line).strip()
+        line = re.sub(r"((?<!\w)'(?:[^'\\]|\\.)*')|(?:^|\s)#.*", r"\1", line).strip()
         if line:
             yield number, line
 
 
 def _step(number: int, line: str) -> Step:
-    sentence, arrow, expected = line.partition(" -> ")
-    if arrow and expected not in OUTCOMES:
-        raise ScenarioError(f"line {number}: {expected!r} is not a valid outcome; use one of {', '.join(OUTCOMES)}")
+    arrow = _EXPECTATION.fullmatch(line)
+    sentence, expected = arrow.groups() if arrow else (line, "")
+    if word := re.search(r" -> ([\w ]+)$", sentence):  # a lambda in SQL cannot end a statement
+        raise ScenarioError(
+            f"line {number}: {word[1]!r} is not a valid outcome; use one of {', '.join(OUTCOMES)}, rows (…)"
+        )
     for kind, pattern in GRAMMAR.items():
         match = re.fullmatch(pattern, sentence)
         if match is not None:
             if arrow and kind not in _ASKED:
                 raise ScenarioError(f"line {number}: only a client request can have an outcome: {line!r}")
             values = {name: value for name, value in match.groupdict().items() if value is not None}
+            if "point" in values and values["point"] not in list(Point):
+                raise ScenarioError(f"line {number}: there is no such point; use one of {', '.join(Point)}")
             return Step(number, line, kind, values, expected)
     raise ScenarioError(f"line {number}: {line!r} is not a valid step; see docs/scenarios.md")
 

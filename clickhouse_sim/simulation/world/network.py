@@ -59,6 +59,7 @@ class Network:
         self._next_lost: dict[str, tuple[str, str, Callable[[], None]]] = {}
         self._next_late: dict[str, tuple[str, float, Callable[[], None]]] = {}
         self._replies_to_lose: dict[tuple[int, int], Callable[[], None]] = {}
+        self._answering: dict[asyncio.Task[bytes], str] = {}
         self._doors: dict[str, _Door] = {}
         # What is on its way arrives, also when who has sent it stands still.
         self._context = copy_context()
@@ -202,7 +203,8 @@ class Network:
             if door is None:
                 fail("connection refused")
             else:
-                self._answer(door, question, succeed, fail)
+                task = self._answer(door, question, succeed, fail)
+                self._answering[task] = asker
 
         def succeed(answer: bytes) -> None:
             self._send(host, asker, f"{what} answer {fingerprint(answer)}", lambda: _settle(outcome, answer))
@@ -217,16 +219,23 @@ class Network:
 
     def _answer(
         self, door: _Door, question: bytes, succeed: Callable[[bytes], None], fail: Callable[[str], None]
-    ) -> None:
+    ) -> asyncio.Task[bytes]:
         def done(task: asyncio.Task[bytes]) -> None:
+            del self._answering[task]
             if task.cancelled():
                 fail("the server died before responding")
             else:
                 succeed(task.result())
 
-        asyncio.get_running_loop().create_task(
-            _answer_to(door, question), context=context_of(door.gate)
-        ).add_done_callback(done)
+        task = asyncio.get_running_loop().create_task(_answer_to(door, question), context=context_of(door.gate))
+        task.add_done_callback(done)
+        return task
+
+    def cancel_requests_of(self, asker: str) -> None:
+        """Cancel the requests of a client that servers are working on."""
+        for task, owner in self._answering.items():
+            if owner == asker:
+                task.cancel()
 
     def _door(self, address: str) -> _Door | None:
         door = self._doors.get(address)

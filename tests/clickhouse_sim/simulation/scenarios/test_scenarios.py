@@ -107,7 +107,8 @@ OWN_TABLE = "table CREATE TABLE t (%s) ENGINE = ReplicatedMergeTree('/clickhouse
         ("alice asks r1: DROP TABLE t\nblock 1 is not on r1", "line 3"),
         ("r1 is killed\nr1 is killed", "line 3"),
         (f"alice inserts block {2**64} into r1", "line 2"),
-        (OWN_TABLE % ("a UInt8", "ORDER BY a"), "k UInt64, v String"),
+        ("r1 gets the fault gremlins", "Unknown fault"),
+        ("r1 will pause at lunch", "before-commit"),
         (OWN_TABLE % ("k UInt64, v String, x Int8", "ORDER BY k SETTINGS nosuch = 1"), "nosuch"),
     ],
 )
@@ -117,3 +118,18 @@ def test_a_mistake_in_the_story_is_no_broken_property(steps: str, said: str, tmp
     exit_code, output = play(story, tmp_path)
     assert exit_code == 2
     assert said in output
+
+
+@pytest.mark.parametrize(
+    ("step", "message"),
+    [
+        ("alice asks r1: SELECT 'a b' -> rows ('ab')", "but it was rows ('a b')"),
+        ("r1 gets the fault read-only", "never reached read-only"),
+        ("r1 is at after-commit", "has not paused there"),
+    ],
+)
+def test_wrong_rows_and_unreached_points_fail(step, message, tmp_path):
+    (tmp_path / "s.txt").write_text(f"Title\n{step}\n")
+    exit_code, output = play(tmp_path / "s.txt", tmp_path)
+    assert exit_code == 1
+    assert message in output

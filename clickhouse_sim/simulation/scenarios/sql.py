@@ -1,0 +1,154 @@
+"""Run a scenario's SQL through the dispatcher.
+
+The dispatcher blocks, and a thread would make the run nondeterministic. It therefore runs in a greenlet, which hands
+each call back to the simulated event loop.
+"""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, closing, nullcontext
+from dataclasses import dataclass, field
+from itertools import count
+from typing import Any, Protocol, TypeVar
+
+import pyarrow as pa
+from greenlet import getcurrent, greenlet
+
+from clickhouse_sim.simulation.harness.client import SimulatedClient
+from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
+from clickhouse_sim.sql.dispatch import Dispatcher
+from clickhouse_sim.sql.query.result import QueryResult
+from clickhouse_sim.sql.results import ExecutedOnCluster, PendingInsert
+from clickhouse_sim.sql.servers import BlockSink, Member, Replica
+from clickhouse_sim.sql.session import Session
+from clickhouse_sim.sql.statements import parse_script
+from replica.api.commands import BlockOutcome, Command, InsertOptions, Question
+from replica.api.errors import ClickHouseError, NetworkError
+from replica.service.server import Server
+
+T = TypeVar("T")
+
+
+class Witness(Protocol):
+    def executing(self, command: Command) -> None: ...
+
+    def inserted(self, table: tuple[str, str], block: pa.Table, outcome: BlockOutcome) -> None: ...
+
+    def new_uuid(self) -> str: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Link:
+    """A client's connection to one replica. It implements both `Servers` and `Replica`.
+
+    Inserts and commands cross the simulated network. Reads do not, and fail only if the replica is down.
+    """
+
+    cluster: SimulatedCluster
+    client: SimulatedClient
+    replica: str
+    witness: Witness
+
+    async def run(self, sql: str, session: Session, *, pinned: bool = True) -> BlockOutcome | str | None:
+        """Return the last result: a block's outcome, or rows in Values format. Stops at a block that fails."""
+        worker = greenlet(lambda: self._run(sql, session, pinned))
+        try:
+            value = worker.switch()
+            while not worker.dead:
+                try:
+                    result = await value
+                except ClickHouseError as error:
+                    value = worker.throw(error)
+                else:
+                    value = worker.switch(result)
+        finally:
+            worker.throw()
+        last: BlockOutcome | str | None = value
+        return last
+
+    def _run(self, sql: str, session: Session, pinned: bool) -> BlockOutcome | str | None:
+        last: BlockOutcome | str | None = None
+        dispatcher = Dispatcher(self, session, io.BytesIO(), pinned=pinned, new_uuid=self.witness.new_uuid)
+        for parsed in parse_script(sql, session.context):
+            with closing(dispatcher.execute(parsed)) as results:
+                for result in results:
+                    last = None
+                    if isinstance(result, QueryResult):
+                        last = "".join(output.text for output in result.formatted("Values"))
+                    elif isinstance(result, ExecutedOnCluster):
+                        result.check()
+                    elif isinstance(result, PendingInsert):
+                        assert isinstance(result.replica, Link)
+                        sink = _Sink(result.replica, (result.database, result.table), result.options)
+                        for last in map(sink.send, result.blocks):
+                            if last.failure():
+                                return last
+        return last
+
+    def local(self) -> Member:
+        return Member(self.replica, f"{self.replica}:9000")
+
+    def members(self) -> Sequence[Member]:
+        running = (*self.cluster.world.running, self.replica)
+        return [Member(name, f"{name}:9000" * (name in running)) for name in self.cluster.replicas]
+
+    def connect(self, member: Member) -> AbstractContextManager[Replica]:
+        return nullcontext(Link(self.cluster, self.client, member.name, self.witness))
+
+    def execute(self, command: Command) -> list[dict[str, Any]]:
+        if isinstance(command, Question):
+            return self._read(lambda server: server.execute(command))
+        self.witness.executing(command)
+        return _wait(self.client.execute(self.replica, command))
+
+    def scan(
+        self,
+        database: str,
+        table: str,
+        columns: list[str] | None = None,
+        paths: Sequence[str] = (),
+        *,
+        sequential_consistency: bool = False,
+    ) -> pa.Table:
+        return self._read(
+            lambda server: server.scan(database, table, columns, paths, sequential_consistency=sequential_consistency)
+        )
+
+    def insert(
+        self, database: str, table: str, schema: pa.Schema, options: InsertOptions | None = None
+    ) -> AbstractContextManager[BlockSink]:
+        return nullcontext(_Sink(self, (database, table), options or InsertOptions()))
+
+    async def send(
+        self, table: tuple[str, str], options: InsertOptions, block: pa.Table, number: int = 0
+    ) -> BlockOutcome:
+        outcome = await self.client.insert(self.replica, table[1], options, block, number, database=table[0])
+        self.witness.inserted(table, block, outcome)
+        return outcome
+
+    def _read(self, read: Callable[[Server], Awaitable[T]]) -> T:
+        if self.replica not in self.cluster.world.running:
+            raise NetworkError(f"{self.replica} is down")
+        server = self.cluster.server(self.replica)
+        _wait(server.started.wait())
+        return _wait(read(server))
+
+
+@dataclass(frozen=True, slots=True)
+class _Sink:
+    link: Link
+    table: tuple[str, str]
+    options: InsertOptions
+    numbers: Iterator[int] = field(default_factory=count)
+
+    def send(self, block: pa.Table) -> BlockOutcome:
+        return _wait(self.link.send(self.table, self.options, block, next(self.numbers)))
+
+
+def _wait(work: Awaitable[T]) -> T:
+    parent = getcurrent().parent
+    assert parent is not None
+    result: T = parent.switch(work)
+    return result

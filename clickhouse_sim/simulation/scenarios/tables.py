@@ -1,0 +1,105 @@
+"""The tables of a scenario: their invariants, and the rows that were acknowledged."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
+from itertools import count
+
+import pyarrow as pa
+
+from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
+from clickhouse_sim.simulation.properties.followed import FollowedProperties
+from coordinator.core.processor import Transaction
+from replica.api.commands import (
+    AlterSettings,
+    BlockOutcome,
+    Command,
+    CreateTable,
+    Engine,
+    OptimizeTable,
+    SystemCommand,
+)
+from replica.api.errors import ClickHouseError
+from replica.protocol.macros import expanded_where_known
+from replica.protocol.plurals import counted
+from replica.protocol.znodes import TableZnodes
+from replica.schema import conform
+from replica.service.server import ServerConfig
+from replica.storage.file_names import table_folder
+
+Name = tuple[str, str]
+
+
+class ScenarioTables:
+    """Implements `sql.Witness`. The invariants follow the replicated tables created before the first step."""
+
+    def __init__(self, is_safe: Callable[[str, str], bool], *, disks_are_lost: bool) -> None:
+        self.line = 0  # of the current step
+        self.first: Name | None = None
+        self._is_safe = is_safe
+        self._disks_are_lost = disks_are_lost
+        self._followed: dict[str, FollowedProperties] = {}
+        self._acknowledged: list[tuple[Name, int, pa.Table]] = []
+        self._uuids = count(1 << 32)
+
+    def new_uuid(self) -> str:
+        return str(uuid.UUID(int=next(self._uuids), version=4))
+
+    def executing(self, command: Command) -> None:
+        if isinstance(command, CreateTable):
+            self.first = self.first or (command.database, command.table)
+            if not self.line and command.engine is Engine.REPLICATED_MERGE_TREE:
+                self._follow(command)
+        elif not isinstance(command, SystemCommand | OptimizeTable | AlterSettings):  # it may remove rows on purpose
+            self._acknowledged = [each for each in self._acknowledged if each[0][1] != getattr(command, "table", "")]
+
+    def inserted(self, table: Name, block: pa.Table, outcome: BlockOutcome) -> None:
+        if outcome.failure() is None:
+            self._acknowledged.append((table, self.line, block))
+
+    def _follow(self, table: CreateTable) -> None:
+        macros = {**ServerConfig("").macros, "database": table.database, "table": table.table, "uuid": table.uuid}
+        path = expanded_where_known(table.zookeeper_path, macros)
+        if path not in self._followed:
+            folder = table_folder(table.database, table.table)
+            self._followed[path] = FollowedProperties(TableZnodes(path), self._is_safe, self._disks_are_lost, folder)
+
+    def follow(self, transaction: Transaction) -> None:
+        for each in self._followed.values():
+            each.follow(transaction)
+
+    def moved(self, replica: str, source: str, target: str) -> None:
+        for each in self._followed.values():
+            each.moved(replica, source, target)
+
+    def check(self) -> None:
+        """Raises PropertyBroken."""
+        for each in self._followed.values():
+            if each.broken is not None:
+                raise each.broken
+
+    async def losses(self, cluster: SimulatedCluster) -> AsyncIterator[str]:
+        """Describe the acknowledged rows that no running replica has, and the parts that were declared lost."""
+        for name, line, block in self._acknowledged:
+            if missing := await _missing_rows(cluster, name, block):
+                yield f"{counted(missing, 'row')} of {name[1]}, acknowledged at line {line}: on no running replica"
+        nodes = cluster.world.service.processor.tree.nodes()
+        for path in self._followed:
+            if (node := nodes.get(TableZnodes(path).lost_part_count)) and (lost := int(node.data or b"0")):
+                yield f"{counted(lost, 'part')} of {path}: replaced by empty parts"
+
+
+async def _missing_rows(cluster: SimulatedCluster, name: Name, block: pa.Table) -> int:
+    """Return 0 for a table whose merges change rows, or that cannot be read."""
+    missing: set[str] | None = None
+    for server in map(cluster.server, cluster.world.running):
+        with suppress(ClickHouseError):
+            table = server.table(*name)
+            if table.definition.merging_mode or table.definition.ttl:
+                return 0
+            sent = set(map(repr, conform(block, table.state.structure.schema).to_pylist()))
+            stored = set(map(repr, (await server.scan(*name, block.column_names)).to_pylist()))
+            missing = (sent if missing is None else missing) - stored
+    return len(missing or ())
