@@ -36,11 +36,13 @@ class Optimization:
 
 def parse_optimize(tree: Node, context: Context) -> Optimization:
     """Raises NotImplementedInModel and BadArguments."""
-    if clauses := [key for key in ("cleanup", "dry_run", "manifest") if tree.get(key)]:
+    if clauses := [key for key in ("dry_run", "manifest") if tree.get(key)]:
         raise NotImplementedInModel(f"{clauses[0].upper().replace('_', ' ')} is not supported in OPTIMIZE TABLE")
     partition = parse_partition(tree["partition"]) if "partition" in tree else ("", "")
     final, deduplicate = bool(tree.get("final")), bool(tree.get("deduplicate"))
-    command = OptimizeTable(*context.table_of(tree), *partition, final, deduplicate)
+    command = OptimizeTable(
+        *context.table_of(tree), *partition, final, deduplicate, cleanup=bool(tree.get("cleanup"))
+    )
     listed = children(tree, "deduplicate_by_columns")
     nodes = [node for each in listed for node in walk(each)]
     names = tuple(node["name"] for node in nodes if node["type"] == "Identifier")

@@ -104,7 +104,7 @@ class PartCommit(PieceCommit):
         state.server.metrics.allocated(taken.number)
         await self._reach(Point.BLOCK_NUMBER_ALLOCATED)
         try:
-            name = PartName.inserted(piece.partition_id, taken.number)
+            name = PartName.inserted(piece.partition_id, taken.number, piece.level)
             part = await state.store.publish(self._temporary, name, state.now())
         except (ClickHouseError, OSError):
             await taken.release()

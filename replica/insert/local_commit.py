@@ -38,7 +38,7 @@ class LocalCommit(PieceCommit):
         """One try: how it ended, or None when a smaller part is to be tried at once."""
         state, piece = self._state, self.piece
         async with state.committing:
-            name = PartName.inserted(piece.partition_id, state.next_block_number())
+            name = PartName.inserted(piece.partition_id, state.next_block_number(), piece.level)
             known = state.known_blocks.known(piece.block_ids)
             if not known:
                 await state.environment.fault_points.reach(Point.BEFORE_COMMIT, state.full_name)

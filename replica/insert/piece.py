@@ -9,11 +9,13 @@ from dataclasses import dataclass, replace
 import numpy as np
 import pyarrow as pa
 
+from replica.api.commands import MergingMode
 from replica.dedup.hashes import DeduplicationHash, HashKind
 from replica.dedup.info import DeduplicationInfo, repeated
 from replica.expression import complete, sort_block
 from replica.metadata.table_structure import TableStructure
 from replica.runtime.environment import PartCodec
+from replica.storage.engine_merge import inserted_rows
 from replica.storage.part_files import PartImage, build_part
 
 
@@ -22,21 +24,32 @@ class Recipe:
     """How an inserted block becomes parts of a table.
 
     `derive` makes the stored rows of the inserted ones: DEFAULTs are filled in, or a view's SELECT is run. With
-    `row_by_row` the n-th row comes of the n-th.
+    `row_by_row` the n-th row comes of the n-th. `optimize` is the setting `optimize_on_insert`.
     """
 
     structure: TableStructure
     codec: PartCodec
     derive: Callable[[pa.Table], pa.Table]
     row_by_row: bool = True
+    optimize: bool = True
 
     @staticmethod
-    def of_table(structure: TableStructure, codec: PartCodec) -> Recipe:
+    def of_table(structure: TableStructure, codec: PartCodec, *, optimize: bool = True) -> Recipe:
         """The recipe for what is inserted into the table itself."""
-        return Recipe(structure, codec, lambda block: complete(block, structure.schema))
+        return Recipe(structure, codec, lambda block: complete(block, structure.schema), optimize=optimize)
+
+    @property
+    def level(self) -> int:
+        """The level of the new parts: 1 if their rows are merged on insert."""
+        return int(self.optimize and bool(self.structure.merging.mode))
 
     def image(self, rows: pa.Table) -> PartImage:
-        return build_part(sort_block(rows, self.structure.sorting_key), self.structure.schema, self.codec)
+        # VersionedCollapsingMergeTree also sorts by its version column.
+        if self.level or self.structure.merging.mode is MergingMode.VERSIONED_COLLAPSING:
+            rows = inserted_rows(self.structure, rows, self.level)
+        else:
+            rows = sort_block(rows, self.structure.sorting_key)
+        return build_part(rows, self.structure.schema, self.codec)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,9 +71,9 @@ class Piece:
     """A part to be, without a name.
 
     `claims` are its ids, each with the token of the block that it stands for; none when the insert is not
-    deduplicated. Without an `origin` the part was there before, and is known as a whole. `removed_rows` were in the
-    block and are not in the part. A part that lay in `detached/` goes back to `detached_folder` there unless it is
-    stored.
+    deduplicated. Without an `origin` the part was there before, and is known as a whole. `removed_rows` were
+    deduplicated, and `merged_rows` were eliminated by `optimize_on_insert`. A part from `detached/` returns to
+    `detached_folder` unless it is stored.
     """
 
     partition_id: str
@@ -69,6 +82,8 @@ class Piece:
     origin: Origin | None = None
     removed_rows: int = 0
     detached_folder: str = ""
+    merged_rows: int = 0
+    level: int = 0
 
     @staticmethod
     def of_part(partition_id: str, image: PartImage, block_id: str, detached_folder: str = "") -> Piece:
@@ -91,7 +106,7 @@ class Piece:
     @property
     def rows(self) -> int:
         """The rows of this partition in the block as it was inserted."""
-        return self.image.rows + self.removed_rows
+        return self.image.rows + self.merged_rows + self.removed_rows
 
     def without(self, known: Collection[DeduplicationHash]) -> Piece | None:
         """The piece anew, without the rows of the tokens that have one of these ids; None when nothing is left.
@@ -111,7 +126,7 @@ class Piece:
     def _without_tokens(self, gone: Collection[int]) -> Piece | None:
         assert self.origin is not None
         for piece in _pieces(self.origin.without(gone), deduplicated=True, only=self.partition_id):
-            return replace(piece, removed_rows=self.rows - piece.image.rows)
+            return replace(piece, removed_rows=self.rows - piece.rows)
         return None
 
 
@@ -144,7 +159,7 @@ def _pieces(
             image = recipe.image(rows)
             tokens = _tokens_in(recipe, info, numbers) if deduplicated and len(info.tokens) > 1 else (0,)
             claims = _claims(info, tokens, partition_id, image) if deduplicated else ()
-            yield Piece(partition_id, image, claims, origin)
+            yield Piece(partition_id, image, claims, origin, merged_rows=len(rows) - image.rows, level=recipe.level)
 
 
 def _tokens_in(recipe: Recipe, info: DeduplicationInfo, row_numbers: np.ndarray) -> tuple[int, ...]:

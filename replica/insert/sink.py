@@ -98,6 +98,7 @@ async def insert_tokens(
         deduplication.enabled,
         is_async=is_async,
         max_partitions=partition_limit(options),
+        optimize=options.optimize_on_insert,
     )
     prepared = await environment.workers.run("prepare insert", job)
     if prepared.computations:
@@ -140,13 +141,14 @@ def prepare_block(
     *,
     is_async: bool = False,
     max_partitions: int = 0,
+    optimize: bool = True,
 ) -> PreparedBlock:
     """The parts that the block makes, one a partition, without names. A pure job for the workers."""
     listed = conform(block, structure.schema)
     version = structure.settings.insert_deduplication_version
     info = DeduplicationInfo(listed, structure.schema, tokens, version, is_async=is_async)
     stored = rows_to_store(listed, structure.schema)
-    recipe = Recipe.of_table(structure, codec)
+    recipe = Recipe.of_table(structure, codec, optimize=optimize)
     pieces = (
         pieces_of(recipe, info, deduplicated=deduplicated, max_partitions=max_partitions, rows=stored)
         if listed.num_rows
@@ -222,6 +224,7 @@ async def _push(
         table.environment.codec,
         deduplicated=deduplication.enabled,
         max_partitions=partition_limit(options),
+        optimize=options.optimize_on_insert,
     )
     try:
         with table.requests.insert():
@@ -252,6 +255,11 @@ async def _store(
             await table.store.discard(temporary)
             code = outcomes[-1].error_code or UnknownStatusOfInsert.code
             outcomes.append(_not_stored(piece, "skipped because an earlier partition of the same block failed", code))
+        elif not piece.image.rows:  # the rows cancelled each other: ClickHouse writes neither a part nor an id
+            await table.store.discard(temporary)
+            outcomes.append(
+                PartOutcome(piece.partition_id, InsertStatus.STORED, piece.rows, removed_rows=piece.removed_rows)
+            )
         else:
             if outcomes:
                 await table.environment.fault_points.reach(Point.BETWEEN_PARTITIONS, table.full_name)

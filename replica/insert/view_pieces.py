@@ -50,6 +50,7 @@ def view_pieces(
     *,
     deduplicated: bool,
     max_partitions: int = 0,
+    optimize: bool = True,
 ) -> list[Piece]:
     """Return the parts as `pieces_of` does, and add to `produced`. Raises as `Passage.rows`."""
     view_rows(dependent, produced)
@@ -59,5 +60,5 @@ def view_pieces(
             info, anchor = info.reanchored(produced.rows[views[:length]]), length
     source = produced.rows[views[:anchor]]
     derive = partial(produced.through, dependent, anchor)
-    recipe = Recipe(structure, codec, derive, row_by_row=False)
+    recipe = Recipe(structure, codec, derive, row_by_row=False, optimize=optimize)
     return pieces_of(recipe, info, deduplicated=deduplicated, max_partitions=max_partitions, rows=source)

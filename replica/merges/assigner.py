@@ -202,6 +202,7 @@ class MergeAssigner:
             new_part=PartName.merged(sources),
             deduplicate=asked.deduplicate,
             deduplicate_by_columns=asked.deduplicate_by,
+            cleanup=asked.cleanup,
         )
         return await self._append(entry, log_version)
 

@@ -16,7 +16,6 @@ from replica.merges.candidates import Choice, by_itself, choices, parts_to_mutat
 from replica.merges.predicate import LocalMergePredicate
 from replica.mutations.non_replicated import MutationBackoff, finish_local_mutations
 from replica.mutations.rewrite import mutated_image
-from replica.operations.merge_parts import merged_image
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.runtime.cancellation import to_the_end
@@ -25,6 +24,7 @@ from replica.scheduling.pools import Pool
 from replica.state.non_replicated import PlainState
 from replica.state.optimize import Assigned, Optimize
 from replica.storage.file_names import MERGE_PREFIX, MUTATION_PREFIX
+from replica.storage.merged_part import MergeTask, merged_image
 from replica.storage.part_store import PartState, StoredPart, TemporaryPart
 
 log = logging.getLogger(__name__)
@@ -177,14 +177,10 @@ class PlainMerges:
         state = self._state
         with state.running.merge(result, sources) as merge:
             files = [await state.store.files(part.name) for part in sources]
-            job = partial(
-                merged_image,
-                state.structure,
-                state.environment.codec,
-                files,
-                asked.deduplicate,
-                asked.deduplicate_by,
+            task = MergeTask(
+                tuple(part.name for part in sources), asked.deduplicate, asked.deduplicate_by, asked.cleanup
             )
+            job = partial(merged_image, state.structure, state.environment.codec, task, files)
             workers = state.environment.merge_workers or state.environment.workers
             merge.image = image = await workers.run(f"merge into {result}", job)
             state.blockers.check(Action.MERGES)

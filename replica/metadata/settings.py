@@ -204,6 +204,19 @@ class MergeTreeSettings:
         least=USUAL_FORMAT_VERSION,
         most=NEWEST_FORMAT_VERSION,
     )
+    allow_experimental_replacing_merge_with_cleanup: int = _setting(
+        0, "If 1, allow OPTIMIZE … CLEANUP", type="Bool", most=1, tier="Experimental"
+    )
+    remove_empty_parts: int = _switch(1, "Drop parts that a merge, a mutation or TTL left without rows")
+    ttl_only_drop_parts: int = _switch(0, "If 1, assign a TTL merge only when all rows of a part have expired")
+    merge_with_ttl_timeout: int = _setting(
+        14_400, "Minimum seconds between TTLDelete merges of a partition", type="Int64"
+    )
+    max_replicated_merges_with_ttl_in_queue: int = _setting(
+        1, "A replica stops assigning TTL merges when this many are in its queue"
+    )
+    max_number_of_merges_with_ttl_in_pool: int = _setting(2, "Maximum number of running TTL merges of the table")
+    materialize_ttl_recalculate_only: int = _switch(0, "If 1, MATERIALIZE TTL leaves expired data to later merges")
 
     @staticmethod
     def from_text(texts: Mapping[str, str]) -> MergeTreeSettings:

@@ -13,18 +13,14 @@ from functools import partial
 from replica.api.commands import Action
 from replica.api.errors import Aborted, ChecksumDoesntMatch, LogicalError
 from replica.keeper.session import ServerSession
-from replica.metadata.table_structure import TableStructure
 from replica.operations.commit_part import commit_part
 from replica.operations.get_part import get_part
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
-from replica.runtime.environment import PartCodec, PartFiles
 from replica.scheduling.queue import QueuedEntry
 from replica.state.replicated import TableState
-from replica.storage.current_rows import read_as_current
 from replica.storage.file_names import MERGE_PREFIX
-from replica.storage.merge_rows import merge_rows
-from replica.storage.part_files import PartImage, build_part
+from replica.storage.merged_part import MergeTask, merged_image
 from replica.storage.part_store import StoredPart
 
 log = logging.getLogger(__name__)
@@ -133,14 +129,8 @@ async def _merge(state: TableState, session: ServerSession, queued: QueuedEntry,
     with state.running.merge(result_of(entry), sources) as merge:
         with state.reading(*(part.name for part in sources)):
             files = [await state.store.files(part.name) for part in sources]
-            job = partial(
-                merged_image,
-                state.structure,
-                state.environment.codec,
-                files,
-                entry.deduplicate,
-                entry.deduplicate_by_columns,
-            )
+            task = MergeTask(entry.source_parts, entry.deduplicate, entry.deduplicate_by_columns, entry.cleanup)
+            job = partial(merged_image, state.structure, state.environment.codec, task, files)
             workers = state.environment.merge_workers or state.environment.workers
             merge.image = image = await workers.run(f"merge into {entry.new_part}", job)
         state.blockers.check(Action.MERGES)
@@ -148,16 +138,3 @@ async def _merge(state: TableState, session: ServerSession, queued: QueuedEntry,
             raise Aborted(f"Cancelled merging parts: {entry.new_part} is dropped")
         temporary = await state.store.write_temporary(MERGE_PREFIX, image)
         await commit_part(state, session, temporary, result_of(entry))
-
-
-def merged_image(
-    structure: TableStructure,
-    codec: PartCodec,
-    sources: list[PartFiles],
-    deduplicate: bool,
-    deduplicate_by: tuple[str, ...],
-) -> PartImage:
-    """The merged part as files: a pure job, the same on every replica."""
-    tables = [read_as_current(files, structure.schema, codec) for files in sources]
-    rows = merge_rows(tables, structure.sorting_key, deduplicate, deduplicate_by)
-    return build_part(rows, structure.schema, codec)

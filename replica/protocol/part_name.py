@@ -71,9 +71,9 @@ class PartName:
             return None
 
     @classmethod
-    def inserted(cls, partition_id: str, number: int) -> PartName:
+    def inserted(cls, partition_id: str, number: int, level: int = 0) -> PartName:
         """The part of an INSERT that was given that block number."""
-        return cls(partition_id, number, number, 0)
+        return cls(partition_id, number, number, level)
 
     @classmethod
     def drop_range(cls, partition_id: str, max_block: int) -> PartName:

@@ -15,21 +15,18 @@ from replica.api.commands import (
     Dependent,
     DropDatabase,
     DropTable,
-    MergingMode,
 )
 from replica.api.errors import (
     AccessDenied,
     BadArguments,
     DatabaseAlreadyExists,
     IncorrectQuery,
-    NotImplementedInModel,
     TableAlreadyExists,
     TableNotEmpty,
 )
 from replica.background.attach import take_force_flag
 from replica.engines.view_checks import checked
 from replica.engines.views import Name
-from replica.metadata.clauses import engine_name
 from replica.metadata.inner_table import inner_name, is_inner, with_inner_name
 from replica.protocol.macros import expanded_where_known
 from replica.runtime.environment import Environment
@@ -163,7 +160,6 @@ class Ddl:
 
     async def _add(self, definition: Definition, old: Definition | None) -> None:
         if isinstance(definition, CreateTable):
-            _refuse_unimplemented_merges(definition)
             definition = _with_names_in_path(definition)
         await self._drops.wait(*_name(definition))  # a drop may have begun while this waited for the lock
         instance = await self._lifecycle.prepare(definition)
@@ -225,12 +221,3 @@ def _with_names_in_path(table: CreateTable) -> CreateTable:
     values = {macro: name for macro, name in names.items() if "{" not in name}  # it would be read as a macro later
     path, replica = (expanded_where_known(text, values) for text in (table.zookeeper_path, table.replica_name))
     return replace(table, zookeeper_path=path, replica_name=replica)
-
-
-def _refuse_unimplemented_merges(definition: CreateTable) -> None:
-    if definition.merging_mode is not MergingMode.ORDINARY:
-        raise NotImplementedInModel(
-            f"Table engine {engine_name(definition)} is not supported: use {definition.engine}"
-        )
-    if definition.ttl or any(column.ttl for column in definition.columns):
-        raise NotImplementedInModel("TTL is not supported: remove it from the table and its columns")

@@ -24,6 +24,7 @@ from replica.metadata.clauses import comment_clause, engine_name, words
 from replica.metadata.create_statement import canonical, create_table_query
 from replica.metadata.create_view import create_dependent_query
 from replica.metadata.inner_table import inner_name
+from replica.metadata.merging import Merging
 from replica.protocol.quoting import backquote_if_needed
 from replica.runtime.environment import QueryEngine
 from replica.state.memory import MemoryTable
@@ -91,6 +92,8 @@ class TableRegistry:
         found = self.shown(self.views.chain((command.database, command.table))[-1])
         if isinstance(found, CreateTable):
             row.update(order_by=found.order_by, partition_by=found.partition_by, sample_by=found.sample_by)
+            if found.merging_mode:
+                row["copy_engine"] = Merging.of(found).copy_engine
         return row | {
             "engine": engine_name(found),
             "select": found.select if isinstance(found, CreatePlainView) else "",

@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Protocol
 
-from replica.api.commands import OptimizeTable
+from replica.api.commands import MergingMode, OptimizeTable
+from replica.api.errors import error_class
 from replica.metadata.partition_id import check_partition_id
 from replica.protocol.part_name import PartName
 from replica.state.partition_value import id_of_value
@@ -20,16 +21,30 @@ class Optimize:
     final: bool = False
     deduplicate: bool = False
     deduplicate_by: tuple[str, ...] = ()
+    cleanup: bool = False
 
 
 async def asked_by(command: OptimizeTable, table: StoredTable) -> Optimize:
     """What the command asks of a table. Raises what is wrong with it."""
     if command.deduplicate_by:
         table.structure.check_deduplicate_by(command.deduplicate_by)
+    if command.cleanup:
+        _check_cleanup(table)
     partition_id = await id_of_value(table, command.partition) if command.partition else command.partition_id
     if partition_id:
         check_partition_id(partition_id)
-    return Optimize(partition_id or None, command.final, command.deduplicate, command.deduplicate_by)
+    # Unless the whole partition is merged, dropping a deletion marker could expose an older version of its row.
+    cleanup = command.cleanup and (command.final or bool(partition_id))
+    return Optimize(partition_id or None, command.final, command.deduplicate, command.deduplicate_by, cleanup)
+
+
+def _check_cleanup(table: StoredTable) -> None:
+    if table.structure.merging.mode is not MergingMode.REPLACING:
+        raise error_class(388, "CANNOT_ASSIGN_OPTIMIZE")("CLEANUP needs a ReplacingMergeTree table: omit it")
+    if not table.structure.settings.allow_experimental_replacing_merge_with_cleanup:
+        raise error_class(344, "SUPPORT_IS_DISABLED")(
+            "CLEANUP is experimental: enable the table setting allow_experimental_replacing_merge_with_cleanup"
+        )
 
 
 @dataclass(frozen=True, slots=True)

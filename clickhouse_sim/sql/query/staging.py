@@ -11,6 +11,7 @@ import pyarrow as pa
 
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query import system_views
+from clickhouse_sim.sql.query.final import PART, final_setting, has_final, parts_of
 from clickhouse_sim.sql.query.server_functions import keep_column_names, replace_call, server_calls, value_of
 from clickhouse_sim.sql.query.sources import Source, Storage
 from clickhouse_sim.sql.query.temporary_table import (
@@ -34,6 +35,7 @@ from replica.sql_engine.guard import check_access
 from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import create_table, insert_rows
 from replica.sql_engine.syntax import Node, children, name_parts, parse, string_node, string_of, to_sql, walk
+from replica.storage.engine_merge import load_parts
 
 _MAX_VIEW_DEPTH = 32
 _ONE = TableName("system", "one")
@@ -45,7 +47,7 @@ def stage(connection: Connection, sql: str, context: Context, source: Source) ->
     if context.database != "default":  # for currentDatabase()
         database = backquote(context.database)
         connection.query(f"CREATE DATABASE IF NOT EXISTS {database} ENGINE = Memory; USE {database}")
-    tree = _Staging(connection, context, source).rewritten(parse(sql))
+    tree = _Staging(connection, context, source).rewritten(parse(sql), final=context.is_on("final"))
     # Last, because settings such as `limit` would affect loading.
     connection.set(select_settings(context.effective_settings))
     return to_sql(tree)
@@ -58,33 +60,34 @@ class _Staging:
         self._source = source
         self._taken: set[str] = set()
 
-    def rewritten(self, tree: Node, depth: int = 0) -> Node:
+    def rewritten(self, tree: Node, depth: int = 0, *, final: bool = False) -> Node:
+        """Return the tree, changed to read copies. `final` is the value of that setting around it."""
         if depth > _MAX_VIEW_DEPTH:
             raise TooDeepRecursion("Views refer to each other in a cycle or are nested too deeply: drop one of them")
         check_access(tree)
         self._taken |= {node["name"] for node in walk(tree) if node["type"] == "WithElement"}
-        groups: dict[tuple[TableName, bool], list[Reference]] = defaultdict(list)
+        groups: dict[tuple[TableName, bool, bool, bool], list[Reference]] = defaultdict(list)
         for each in references(tree, self._context.database):
-            groups[each.name, each.all_replicas].append(each)
-        remote = [each.select for (_, all_replicas), group in groups.items() if all_replicas for each in group]
+            groups[each.name, each.all_replicas, has_final(each), final_setting(tree, each, final)].append(each)
+        remote = [each.select for (_, all_replicas, *_), group in groups.items() if all_replicas for each in group]
         for select in [node for node in walk(tree) if node["type"] == "SelectQuery"]:
             _restrict_settings(select)
             keep_column_names(select)
             for call in () if any(select is each for each in remote) else server_calls(select):
                 replace_call(call, string_node(value_of(call, self._context, self._source, None)))
-        paths = [path for (name, _), group in groups.items() if name == ZOOKEEPER for path in self._paths(group)]
+        paths = [path for (name, *_), group in groups.items() if name == ZOOKEEPER for path in self._paths(group)]
         mentioned, whole = mentioned_names(tree), takes_all_columns(tree)
-        _drop_database_qualifiers(tree, {name for name, _ in groups})
-        for (name, _), group in groups.items():
-            found = self._resolve(name, group, depth)
+        _drop_database_qualifiers(tree, {name for name, *_ in groups})
+        for (name, _, by_clause, by_setting), group in groups.items():
+            found = self._resolve(name, group, depth, final=by_setting)  # a view ignores the clause
             if isinstance(found, Storage):
-                self._copy(group, found, mentioned, paths, whole=whole)
+                self._copy(group, found, mentioned, paths, whole=whole, final=by_clause or by_setting)
             elif found is not None:
                 for each in group:
                     each.replace({"type": "Subquery", "children": [found]}, name.table)
         return tree
 
-    def _resolve(self, name: TableName, group: list[Reference], depth: int) -> Storage | Node | None:
+    def _resolve(self, name: TableName, group: list[Reference], depth: int, *, final: bool) -> Storage | Node | None:
         """Return a table to copy, a query to read in its place, or None to leave the name to the engine."""
         first = group[0]
         if name == _ONE and first.all_replicas:
@@ -107,7 +110,7 @@ class _Staging:
                     raise
                 return None  # a column after IN
             if select := found.clauses.get("select", ""):
-                found = self.rewritten(parse(select), depth + 1)
+                found = self.rewritten(parse(select), depth + 1, final=final)
         if not isinstance(found, Storage) and first.all_replicas:
             raise NotImplementedInModel(f"clusterAllReplicas is not supported for {name}: query each replica")
         return found
@@ -128,10 +131,18 @@ class _Staging:
         return paths
 
     def _copy(
-        self, group: list[Reference], storage: Storage, mentioned: frozenset[str], paths: list[str], *, whole: bool
+        self,
+        group: list[Reference],
+        storage: Storage,
+        mentioned: frozenset[str],
+        paths: list[str],
+        *,
+        whole: bool,
+        final: bool,
     ) -> None:
         name, all_replicas = group[0].name, group[0].all_replicas
-        is_sorted = is_merge_tree(storage) and any(map(_needs_merge_tree, group))
+        merging = storage.clauses.get("copy_engine", "") if final else ""
+        is_sorted = bool(merging) or (is_merge_tree(storage) and any(map(_needs_merge_tree, group)))
         whole = whole or is_sorted or not all(each.table_expression for each in group)
         columns = copied_columns(storage, mentioned, whole=whole)
         calls = self._calls_as_columns(group) if all_replicas else {}
@@ -140,20 +151,40 @@ class _Staging:
         table = self._unused(name.table)
         engine = merge_tree_engine(storage.clauses) if is_sorted else "Memory"
         self._connection.set(LOADING)
-        create_table(self._connection, table, ", ".join(map(declaration, schema.columns)), engine)
+        self._create(table, schema, merging if merging and not all_replicas else engine)
+        scanned = columns.stored
+        if merging and PART.name not in scanned:
+            scanned = TableSchema((*scanned.columns, PART))
         for member in self._all_members() if all_replicas else [None]:
             if storage is _ONE_STORAGE:
                 rows = pa.table([[0]], storage.schema.arrow_schema)
             elif name == ZOOKEEPER and not paths:
                 continue
             else:
-                rows = self._source.scan(name, columns.stored, paths, member)
+                rows = self._source.scan(name, scanned, paths, member)
             for column, call in calls.items():
                 value = pa.scalar(value_of(call, self._context, self._source, member), pa.large_binary())
                 rows = rows.append_column(column, pa.repeat(value, rows.num_rows))
-            insert_rows(self._connection, table, rows, schema)
+            if not merging:
+                insert_rows(self._connection, table, rows, schema)
+            elif all_replicas:
+                self._append_final(table, rows, schema, merging)
+            else:
+                load_parts(self._connection, table, parts_of(rows, schema.stored.names), schema)
         for each in group:
+            if merging and all_replicas and each.table_expression:
+                each.table_expression.pop("final", None)
             each.replace(identifier(table), "" if table == name.table else name.table)
+
+    def _create(self, table: str, schema: TableSchema, engine: str) -> None:
+        create_table(self._connection, table, ", ".join(map(declaration, schema.columns)), engine)
+
+    def _append_final(self, table: str, rows: pa.Table, schema: TableSchema, engine: str) -> None:
+        """Apply FINAL to the rows of one replica, since it never combines rows of different servers."""
+        own, names = self._unused(table), ", ".join(map(backquote, schema.stored.names))
+        self._create(own, schema, engine)
+        load_parts(self._connection, own, parts_of(rows, schema.stored.names), schema)
+        self._connection.query(f"INSERT INTO {backquote(table)} ({names}) SELECT {names} FROM {backquote(own)} FINAL")
 
     def _calls_as_columns(self, group: list[Reference]) -> dict[str, Node]:
         """Make calls such as hostName() read a column, which holds the value of each row's own server."""
@@ -184,7 +215,7 @@ class _Staging:
 
 def _needs_merge_tree(reference: Reference) -> bool:
     clauses = reference.table_expression or {}
-    return bool(clauses.get("final")) or "sample_size" in clauses or "prewhere" in reference.select
+    return has_final(reference) or "sample_size" in clauses or "prewhere" in reference.select
 
 
 def _restrict_settings(select: Node) -> None:

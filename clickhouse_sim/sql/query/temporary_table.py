@@ -46,7 +46,7 @@ def is_merge_tree(storage: Storage) -> bool:
 
 
 def merge_tree_engine(clauses: Mapping[str, str]) -> str:
-    """Return an engine that supports FINAL, SAMPLE and PREWHERE, and never merges."""
+    """Return an engine that supports SAMPLE and PREWHERE, and never merges."""
     sample = f" SAMPLE BY {clauses['sample_by']}" if clauses["sample_by"] else ""
     return (
         f"MergeTree ORDER BY ({clauses['order_by']}){sample} "

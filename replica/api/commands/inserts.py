@@ -66,6 +66,7 @@ class InsertOptions:
     select_sequential_consistency: bool = False
     row_source: RowSource = RowSource.DATA
     max_partitions_per_insert_block: int | None = None  # see replica.insert.partition_limit
+    optimize_on_insert: bool = True
 
 
 class InsertStatus(StrEnum):

@@ -240,7 +240,7 @@ class DescribeTable:
 class DescribeStorage:
     """Returns one row about the table that holds the rows: {engine, select, order_by, partition_by, sample_by}.
 
-    `select` is empty except for a plain view.
+    `select` is empty except for a plain view. An engine that supports FINAL adds `Merging.copy_engine`.
     """
 
     database: str
@@ -278,6 +278,7 @@ class OptimizeTable:
     final: bool = False
     deduplicate: bool = False
     deduplicate_by: tuple[str, ...] = ()
+    cleanup: bool = False
 
 
 @dataclass(frozen=True, slots=True)

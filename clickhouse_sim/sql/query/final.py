@@ -1,0 +1,38 @@
+"""FINAL: the query reads a copy that has the table's own engine and the same parts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pyarrow as pa
+
+from clickhouse_sim.sql.references import Reference
+from clickhouse_sim.sql.session import parse_change
+from replica.protocol.part_name import PartName
+from replica.sql_engine.syntax import Node, walk
+from replica.state.scan import VIRTUAL_COLUMNS
+from replica.storage.engine_merge import LeveledRows
+
+PART = next(each for each in VIRTUAL_COLUMNS if each.name == "_part")
+
+
+def has_final(reference: Reference) -> bool:
+    return bool((reference.table_expression or {}).get("final"))
+
+
+def final_setting(tree: Node, reference: Reference, inherited: bool) -> bool:
+    """Return the `final` setting at a reference: that of the innermost enclosing SELECT that sets it."""
+    for select in walk(tree):
+        if select["type"] == "SelectQuery" and "settings" in select:
+            value = parse_change(select["settings"]).settings.get("final")
+            if value is not None and any(each is reference.select for each in walk(select)):
+                inherited = value.lower() not in ("0", "false")
+    return inherited
+
+
+def parts_of(rows: pa.Table, names: tuple[str, ...]) -> Iterator[LeveledRows]:
+    """Split the result of a scan that includes `PART`, keeping the named columns."""
+    first = 0
+    for each in rows[PART.name].value_counts().to_pylist():
+        yield PartName.parse(each["values"].decode()).level, rows.slice(first, each["counts"]).select(names)
+        first += each["counts"]

@@ -1,0 +1,58 @@
+"""Combine rows of equal sorting key as the table's engine does, in a temporary table of the SQL engine.
+
+Every function blocks. ClickHouse: MergeTreeDataWriter.cpp, `mergeBlock`; MergeTask.cpp, `MergePartsStep`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import pyarrow as pa
+
+from replica.metadata.table_structure import TableStructure
+from replica.schema import TableSchema
+from replica.sql_engine.engine import connect
+from replica.sql_engine.port import Connection
+from replica.sql_engine.rows import column_list, create_table, insert_rows, select_rows
+
+LeveledRows = tuple[int, pa.Table]
+"""The level and the rows of a part."""
+
+_TABLE = "merged"
+_ONE_PART_PER_INSERT = {"min_insert_block_size_rows": str(2**40), "min_insert_block_size_bytes": str(2**40)}
+
+
+def load_parts(connection: Connection, table: str, parts: Iterable[LeveledRows], schema: TableSchema) -> None:
+    """Insert each part by itself, in order.
+
+    The engine's algorithms assume that a part above level 0 is already merged, and `optimize_on_insert` is the way
+    to give an inserted part such a level.
+    """
+    for level, rows in parts:
+        connection.set({**_ONE_PART_PER_INSERT, "optimize_on_insert": "1" if level else "0"})
+        insert_rows(connection, table, rows, schema)
+
+
+def inserted_rows(structure: TableStructure, rows: pa.Table, level: int) -> pa.Table:
+    """Return the sorted rows of a new part, merged unless its level is 0. Raises the engine's errors."""
+    with connect() as connection:
+        _load(connection, structure, [(level, rows)])
+        return _read(connection, structure)
+
+
+def combined_rows(structure: TableStructure, parts: Iterable[LeveledRows], *, cleanup: bool) -> pa.Table:
+    """Return the rows that a merge of the parts leaves. Raises the engine's errors."""
+    with connect() as connection:
+        _load(connection, structure, parts)
+        connection.query(f"OPTIMIZE TABLE {_TABLE} FINAL{' CLEANUP' * cleanup}")
+        return _read(connection, structure)
+
+
+def _load(connection: Connection, structure: TableStructure, parts: Iterable[LeveledRows]) -> None:
+    connection.set({"max_threads": "1", "allow_suspicious_primary_key": "1"})
+    create_table(connection, _TABLE, column_list(structure.schema.stored), structure.merging.copy_engine)
+    load_parts(connection, _TABLE, parts, structure.schema.stored)
+
+
+def _read(connection: Connection, structure: TableStructure) -> pa.Table:
+    return select_rows(connection, f"SELECT * FROM {_TABLE}", structure.schema.stored)
