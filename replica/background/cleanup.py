@@ -14,6 +14,7 @@ from coordinator.api import CoordinationError, Delete, MultiFailed, NoNode, Sess
 from replica.api.errors import ClickHouseError, LogicalError
 from replica.background.cleanup_period import Cleaned, CleanupPeriod
 from replica.background.deduplication_window import DeduplicationWindows
+from replica.background.empty_parts import drop_empty_parts
 from replica.background.log_trimming import trim_log
 from replica.keeper.session import ServerSession
 from replica.mutations.removal import remove_old_mutations
@@ -40,6 +41,7 @@ async def clean_up(state: TableState, session: ServerSession) -> None:
                 deduplication_ids=await windows.forget_outside(),
             )
             await remove_old_mutations(state, session)
+            await drop_empty_parts(state)
         except SessionLost:
             return
         except LogicalError:

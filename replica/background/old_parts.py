@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import logging
 
+from replica.background.empty_parts import drop_empty_local_parts
 from replica.mutations.non_replicated import remove_old_local_mutations
 from replica.state.non_replicated import PlainState
 
@@ -24,6 +25,7 @@ async def delete_old_parts(table: PlainState) -> None:
             for part in table.store.outdated_before(table.now() - settings.old_parts_lifetime):
                 await table.delete(part)
             await remove_old_local_mutations(table)
+            await drop_empty_local_parts(table)
         except OSError as problem:
             log.warning("%s: cannot delete old parts: %s", table.full_name, problem)
         with contextlib.suppress(TimeoutError):

@@ -16,7 +16,8 @@ from replica.expression import complete, sort_block
 from replica.metadata.table_structure import TableStructure
 from replica.runtime.environment import PartCodec
 from replica.storage.engine_merge import inserted_rows
-from replica.storage.part_files import PartImage, build_part
+from replica.storage.expiry import part_with_ttl
+from replica.storage.part_files import PartImage
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +50,7 @@ class Recipe:
             rows = inserted_rows(self.structure, rows, self.level)
         else:
             rows = sort_block(rows, self.structure.sorting_key)
-        return build_part(rows, self.structure.schema, self.codec)
+        return part_with_ttl(rows, self.structure, self.codec)
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,10 +27,11 @@ from replica.api.commands import Action
 from replica.api.errors import ClickHouseError, LogicalError
 from replica.keeper.entry_znode import entry_bytes
 from replica.keeper.session import ServerSession
-from replica.merges.candidates import Choice, by_itself, choices, parts_to_mutate
+from replica.merges.candidates import Choice, choices, parts_to_mutate
 from replica.merges.predicate import KeeperMergePredicate, LocalMergePredicate, parse_block_number_locks
+from replica.merges.ttl_selector import background_choices, record_assignment
 from replica.mutations.loading import load_mutations
-from replica.protocol.log_entry import MERGE_TYPES, EntryType, LogEntry
+from replica.protocol.log_entry import MERGE_TYPES, EntryType, LogEntry, MergeType
 from replica.protocol.part_name import PartName
 from replica.quorum.confirm import sequential_quorum_part
 from replica.replication.log_puller import LogPuller
@@ -106,8 +107,17 @@ class MergeAssigner:
             if queued >= settings.max_replicated_merges_in_queue:
                 return Assignment.LIMITED
             max_bytes = max_bytes_to_merge(queued, settings.max_replicated_merges_in_queue, None, settings)
-            assignment, _ = await self._assign(by_itself(self._state, max_bytes), Optimize())
-            return await self._assign_mutation() if assignment is Assignment.NOTHING else assignment
+            with_ttl = sum(each.entry.merge_type is not MergeType.REGULAR for each in self._state.queue)
+            most = min(
+                settings.max_replicated_merges_with_ttl_in_queue, settings.max_number_of_merges_with_ttl_in_pool
+            )
+            for merge_type, choose in background_choices(self._state, max_bytes, most - with_ttl):
+                assignment, result = await self._assign(choose, Optimize(merge_type=merge_type))
+                if isinstance(result, PartName):
+                    record_assignment(self._state, merge_type, result)
+                if assignment is not Assignment.NOTHING:
+                    return assignment
+            return await self._assign_mutation()
 
     async def _assign_mutation(self) -> Assignment:
         state = self._state
@@ -203,6 +213,7 @@ class MergeAssigner:
             deduplicate=asked.deduplicate,
             deduplicate_by_columns=asked.deduplicate_by,
             cleanup=asked.cleanup,
+            merge_type=asked.merge_type,
         )
         return await self._append(entry, log_version)
 

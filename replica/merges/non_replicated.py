@@ -12,10 +12,12 @@ from functools import partial
 
 from replica.api.commands import Action
 from replica.api.errors import Aborted, ClickHouseError
-from replica.merges.candidates import Choice, by_itself, choices, parts_to_mutate
+from replica.merges.candidates import Choice, choices, parts_to_mutate
 from replica.merges.predicate import LocalMergePredicate
+from replica.merges.ttl_selector import background_choices, record_assignment
 from replica.mutations.non_replicated import MutationBackoff, finish_local_mutations
 from replica.mutations.rewrite import mutated_image
+from replica.protocol.log_entry import MergeType
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.runtime.cancellation import to_the_end
@@ -36,6 +38,7 @@ class PlainMerges:
     def __init__(self, state: PlainState) -> None:
         self._state = state
         self._results: list[PartName] = []
+        self._with_ttl: set[PartName] = set()
         self._ended = asyncio.Event()
         self._failed = False
         self._mutation_backoff = MutationBackoff(state)
@@ -49,34 +52,40 @@ class PlainMerges:
             async with asyncio.TaskGroup() as merges:
                 while True:
                     state.parts_changed.clear()
-                    while (sources := self._worth_it(pool)) and pool.try_start():
-                        self._begin(merges, pool, sources)
+                    while (found := self._worth_it(pool)) and pool.try_start():
+                        self._begin(merges, pool, *found)
                     self._begin_mutations(merges, pool)
                     await self._sleep_until_changed()
                     if self._failed:  # what cannot be merged now is not tried again at once
                         self._failed = False
                         await asyncio.sleep(self._sleep_seconds)
 
-    def _worth_it(self, pool: Pool) -> list[StoredPart]:
+    def _worth_it(self, pool: Pool) -> tuple[list[StoredPart], MergeType] | None:
         state = self._state
         if state.blockers.is_stopped(Action.MERGES):
-            return []
+            return None
         max_bytes = max_bytes_to_merge(pool.running, pool.capacity, None, state.structure.settings)
-        found = self._chosen(by_itself(state, max_bytes))
-        return [] if isinstance(found, str) else found
+        left = state.structure.settings.max_number_of_merges_with_ttl_in_pool - len(self._with_ttl)
+        for merge_type, choose in background_choices(state, max_bytes, left):
+            if not isinstance(found := self._chosen(choose), str):
+                return found, merge_type
+        return None
 
-    def _begin(self, merges: asyncio.TaskGroup, pool: Pool, sources: list[StoredPart]) -> None:
+    def _begin(self, merges: asyncio.TaskGroup, pool: Pool, sources: list[StoredPart], merge_type: MergeType) -> None:
         result = self._reserve(sources)
+        record_assignment(self._state, merge_type, result)
+        if merge_type is not MergeType.REGULAR:
+            self._with_ttl.add(result)
 
         def end(_: asyncio.Task[None]) -> None:
             self._release(result)
             pool.finish()
 
-        merges.create_task(self._merge_or_fail(sources, result)).add_done_callback(end)
+        merges.create_task(self._merge_or_fail(sources, result, merge_type)).add_done_callback(end)
 
-    async def _merge_or_fail(self, sources: list[StoredPart], result: PartName) -> None:
+    async def _merge_or_fail(self, sources: list[StoredPart], result: PartName, merge_type: MergeType) -> None:
         try:
-            await self._merge(sources, result, Optimize())
+            await self._merge(sources, result, Optimize(merge_type=merge_type))
         except (ClickHouseError, OSError) as problem:
             log.warning("%s: cannot merge into %s: %s", self._state.full_name, result, problem)
             self._failed = True
@@ -169,16 +178,18 @@ class PlainMerges:
 
     def _release(self, result: PartName) -> None:
         self._results.remove(result)
+        self._with_ttl.discard(result)
         self._ended.set()
-        if self._state.mutations.unfinished():
+        if self._state.mutations.unfinished() or self._state.structure.ttl_rules:
             self._state.parts_changed.set()
 
     async def _merge(self, sources: Sequence[StoredPart], result: PartName, asked: Optimize) -> None:
         state = self._state
-        with state.running.merge(result, sources) as merge:
+        with state.running.merge(result, sources, asked.merge_type) as merge:
             files = [await state.store.files(part.name) for part in sources]
+            ttl_time = state.ttl_time(asked.merge_type, int(state.now()))
             task = MergeTask(
-                tuple(part.name for part in sources), asked.deduplicate, asked.deduplicate_by, asked.cleanup
+                tuple(part.name for part in sources), asked.deduplicate, asked.deduplicate_by, asked.cleanup, ttl_time
             )
             job = partial(merged_image, state.structure, state.environment.codec, task, files)
             workers = state.environment.merge_workers or state.environment.workers

@@ -215,7 +215,7 @@ class MergeTreeSettings:
     max_replicated_merges_with_ttl_in_queue: int = _setting(
         1, "A replica stops assigning TTL merges when this many are in its queue"
     )
-    max_number_of_merges_with_ttl_in_pool: int = _setting(2, "Maximum number of running TTL merges of the table")
+    max_number_of_merges_with_ttl_in_pool: int = _setting(2, "No TTL merge is assigned while the table has this many")
     materialize_ttl_recalculate_only: int = _switch(0, "If 1, MATERIALIZE TTL leaves expired data to later merges")
 
     @staticmethod

@@ -17,6 +17,7 @@ from replica.metadata.clauses import constraint_text, index_text
 from replica.metadata.merging import Merging
 from replica.metadata.partition import PartitionKey
 from replica.metadata.settings import MergeTreeSettings
+from replica.metadata.ttl import TtlRule, ttl_rules
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import unescape
 from replica.schema import TableSchema
@@ -35,7 +36,7 @@ def compile_schema(definition: TableDefinition) -> TableSchema:
 
 @dataclass(frozen=True, slots=True)
 class TableStructure:
-    """Columns, keys and settings, compiled. The fields after `merging` are text for the `metadata` znode."""
+    """Columns, keys and settings, compiled. The fields after `ttl_rules` are text for the `metadata` znode."""
 
     schema: TableSchema
     sorting_key: Key
@@ -43,6 +44,7 @@ class TableStructure:
     partition_key: PartitionKey
     settings: MergeTreeSettings
     merging: Merging = field(default_factory=Merging)
+    ttl_rules: tuple[TtlRule, ...] = ()
     sample_by: str = ""
     ttl: str = ""
     indices: str = ""
@@ -67,6 +69,7 @@ class TableStructure:
             partition_key,
             settings,
             Merging.of(definition),
+            ttl_rules(definition.ttl, schema),
             sample_by=definition.sample_by,
             ttl=definition.ttl,
             indices=", ".join(map(index_text, definition.indices)),

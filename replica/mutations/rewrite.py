@@ -17,7 +17,9 @@ from replica.runtime.environment import OtherTables
 from replica.state.mutations import Failure, Mutation
 from replica.state.stored_table import ServerShare, StoredTable
 from replica.storage.current_rows import read_as_current
+from replica.storage.expiry import changes_expiry, part_with_ttl
 from replica.storage.part_files import PartImage, build_part
+from replica.storage.ttl_file import stored_ttl
 
 
 def next_version(table: StoredTable, part: PartName) -> tuple[PartName, int] | None:
@@ -76,10 +78,17 @@ async def _rewrite(table: StoredTable, source: PartName, mutations: Sequence[Mut
 
     def job() -> PartImage:
         rows = read_as_current(files, structure.schema, environment.codec)
+        recalculates = False
         for command in commands:
             partitions = command.partition_ids(structure.partition_key)
             if rows.num_rows and (not partitions or source.partition_id in partitions):
-                rows = mutator.apply(command, rows)
-        return build_part(rows, structure.schema, environment.codec)
+                before, rows = rows, mutator.apply(command, rows)
+                recalculates |= command.kind == "MATERIALIZE_TTL" or (
+                    rows is not before and len(rows) == len(before) and changes_expiry(structure, before, rows)
+                )
+        if recalculates:
+            ttl_time = None if structure.settings.materialize_ttl_recalculate_only else time
+            return part_with_ttl(rows, structure, environment.codec, ttl_time)
+        return build_part(rows, structure.schema, environment.codec, stored_ttl(files) if rows.num_rows else ())
 
     return await (environment.merge_workers or environment.workers).run(f"mutate {source}", job)

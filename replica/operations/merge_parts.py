@@ -126,10 +126,13 @@ async def _somebody_has(state: TableState, session: ServerSession, name: PartNam
 
 async def _merge(state: TableState, session: ServerSession, queued: QueuedEntry, sources: list[StoredPart]) -> None:
     entry = queued.entry
-    with state.running.merge(result_of(entry), sources) as merge:
+    with state.running.merge(result_of(entry), sources, entry.merge_type) as merge:
         with state.reading(*(part.name for part in sources)):
             files = [await state.store.files(part.name) for part in sources]
-            task = MergeTask(entry.source_parts, entry.deduplicate, entry.deduplicate_by_columns, entry.cleanup)
+            ttl_time = state.ttl_time(entry.merge_type, entry.create_time)
+            task = MergeTask(
+                entry.source_parts, entry.deduplicate, entry.deduplicate_by_columns, entry.cleanup, ttl_time
+            )
             job = partial(merged_image, state.structure, state.environment.codec, task, files)
             workers = state.environment.merge_workers or state.environment.workers
             merge.image = image = await workers.run(f"merge into {entry.new_part}", job)

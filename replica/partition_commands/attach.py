@@ -5,6 +5,7 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `attachPartition`; MergeTreeData.cpp
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 
 from replica.api.commands import AttachPartition, InsertStatus
@@ -76,6 +77,8 @@ async def _attach(table: StoredTable, name: PartName) -> None:
         raise
     known = table.attached_part_id(name.partition_id, image.header.hash_of_all_files)
     piece = Piece.of_part(name.partition_id, image, known, detached_folder=str(name))
+    if table.structure.merging.mode and name.level:
+        piece = replace(piece, level=1)  # its rows are already merged
     commit = commit_of(table, piece, TemporaryPart(folder, image))
     outcome = await table.requests.run_to_its_end(commit.run())
     tell_part_log(table, commit, outcome, started)

@@ -28,14 +28,14 @@ async def drop_part(state: TableState, command: DropPart) -> None:
     check_alter_sync(command.alter_sync)
     name = PartName.parse(command.part)
     for _ in range(TRIES):
-        entry = await _write_entry(state, name, command.detach)
+        entry = await log_drop_part(state, name, command.detach)
         if entry is not None:
             await wait_until_done(state, [entry], command.alter_sync)
             return
     raise too_many_tries(state)
 
 
-async def _write_entry(state: TableState, name: PartName, detach: bool) -> Logged | None:
+async def log_drop_part(state: TableState, name: PartName, detach: bool) -> Logged | None:
     """What is in the log now; None when the log, or an id, has changed meanwhile.
 
     The version of the log is that of the pull on which the decision rests: nobody has assigned a merge of the part

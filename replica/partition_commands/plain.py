@@ -60,7 +60,7 @@ async def _drop_partition(state: PlainState, command: DropPartition) -> None:
     def active() -> list[StoredPart]:
         return [part for part in state.store.active_parts() if meant in (None, part.name.partition_id)]
 
-    await to_the_end(_drop(state, active, detach=command.detach))
+    await to_the_end(drop_parts(state, active, detach=command.detach))
     await to_the_end(_forget_what_a_crash_left(state, meant))
 
 
@@ -83,10 +83,10 @@ async def _drop_part(state: PlainState, command: DropPart) -> None:
             raise NoSuchDataPart(f"Part {name} is not an active part of {state.full_name}, so it cannot be dropped")
         return found
 
-    await to_the_end(_drop(state, active, detach=command.detach))
+    await to_the_end(drop_parts(state, active, detach=command.detach))
 
 
-async def _drop(state: PlainState, chosen: Callable[[], Sequence[StoredPart]], *, detach: bool) -> None:
+async def drop_parts(state: PlainState, chosen: Callable[[], Sequence[StoredPart]], *, detach: bool) -> None:
     """Let the parts go, with what they cover; with `detach` a copy of each lies in `detached/` before."""
     async with state.committing:
         parts = chosen()

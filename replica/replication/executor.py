@@ -86,6 +86,7 @@ class Executor:
             max_fetches=self._pools.fetches.capacity,
             fetches_blocked=self._state.blockers.is_stopped(Action.FETCHES),
             merges_blocked=self._state.blockers.is_stopped(Action.MERGES),
+            ttl_merges_blocked=self._state.blockers.is_stopped(Action.TTL_MERGES),
             part_bytes=self._state.store.bytes_on_disk(),
             max_source_parts_bytes_for_merge=max_bytes_to_merge(merges.running, merges.capacity, None, settings),
             max_source_part_bytes_for_mutation=max_bytes_to_mutate(merges.running, merges.capacity, None, settings),

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
 
-from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType
+from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType, MergeType
 from replica.protocol.part_name import PartName
 from replica.protocol.quoting import readable_size
 from replica.scheduling.queue import QueuedEntry, ReplicationQueue
@@ -32,6 +32,7 @@ class Limits:
     max_fetches: int = 16
     fetches_blocked: bool = False
     merges_blocked: bool = False
+    ttl_merges_blocked: bool = False
     part_bytes: Mapping[PartName, int] = field(default_factory=lambda: MappingProxyType({}))
     max_source_parts_bytes_for_merge: int = 150 << 30
     max_source_part_bytes_for_mutation: int | None = None
@@ -185,6 +186,11 @@ def _why_no_fetches(limits: Limits) -> str:
 def _merges_blocked(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> str | None:
     if queued.entry.type in MERGE_TYPES and limits.merges_blocked:
         return f"{_not_executing(queued)} because merges and mutations are cancelled now."
+    if queued.entry.merge_type is not MergeType.REGULAR and limits.ttl_merges_blocked:
+        return (
+            f"Not executing log entry {queued.znode_name} for part {queued.new_part_name} "
+            "because merges with TTL are cancelled now."
+        )
     return None
 
 

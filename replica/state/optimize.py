@@ -8,6 +8,7 @@ from typing import Protocol
 from replica.api.commands import MergingMode, OptimizeTable
 from replica.api.errors import error_class
 from replica.metadata.partition_id import check_partition_id
+from replica.protocol.log_entry import MergeType
 from replica.protocol.part_name import PartName
 from replica.state.partition_value import id_of_value
 from replica.state.stored_table import StoredTable
@@ -22,6 +23,7 @@ class Optimize:
     deduplicate: bool = False
     deduplicate_by: tuple[str, ...] = ()
     cleanup: bool = False
+    merge_type: MergeType = MergeType.REGULAR
 
 
 async def asked_by(command: OptimizeTable, table: StoredTable) -> Optimize:

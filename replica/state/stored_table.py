@@ -18,6 +18,7 @@ from replica.dedup.mode import Deduplication
 from replica.keeper.session import SessionKeeper
 from replica.metadata.settings import MergeTreeSettings, ServerSettings
 from replica.metadata.table_structure import TableStructure
+from replica.protocol.log_entry import MergeType
 from replica.protocol.part_name import PartName
 from replica.runtime.environment import Environment, OtherTables
 from replica.scheduling.pools import Pools
@@ -72,6 +73,7 @@ class StoredTable(ABC):
         self.running = RunningOperations(self.environment.clock, self.part_log)
         self.blockers = Blockers()
         self.mutations = Mutations()
+        self.next_ttl_merge: dict[str, float] = {}  # by partition id
         self.requests = TableRequests()
 
     @property
@@ -106,6 +108,12 @@ class StoredTable(ABC):
         """Return the mutation's latest failure, unless that part has been mutated or dropped since."""
         failure = mutation.failure
         return failure if failure and failure.part in self.parts_to_do(mutation) else None
+
+    def ttl_time(self, merge_type: MergeType, time: int) -> int | None:
+        """Return `time`, or None for a regular merge while TTL merges are stopped. Others then raise Aborted."""
+        if merge_type is not MergeType.REGULAR:
+            self.blockers.check(Action.TTL_MERGES)
+        return None if self.blockers.is_stopped(Action.TTL_MERGES) else time
 
     def reading(self, *names: PartName) -> AbstractContextManager[None]:
         """While these parts are read; what shows that one is broken, or gone, goes on."""

@@ -10,8 +10,9 @@ from replica.protocol.part_name import PartName
 from replica.runtime.environment import PartCodec, PartFiles
 from replica.storage.current_rows import read_as_current
 from replica.storage.engine_merge import combined_rows
+from replica.storage.expiry import part_with_ttl
 from replica.storage.merge_rows import merge_rows
-from replica.storage.part_files import PartImage, build_part
+from replica.storage.part_files import PartImage
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,6 +23,7 @@ class MergeTask:
     deduplicate: bool
     deduplicate_by: tuple[str, ...]
     cleanup: bool
+    ttl_time: int | None  # None keeps expired data
 
 
 def merged_image(
@@ -33,4 +35,4 @@ def merged_image(
         parts = zip((name.level for name in task.sources), tables, strict=True)
         tables = [combined_rows(structure, parts, cleanup=task.cleanup)]
     rows = merge_rows(tables, structure.sorting_key, task.deduplicate, task.deduplicate_by)
-    return build_part(rows, structure.schema, codec)
+    return part_with_ttl(rows, structure, codec, task.ttl_time)

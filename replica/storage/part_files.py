@@ -2,7 +2,7 @@
 
 The files of a part, in this order: the data file (named by its codec), `columns.txt` and `count.txt` (as in a
 part of ClickHouse), `checksums.txt` (`replica.storage.checksums`). A part of an altered table also has
-`metadata_version.txt` and `column_ids.json`.
+`metadata_version.txt` and `column_ids.json`, and one with data that will expire has `ttl.txt`.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from replica.schema import TableSchema
 from replica.storage.checksums import FileChecksum, PartChecksums, PartHeader
 from replica.storage.file_names import escape_for_file_name
 from replica.storage.part_codec import ArrowCodec, ParquetCodec
+from replica.storage.ttl_file import TTL_FILE, TtlRange, ttl_files
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -45,7 +46,8 @@ _KNOWN_FILES = {
     COUNT_FILE: 2,
     VERSION_FILE: 3,
     IDS_FILE: 4,
-    CHECKSUMS_FILE: 5,
+    TTL_FILE: 5,
+    CHECKSUMS_FILE: 6,
 }
 
 
@@ -84,7 +86,7 @@ def _kept_for_small_parts(function: Callable[Concatenate[PartFiles, P], T]) -> C
     return of_part
 
 
-def build_part(rows: pa.Table, schema: TableSchema, codec: PartCodec) -> PartImage:
+def build_part(rows: pa.Table, schema: TableSchema, codec: PartCodec, ttl: tuple[TtlRange, ...] = ()) -> PartImage:
     """The part with these rows, in this order: a pure job for `Workers`.
 
     Raises LogicalError unless the rows have exactly the stored columns of the schema, in its order and Arrow types.
@@ -96,7 +98,12 @@ def build_part(rows: pa.Table, schema: TableSchema, codec: PartCodec) -> PartIma
         )
     columns_text = part_columns_text(schema)
     payload = (codec.file_name, codec.encode(rows))
-    plain_files = ((COLUMNS_FILE, columns_text.encode()), (COUNT_FILE, _count_text(rows)), *_version_files(schema))
+    plain_files = (
+        (COLUMNS_FILE, columns_text.encode()),
+        (COUNT_FILE, _count_text(rows)),
+        *_version_files(schema),
+        *ttl_files(ttl),
+    )
     checksums = PartChecksums(_column_checksums(rows, schema), _file_checksums(plain_files), _file_checksum(*payload))
     files = (payload, *plain_files, (CHECKSUMS_FILE, checksums.to_text().encode()))
     return PartImage(PartFiles(files), checksums.header(columns_text))
@@ -147,7 +154,8 @@ def checked_header(part: PartFiles, codec: PartCodec) -> PartHeader:
 def _check_files(part: PartFiles, codec: PartCodec) -> None:
     contents = dict(part.files)
     versioned = (VERSION_FILE, IDS_FILE) if VERSION_FILE in contents else ()
-    expected = [codec.file_name, COLUMNS_FILE, COUNT_FILE, *versioned, CHECKSUMS_FILE]
+    expiring = (TTL_FILE,) if TTL_FILE in contents else ()
+    expected = [codec.file_name, COLUMNS_FILE, COUNT_FILE, *versioned, *expiring, CHECKSUMS_FILE]
     if sorted(name for name, _ in part.files) != sorted(expected):
         raise CorruptedData(f"a part must have the files {expected}, not {[name for name, _ in part.files]}")
     stored = _stored_checksums(contents)

@@ -26,6 +26,7 @@ from replica.storage.checksums import PartHeader
 from replica.storage.detached import DetachedParts
 from replica.storage.file_names import CLONE_PREFIX, DELETE_PREFIX, make_durable_folder
 from replica.storage.part_files import CHECKSUMS_FILE, PartImage, load_part, read_part, verified_part, write_part
+from replica.storage.ttl_file import TtlRange, stored_ttl
 
 log = logging.getLogger(__name__)
 
@@ -56,6 +57,7 @@ class StoredPart:
     remove_time: float = 0
     dropped: bool = False
     metadata_version: int = 0
+    ttl: tuple[TtlRange, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -337,7 +339,14 @@ class PartStore:
 def _stored(name: PartName, image: PartImage, now: float) -> StoredPart:
     checksums = dict(image.files.files)[CHECKSUMS_FILE]
     return StoredPart(
-        name, image.header, checksums, image.rows, image.size, now, metadata_version=image.metadata_version
+        name,
+        image.header,
+        checksums,
+        image.rows,
+        image.size,
+        now,
+        metadata_version=image.metadata_version,
+        ttl=stored_ttl(image.files),
     )
 
 

@@ -65,7 +65,7 @@ def _row(table: StoredTable, merge: RunningMerge, now: float) -> Row:
         "rows_read": 0 if merge.image is None else sum(part.rows for part in merge.sources),
         "rows_written": 0 if merge.image is None else merge.image.rows,
         "columns_written": 0 if merge.image is None else len(table.structure.schema.columns),
-        "merge_type": "" if merge.is_mutation else "Regular",
+        "merge_type": "" if merge.is_mutation else str(merge.merge_type),
         "merge_algorithm": "" if merge.is_mutation else "Horizontal",
     }
 

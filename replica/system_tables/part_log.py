@@ -60,7 +60,7 @@ def _row(event: PartEvent, server_name: str) -> Row:
     return {
         "hostname": server_name,
         "event_type": str(event.type),
-        "merge_reason": "RegularMerge" if is_merge else "NotAMerge",
+        "merge_reason": f"{event.merge_type!s}Merge" if is_merge else "NotAMerge",
         "merge_algorithm": "Horizontal" if event.type is PartEventType.MERGE_PARTS else "Undecided",
         "event_date": datetime.datetime.fromtimestamp(event.time, datetime.UTC).date(),
         "event_time": int(event.time),

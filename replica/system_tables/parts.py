@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from functools import lru_cache
+from typing import Any
 
 from replica.metadata.clauses import engine_name
+from replica.metadata.ttl import TtlKind
 from replica.state.stored_table import StoredTable
 from replica.storage.checksums import PartChecksums
 from replica.storage.file_names import table_folder
@@ -119,7 +121,7 @@ def _row(table: StoredTable, part: StoredPart) -> Row:
         "active": active,
         "marks": marks(table, part),
         "rows": part.rows,
-        "files": FILES_IN_A_PART,
+        "files": FILES_IN_A_PART + bool(part.ttl),
         "bytes_on_disk": part.bytes_on_disk,
         "data_compressed_bytes": compressed,
         "data_uncompressed_bytes": uncompressed,
@@ -144,7 +146,20 @@ def _row(table: StoredTable, part: StoredPart) -> Row:
         "creation_csn": 1,
         "bytes": part.bytes_on_disk,
         "part_name": str(name),
+        **_ttl_columns(part),
     }
+
+
+def _ttl_columns(part: StoredPart) -> Row:
+    row: dict[str, Any] = {}
+    for each in part.ttl:
+        first, last = (min(max(time, 0), 2**32 - 1) for time in (each.min, each.max))  # the range of DateTime
+        if each.kind is TtlKind.ROWS:
+            row.update(delete_ttl_info_min=first, delete_ttl_info_max=last)
+        elif each.kind is not TtlKind.COLUMN:
+            for field, value in (("expression", each.name), ("min", first), ("max", last)):
+                row.setdefault(f"{each.kind}_ttl_info.{field}", []).append(value)
+    return row
 
 
 PARTS = SystemTable(_COLUMNS, _rows)

@@ -13,6 +13,7 @@ from enum import StrEnum
 from coordinator.api import CoordinationError
 from replica.api.errors import ClickHouseError, KeeperException, StdException
 from replica.metadata.partition import PartitionKey
+from replica.protocol.log_entry import MergeType
 from replica.runtime.environment import Clock
 from replica.storage.part_store import StoredPart
 
@@ -65,6 +66,7 @@ class PartEvent:
     deduplication_block_ids: tuple[str, ...]
     error: int
     exception: str
+    merge_type: MergeType = MergeType.REGULAR
 
 
 class PartLog:
@@ -101,6 +103,7 @@ class TablePartLog:
         deduplication_block_ids: tuple[str, ...] = (),
         error: int = 0,
         exception: str = "",
+        merge_type: MergeType = MergeType.REGULAR,
     ) -> None:
         """Something happened that began at `started` (in seconds since 1970; None: it took no time) and ends now."""
         now = self._clock.now()
@@ -120,6 +123,7 @@ class TablePartLog:
                 deduplication_block_ids,
                 error,
                 exception,
+                merge_type,
             )
         )
 

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 
+from replica.protocol.log_entry import MergeType
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import Host, ReplicaZnodes
 from replica.runtime.environment import Clock
@@ -25,6 +26,7 @@ class RunningMerge:
     started: float
     sources: tuple[StoredPart, ...]
     image: PartImage | None = None
+    merge_type: MergeType = MergeType.REGULAR
 
     @property
     def is_mutation(self) -> bool:
@@ -53,14 +55,17 @@ class RunningOperations:
         self.fetches: list[RunningFetch] = []
 
     @contextmanager
-    def merge(self, result: PartName, sources: Sequence[StoredPart]) -> Iterator[RunningMerge]:
+    def merge(
+        self, result: PartName, sources: Sequence[StoredPart], merge_type: MergeType = MergeType.REGULAR
+    ) -> Iterator[RunningMerge]:
         """A merge or mutation runs as long as the `with` block."""
-        merge = RunningMerge(result, self._clock.now(), tuple(sources))
+        merge = RunningMerge(result, self._clock.now(), tuple(sources), merge_type=merge_type)
         self._part_log.add(
             PartEventType.MUTATE_PART_START if merge.is_mutation else PartEventType.MERGE_PARTS_START,
             str(result),
             result.partition_id,
             sources=sources,
+            merge_type=merge_type,
         )
         self.merges.append(merge)
         try:
@@ -113,4 +118,5 @@ class RunningOperations:
             sources=sources,
             error=error,
             exception=exception,
+            merge_type=running.merge_type if isinstance(running, RunningMerge) else MergeType.REGULAR,
         )

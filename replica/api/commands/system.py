@@ -22,6 +22,7 @@ class Action(StrEnum):
     FETCHES = "FETCHES"
     REPLICATION_QUEUES = "REPLICATION QUEUES"
     PULLING_REPLICATION_LOG = "PULLING REPLICATION LOG"
+    TTL_MERGES = "TTL MERGES"
 
 
 @dataclass(frozen=True, slots=True)

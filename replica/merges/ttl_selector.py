@@ -1,0 +1,75 @@
+"""Choose parts with expired data for a merge. ClickHouse: TTLMergeSelector.cpp, MergeSelectorApplier.cpp."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from replica.api.commands import Action
+from replica.merges.candidates import Choice, by_itself, parts_to_merge
+from replica.merges.predicate import MergePredicate, ranges
+from replica.merges.selector import PartToMerge
+from replica.protocol.log_entry import MergeType
+from replica.protocol.part_name import PartName
+from replica.state.stored_table import StoredTable
+
+
+def background_choices(table: StoredTable, max_bytes: int, ttl_merges_left: int) -> list[tuple[MergeType, Choice]]:
+    """Return the kinds of merge to try, in order of priority."""
+    settings = table.structure.settings
+    choices: list[tuple[MergeType, Choice]] = []
+    if (
+        table.structure.ttl_rules
+        and ttl_merges_left > 0
+        and max_bytes
+        and not table.blockers.is_stopped(Action.TTL_MERGES)
+    ):
+        choices.append((MergeType.TTL_DROP, partial(_wholly_expired, table)))
+        if not settings.ttl_only_drop_parts:
+            choices.append((MergeType.TTL_DELETE, partial(_partly_expired, table, max_bytes)))
+    return [*choices, (MergeType.REGULAR, by_itself(table, max_bytes))]
+
+
+def record_assignment(table: StoredTable, merge_type: MergeType, result: PartName) -> None:
+    """After a TTLDelete merge, postpone the next one in its partition."""
+    if merge_type is MergeType.TTL_DELETE:
+        table.next_ttl_merge[result.partition_id] = table.now() + table.structure.settings.merge_with_ttl_timeout
+
+
+def _wholly_expired(table: StoredTable, predicate: MergePredicate) -> Sequence[PartToMerge] | str:
+    times = {part.name: max(each.max for each in part.ttl) for part in table.store.active_parts() if part.ttl}
+    return _select(table, times, float("inf"), predicate)
+
+
+def _partly_expired(table: StoredTable, max_bytes: int, predicate: MergePredicate) -> Sequence[PartToMerge] | str:
+    times = {
+        part.name: min(each.min for each in part.ttl)
+        for part in table.store.active_parts()
+        if part.ttl and table.next_ttl_merge.get(part.name.partition_id, 0) <= table.now()
+    }
+    return _select(table, times, max_bytes, predicate)
+
+
+def _select(
+    table: StoredTable, times: Mapping[PartName, int], room: float, predicate: MergePredicate
+) -> Sequence[PartToMerge] | str:
+    """Return the part that expired first, with as many expired neighbours as fit."""
+    expired = {name for name, time in times.items() if time <= table.now()}
+    centres = [
+        (times[part.name], adjacent, at)
+        for adjacent in ranges(parts_to_merge(table), predicate)
+        for at, part in enumerate(adjacent)
+        if part.name in expired and part.bytes <= room
+    ]
+    if not centres:
+        return "no part has expired data"
+    _, adjacent, at = min(centres, key=lambda centre: centre[0])
+    most = table.structure.settings.max_parts_to_merge_at_once or len(adjacent)
+    chosen: list[PartToMerge] = []
+    for side in (adjacent[at::-1], adjacent[at + 1 :]):
+        for part in side:
+            if part.name not in expired or part.bytes > room or len(chosen) == most:
+                break
+            chosen.append(part)
+            room -= part.bytes
+    return sorted(chosen, key=lambda part: part.name)
