@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 import pyarrow as pa
 
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.query.sources import GivenSource
+from clickhouse_sim.sql.query.sources import INSERTED_BLOCK, GivenSource
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.selected import selected_rows
+from replica.runtime.environment import OtherTables, Snapshot
 from replica.schema import Column, TableSchema, parse_type
 from replica.sql_engine.rows import describe
 
@@ -25,10 +24,16 @@ class ViewEngine:
         rows: pa.Table,
         schema: TableSchema,
         target: TableSchema,
-        others: Mapping[tuple[str, str], tuple[pa.Table, TableSchema]] | None = None,
+        others: OtherTables | None = None,
     ) -> pa.Table:
-        tables = {TableName(*name): each for name, each in {**(others or {}), source: (rows, schema)}.items()}
-        with QueryResult(select, Context(source[0]), GivenSource(tables)).staged() as (connection, sql):
+        joined = {TableName(*name): Snapshot(*each) for name, each in (others or {}).items()}
+        tables = {name: (each.rows, each.schema) for name, each in joined.items()}
+        clauses = {name: {"copy_engine": each.copy_engine} for name, each in joined.items()}
+        tables[TableName(*source)], clauses[TableName(*source)] = (rows, schema), INSERTED_BLOCK
+        with QueryResult(select, Context(source[0]), GivenSource(tables, None, clauses)).staged() as (
+            connection,
+            sql,
+        ):
             columns = tuple(
                 Column(name, target.column(name).type if name in target else parse_type(text))
                 for name, text in describe(connection, sql)

@@ -42,8 +42,11 @@ class Reads:
 
     async def snapshots(self, names: Sequence[Name], trail: tuple[Name, ...] = ()) -> OtherTables:
         """Return the current rows and the schema of each table."""
-        schemas = {name: self._views.schema(name) for name in names}
-        return {name: (await self.scan(name, trail=trail), schema) for name, schema in schemas.items()}
+        found = {name: self._views.empty_snapshot(name) for name in names}
+        return {
+            name: empty._replace(rows=await self.scan(name, empty.rows.column_names, trail=trail))
+            for name, empty in found.items()
+        }
 
     async def _stored(self, name: Name, columns: list[str], sequential: bool, trail: tuple[Name, ...]) -> pa.Table:
         schema = self._views.schema(name)

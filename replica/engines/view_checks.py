@@ -65,7 +65,7 @@ async def _checked_view(view: CreateView, views: Views, workers: Workers) -> Cre
         target = views.storage_schema((view.target_database, view.target_table))
     else:
         target = await workers.run("compile table", partial(compile_schema, view.inner))
-    others = {name: (_no_rows(views.schema(name)), views.schema(name)) for name in view.joined}
+    others = {name: views.empty_snapshot(name) for name in view.joined}
     select = partial(engine.select, view.select, source, _no_rows(source_schema), source_schema, target, others)
     columns = await workers.run("check view", lambda: _columns(view, select().schema, target))
     return replace(view, columns=view.columns or columns)

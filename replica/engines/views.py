@@ -12,6 +12,7 @@ from replica.api.commands import (
     CreateAlias,
     CreateDistributed,
     CreatePlainView,
+    CreateTable,
     CreateView,
     Definition,
     Dependent,
@@ -26,10 +27,12 @@ from replica.api.errors import (
 from replica.engines.merge_tree import PlainTable
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.metadata.create_statement import canonical
+from replica.metadata.merging import Merging
 from replica.protocol.quoting import did_you_mean
-from replica.runtime.environment import QueryEngine
+from replica.runtime.environment import QueryEngine, Snapshot
 from replica.schema import TableSchema
 from replica.state.memory import MemoryTable
+from replica.state.scan import with_part
 
 Table = ReplicatedTable | PlainTable
 Forwarder = CreateView | CreateAlias | CreateDistributed
@@ -115,6 +118,13 @@ class Views:
             names.append(target)
             definition = self.definition(target)
         return names
+
+    def empty_snapshot(self, name: Name) -> Snapshot:
+        """Return a table as a view or mutation reads it, without rows."""
+        schema, held = self.schema(name), self.definition(self.chain(name)[-1])
+        engine = Merging.of(held).copy_engine if isinstance(held, CreateTable) else ""
+        columns = with_part(schema.stored) if engine else schema.stored
+        return Snapshot(columns.arrow_schema.empty_table(), schema, engine)
 
     def storage(self, name: Name) -> Table | MemoryTable:
         """Return the table that holds the rows. Raises as `chain`, and NotImplementedInModel for a plain view."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Protocol, TypeVar
+from typing import NamedTuple, Protocol, TypeVar
 
 import pyarrow as pa
 
@@ -138,7 +138,15 @@ class Workers(Protocol):
     async def run(self, label: str, job: Callable[[], T]) -> T: ...
 
 
-OtherTables = Mapping[tuple[str, str], tuple[pa.Table, TableSchema]]
+class Snapshot(NamedTuple):
+    """A table's rows. If it supports FINAL, it has a `Merging.copy_engine` and the rows include `_part`."""
+
+    rows: pa.Table
+    schema: TableSchema
+    copy_engine: str = ""
+
+
+OtherTables = Mapping[tuple[str, str], Snapshot]
 """The rows and schemas of joined tables, by database and name."""
 
 

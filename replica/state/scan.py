@@ -13,13 +13,18 @@ from replica.schema import Column, TableSchema, parse_type
 from replica.state.stored_table import StoredTable
 from replica.storage.current_rows import read_as_current
 
+PART = Column("_part", parse_type("LowCardinality(String)"))
 VIRTUAL_COLUMNS = (
-    Column("_part", parse_type("LowCardinality(String)")),
+    PART,
     Column("_partition_id", parse_type("LowCardinality(String)")),
     Column("_part_offset", parse_type("UInt64")),
 )
 
 Readable = Callable[[Sequence[PartName]], Sequence[PartName]]
+
+
+def with_part(schema: TableSchema) -> TableSchema:
+    return schema if PART.name in schema else TableSchema((*schema.columns, PART))
 
 
 def everything(parts: Sequence[PartName]) -> Sequence[PartName]:

@@ -10,10 +10,8 @@ from clickhouse_sim.sql.references import Reference
 from clickhouse_sim.sql.session import parse_change
 from replica.protocol.part_name import PartName
 from replica.sql_engine.syntax import Node, walk
-from replica.state.scan import VIRTUAL_COLUMNS
+from replica.state.scan import PART
 from replica.storage.engine_merge import LeveledRows
-
-PART = next(each for each in VIRTUAL_COLUMNS if each.name == "_part")
 
 
 def has_final(reference: Reference) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol
 
 import pyarrow as pa
@@ -15,6 +15,8 @@ from replica.api.errors import NotImplementedInModel, UnknownTable
 from replica.schema import TableSchema, conform
 
 SYSTEM = "system"
+INSERTED_BLOCK = {"engine": "Values"}
+"""The clauses of a materialized view's source, which ignores FINAL."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +81,7 @@ class GivenSource:
 
     tables: Mapping[TableName, tuple[pa.Table, TableSchema]]
     others: Source | None = None
+    clauses: Mapping[TableName, Mapping[str, str]] = field(default_factory=dict)
 
     @property
     def servers(self) -> Servers:
@@ -88,7 +91,7 @@ class GivenSource:
 
     def describe(self, name: TableName) -> Storage:
         if name in self.tables:
-            return Storage(self.tables[name][1], {})
+            return Storage(self.tables[name][1], self.clauses.get(name, {}))
         if self.others is None:
             raise UnknownTable(f"Table {name} does not exist")
         return self.others.describe(name)

@@ -11,9 +11,9 @@ import pyarrow as pa
 
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query import system_views
-from clickhouse_sim.sql.query.final import PART, final_setting, has_final, parts_of
+from clickhouse_sim.sql.query.final import final_setting, has_final, parts_of
 from clickhouse_sim.sql.query.server_functions import keep_column_names, replace_call, server_calls, value_of
-from clickhouse_sim.sql.query.sources import Source, Storage
+from clickhouse_sim.sql.query.sources import INSERTED_BLOCK, Source, Storage
 from clickhouse_sim.sql.query.temporary_table import (
     LOADING,
     copied_columns,
@@ -35,6 +35,7 @@ from replica.sql_engine.guard import check_access
 from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import create_table, insert_rows
 from replica.sql_engine.syntax import Node, children, name_parts, parse, string_node, string_of, to_sql, walk
+from replica.state.scan import with_part
 from replica.storage.engine_merge import load_parts
 
 _MAX_VIEW_DEPTH = 32
@@ -142,8 +143,8 @@ class _Staging:
     ) -> None:
         name, all_replicas = group[0].name, group[0].all_replicas
         merging = storage.clauses.get("copy_engine", "") if final else ""
-        is_sorted = bool(merging) or (is_merge_tree(storage) and any(map(_needs_merge_tree, group)))
-        whole = whole or is_sorted or not all(each.table_expression for each in group)
+        is_sorted = is_merge_tree(storage) and any(map(_needs_merge_tree, group))
+        whole = whole or bool(merging) or is_sorted or not all(each.table_expression for each in group)
         columns = copied_columns(storage, mentioned, whole=whole)
         calls = self._calls_as_columns(group) if all_replicas else {}
         schema = TableSchema((*columns.columns, *(hidden(Column(each, parse_type("String"))) for each in calls)))
@@ -152,9 +153,7 @@ class _Staging:
         engine = merge_tree_engine(storage.clauses) if is_sorted else "Memory"
         self._connection.set(LOADING)
         self._create(table, schema, merging if merging and not all_replicas else engine)
-        scanned = columns.stored
-        if merging and PART.name not in scanned:
-            scanned = TableSchema((*scanned.columns, PART))
+        scanned = with_part(columns.stored) if merging else columns.stored
         for member in self._all_members() if all_replicas else [None]:
             if storage is _ONE_STORAGE:
                 rows = pa.table([[0]], storage.schema.arrow_schema)
@@ -172,7 +171,7 @@ class _Staging:
             else:
                 load_parts(self._connection, table, parts_of(rows, schema.stored.names), schema)
         for each in group:
-            if merging and all_replicas and each.table_expression:
+            if each.table_expression and ((merging and all_replicas) or storage.clauses == INSERTED_BLOCK):
                 each.table_expression.pop("final", None)
             each.replace(identifier(table), "" if table == name.table else name.table)
 

@@ -15,8 +15,9 @@ def create(cluster, replicated, settings="", ttl="d"):
     arguments = "('/t', '{replica}')" if replicated else ""
     cluster.sql(
         f"""CREATE TABLE t (k UInt8, d Date) ENGINE = {replicated}MergeTree{arguments} PARTITION BY k > 9 ORDER BY k
-        TTL {ttl} SETTINGS cleanup_delay_period = 1, max_cleanup_delay_period = 1, cleanup_delay_period_random_add = 0,
-        merge_selecting_sleep_ms = 100, max_merge_selecting_sleep_ms = 100 {settings}""",
+        TTL {ttl} SETTINGS cleanup_delay_period = 1, max_cleanup_delay_period = 1,
+        cleanup_delay_period_random_add = 0, merge_selecting_sleep_ms = 100,
+        max_merge_selecting_sleep_ms = 100 {settings}""",
         "r1",
     )
 
