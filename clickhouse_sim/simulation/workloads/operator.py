@@ -39,7 +39,8 @@ _SETTINGS = {
     "min_age_to_force_merge_seconds": "1",
 }
 
-_SECOND_STOPS = ((), *((action,) for action in Action))
+_ACTIONS = (Action.MERGES, Action.FETCHES, Action.REPLICATION_QUEUES, Action.PULLING_REPLICATION_LOG)
+_SECOND_STOPS = ((), *((action,) for action in _ACTIONS))
 
 
 async def optimize_now_and_again(
@@ -73,7 +74,7 @@ async def intervene_now_and_again(
         replica = chance.choose("replica to intervene on", replicas)
         what = chance.choose("intervention", (Action, SyncMode, RestartReplica, AlterSettings))
         if what is Action:
-            actions = [chance.choose("action to stop", tuple(Action))]
+            actions = [chance.choose("action to stop", _ACTIONS)]
             if two_stops:
                 actions += chance.choose("action to stop as well", _SECOND_STOPS)
             for number, (stop, action) in enumerate(product((True, False), actions)):
@@ -95,7 +96,7 @@ async def intervene_now_and_again(
 
 async def let_everything_go(client: SimulatedClient, replicas: list[str]) -> None:
     """Start on each replica what may be stopped there, and reset what may be altered, until that is known."""
-    commands: list[Command] = [SwitchAction(action, False, DEFAULT_DATABASE, "t") for action in Action]
+    commands: list[Command] = [SwitchAction(action, False, DEFAULT_DATABASE, "t") for action in _ACTIONS]
     commands.append(AlterSettings(DEFAULT_DATABASE, "t", reset=tuple(_SETTINGS)))
     for replica in replicas:
         for command in commands:
