@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Protocol
@@ -30,6 +30,8 @@ MOST_FLUSHED = 1000
 """How many inserts the log keeps."""
 
 _STOP_SECONDS = 30.0
+
+AsCurrent = Callable[[tuple[str, str], TableSchema, pa.Table], Awaitable[pa.Table]]
 
 
 class InsertTogether(Protocol):
