@@ -9,6 +9,7 @@ from collections.abc import Iterable
 
 import pyarrow as pa
 
+from replica.api.commands import MergingMode
 from replica.metadata.table_structure import TableStructure
 from replica.schema import TableSchema
 from replica.sql_engine.engine import connect
@@ -22,36 +23,43 @@ _TABLE = "merged"
 _ONE_PART_PER_INSERT = {"min_insert_block_size_rows": str(2**40), "min_insert_block_size_bytes": str(2**40)}
 
 
-def load_parts(connection: Connection, table: str, parts: Iterable[LeveledRows], schema: TableSchema) -> None:
+def load_parts(
+    connection: Connection, table: str, engine: str, parts: Iterable[LeveledRows], schema: TableSchema
+) -> None:
     """Insert each part by itself, in order.
 
     The engine's algorithms assume that a part above level 0 is already merged, and `optimize_on_insert` is the way
-    to give an inserted part such a level.
+    to give an inserted part such a level. Summing ignores levels, and would lose rows that were updated to zero.
     """
     for level, rows in parts:
-        connection.set({**_ONE_PART_PER_INSERT, "optimize_on_insert": "1" if level else "0"})
-        insert_rows(connection, table, rows, schema)
+        _insert(connection, table, rows, schema, optimize=level > 0 and not engine.startswith(MergingMode.SUMMING))
 
 
 def inserted_rows(structure: TableStructure, rows: pa.Table, level: int) -> pa.Table:
     """Return the sorted rows of a new part, merged unless its level is 0. Raises the engine's errors."""
     with connect() as connection:
-        _load(connection, structure, [(level, rows)])
+        _create(connection, structure)
+        _insert(connection, _TABLE, rows, structure.schema.stored, optimize=level > 0)
         return _read(connection, structure)
 
 
 def combined_rows(structure: TableStructure, parts: Iterable[LeveledRows], *, cleanup: bool) -> pa.Table:
     """Return the rows that a merge of the parts leaves. Raises the engine's errors."""
     with connect() as connection:
-        _load(connection, structure, parts)
+        _create(connection, structure)
+        load_parts(connection, _TABLE, structure.merging.copy_engine, parts, structure.schema.stored)
         connection.query(f"OPTIMIZE TABLE {_TABLE} FINAL{' CLEANUP' * cleanup}")
         return _read(connection, structure)
 
 
-def _load(connection: Connection, structure: TableStructure, parts: Iterable[LeveledRows]) -> None:
+def _create(connection: Connection, structure: TableStructure) -> None:
     connection.set({"max_threads": "1", "allow_suspicious_primary_key": "1"})
     create_table(connection, _TABLE, column_list(structure.schema.stored), structure.merging.copy_engine)
-    load_parts(connection, _TABLE, parts, structure.schema.stored)
+
+
+def _insert(connection: Connection, table: str, rows: pa.Table, schema: TableSchema, *, optimize: bool) -> None:
+    connection.set({**_ONE_PART_PER_INSERT, "optimize_on_insert": str(int(optimize))})
+    insert_rows(connection, table, rows, schema)
 
 
 def _read(connection: Connection, structure: TableStructure) -> pa.Table:

@@ -169,7 +169,7 @@ class _Staging:
             elif all_replicas:
                 self._append_final(table, rows, schema, merging)
             else:
-                load_parts(self._connection, table, parts_of(rows, schema.stored.names), schema)
+                load_parts(self._connection, table, merging, parts_of(rows, schema.stored.names), schema)
         for each in group:
             if each.table_expression and ((merging and all_replicas) or storage.clauses == INSERTED_BLOCK):
                 each.table_expression.pop("final", None)
@@ -182,7 +182,7 @@ class _Staging:
         """Apply FINAL to the rows of one replica, since it never combines rows of different servers."""
         own, names = self._unused(table), ", ".join(map(backquote, schema.stored.names))
         self._create(own, schema, engine)
-        load_parts(self._connection, own, parts_of(rows, schema.stored.names), schema)
+        load_parts(self._connection, own, engine, parts_of(rows, schema.stored.names), schema)
         self._connection.query(f"INSERT INTO {backquote(table)} ({names}) SELECT {names} FROM {backquote(own)} FINAL")
 
     def _calls_as_columns(self, group: list[Reference]) -> dict[str, Node]:
