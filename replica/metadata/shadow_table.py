@@ -24,6 +24,7 @@ _T = TypeVar("_T", bound=TableDefinition)
 _LENIENT = {
     f"allow_suspicious_{name}": "1" for name in ("low_cardinality_types", "fixed_string_types", "variant_types")
 }
+_LENIENT_TABLE = {"allow_dimensions_outside_sorting_key": "1"}  # published schemas predate this check
 KEY_SETTINGS = ("allow_nullable_key", "allow_floating_point_partition_key")
 
 
@@ -65,7 +66,7 @@ def _local(definition: TableDefinition) -> TableDefinition:
         for name, text in definition.settings.items()
         if name in KEY_SETTINGS or not (name in SETTINGS or name in UNCHECKED)
     }
-    return replace(definition, engine=Engine.MERGE_TREE, settings=settings)
+    return replace(definition, engine=Engine.MERGE_TREE, settings=_LENIENT_TABLE | settings)
 
 
 def _mark_moves(tree: Node) -> None:
