@@ -25,6 +25,7 @@ from replica.async_insert.busy_timeout import require_usable
 from replica.dedup.mode import Deduplication
 from replica.dedup.tokens import SourceToken
 from replica.runtime.environment import Clock
+from replica.schema import TableSchema
 
 MOST_FLUSHED = 1000
 """How many inserts the log keeps."""
