@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from replica.api.commands import CreateTable
+from replica.api.commands import CreateTable, MergingMode
 from replica.dedup.hashes import DeduplicationHash
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken
@@ -25,10 +27,10 @@ blocks = st.lists(
 )
 
 
-def pieces(block: list[tuple[str, list[int]]]) -> list[Piece]:
+def pieces(block: list[tuple[str, list[int]]], recipe: Recipe = RECIPE) -> list[Piece]:
     listed = rows(*[key for _, keys in block for key in keys]).cast(STRUCTURE.schema.arrow_schema)
     tokens = [SourceToken(len(keys), token) for token, keys in block]
-    return pieces_of(RECIPE, DeduplicationInfo(listed, STRUCTURE.schema, tokens, is_async=True), deduplicated=True)
+    return pieces_of(recipe, DeduplicationInfo(listed, STRUCTURE.schema, tokens, is_async=True), deduplicated=True)
 
 
 def keys_of(piece: Piece | None) -> list[int]:
@@ -70,3 +72,13 @@ def test_without_what_is_known_the_rest_remains_whole(block: list[tuple[str, lis
         if smaller is not None:
             assert smaller.rows == piece.rows
             assert not ids.intersection(smaller.hashes)
+
+
+def test_merging_on_insert_changes_neither_ids_nor_the_count_of_deduplicated_rows() -> None:
+    block = [("a", [0, 0, 3]), ("b", [3, 6, 6])]
+    replacing = TableStructure.from_definition(replace(TABLE, merging_mode=MergingMode.REPLACING))
+    (piece,) = pieces(block, Recipe.of_table(replacing, ArrowCodec()))
+    assert piece.hashes == pieces(block)[0].hashes
+    assert (keys_of(piece), piece.rows, piece.removed_rows) == ([0, 3, 6], 6, 0)
+    rest = piece.without(ids_of("a"))
+    assert (keys_of(rest), rest.rows, rest.removed_rows) == ([3, 6], 6, 3)
