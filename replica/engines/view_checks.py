@@ -72,12 +72,14 @@ async def _checked_view(view: CreateView, views: Views, workers: Workers) -> Cre
 
 
 def _columns(view: CreateView, selected: pa.Schema, target: TableSchema) -> tuple[ColumnDefinition, ...]:
+    if view.ignores_extra_columns and (known := [each for each in selected if each.name in target]):
+        selected = pa.schema(known)
     for name in selected.names:
         if name not in target:
             raise ThereIsNoColumn(
                 f"SELECT query outputs column with name {name!r}, which is not found in the target table "
                 f"{view.target_database}.{view.target_table}.{did_you_mean(name, target.names)} Use AS to match a "
-                "target column"
+                "target column, or set allow_materialized_view_with_bad_select = 1"
             )
     # A column without chunks would not be converted, so a wrong type would pass.
     conform(pa.table([pa.chunked_array([pa.array([], each.type)]) for each in selected], schema=selected), target)

@@ -20,7 +20,10 @@ def parse_materialized_view(tree: Node, context: Context) -> CreateView:
         raise NotImplementedInModel("The SELECT of a materialized view must read a table: use CREATE VIEW instead")
     name, target, select = context.table_of(tree), target_of(tree, context), to_sql(tree["select"])
     if target is not None:
-        return CreateView(*name, *target, *tables[0], select, _declared(tree, context), joined=tables[1:])
+        columns, lenient = _declared(tree, context), context.is_on("allow_materialized_view_with_bad_select")
+        return CreateView(
+            *name, *target, *tables[0], select, columns, joined=tables[1:], ignores_extra_columns=lenient
+        )
     inner_tree = {key: node for key, node in tree.items() if key != "comment"}
     inner_tree["storage"] = _target(tree).get("inner_engine", {})
     fold_arguments(inner_tree, context)

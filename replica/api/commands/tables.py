@@ -147,6 +147,7 @@ class CreateView:
     comment: str = ""
     or_replace: bool = False
     must_exist: bool = False
+    ignores_extra_columns: bool = False  # those that `select` returns and the target lacks
 
 
 @dataclass(frozen=True, slots=True)

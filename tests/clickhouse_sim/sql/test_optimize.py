@@ -78,7 +78,6 @@ def test_a_star_that_leaves_nothing_and_one_without_an_unknown_column() -> None:
         ("OPTIMIZE TABLE t FINAL FINAL", "SYNTAX_ERROR", "failed at position"),
         ("OPTIMIZE TABLE t DEDUPLICATE BY", "SYNTAX_ERROR", "failed at position"),
         ("OPTIMIZE TABLE t DEDUPLICATE BY a,", "SYNTAX_ERROR", "failed at position"),
-        ("OPTIMIZE TABLE t FINAL CLEANUP", "NOT_IMPLEMENTED", "CLEANUP"),
         ("OPTIMIZE TABLE t SETTINGS a = 1", "UNKNOWN_SETTING", "setting a"),
         ("OPTIMIZE TABLE t x", "SYNTAX_ERROR", "failed at position"),
     ],

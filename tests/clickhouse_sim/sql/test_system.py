@@ -61,7 +61,7 @@ def test_several_in_one_text() -> None:
         ("SYSTEM", SqlSyntaxError, "STOP, START"),
         ("SYSTEM RELOAD CONFIG", NotImplementedInModel, "SYSTEM RELOAD CONFIG"),
         ("SYSTEM STOP", SqlSyntaxError, "MERGES, FETCHES"),
-        ("SYSTEM STOP TTL MERGES t", NotImplementedInModel, "SYSTEM STOP TTL MERGES"),
+        ("SYSTEM STOP MOVES t", NotImplementedInModel, "SYSTEM STOP MOVES"),
         ("SYSTEM START REPLICATED SENDS", NotImplementedInModel, "SYSTEM START REPLICATED SENDS"),
         ("SYSTEM STOP MERGES t u", SqlSyntaxError, "failed at position"),
         ("SYSTEM SYNC REPLICA", SqlSyntaxError, "failed at position"),

@@ -143,8 +143,7 @@ async def test_targets_behind_null_drop_only_retries(cluster, version, is_async)
     ("statement", "error", "named"),
     [
         ("TABLE t (k Int8) ENGINE = ReplicatedMergeTree('/t', 'r') ORDER BY k", ReplicaAlreadyExists, "replaced"),
-        ("TABLE t (k Int8) ENGINE = ReplacingMergeTree ORDER BY k", NotImplementedInModel, "ReplacingMergeTree"),
-        ("TABLE t (d Date) ORDER BY d TTL d", NotImplementedInModel, "TTL"),
+        ("TABLE t (d Date) ORDER BY d SETTINGS table_readonly = 1", NotImplementedInModel, "table_readonly"),
         ("VIEW t AS SELECT k FROM t", TooDeepRecursion, "itself"),
     ],
 )
@@ -164,3 +163,12 @@ async def test_the_unfinished_drop_of_a_replaced_table_spares_the_new_rows(clust
     sql = SqlSession((await cluster.start("r1")).server)
     await sql("CREATE TABLE IF NOT EXISTS t (k Int8)")  # waits for the drop
     assert await sql("SELECT k FROM t") == "2\n"
+
+
+async def test_a_setting_lets_a_view_select_a_column_that_its_target_lacks(cluster, sql):
+    await sql("CREATE TABLE t (k UInt8) ENGINE = Null")
+    await sql("CREATE TABLE kept (k UInt8) ORDER BY k")
+    await sql("SET allow_materialized_view_with_bad_select = 1")
+    await sql("CREATE MATERIALIZED VIEW v TO kept AS SELECT k, 1 AS extra FROM t")
+    await sql("INSERT INTO t VALUES (7)")
+    assert await sql("SELECT * FROM kept") == "7\n"
