@@ -19,8 +19,8 @@ from replica.engines.views import Name, Views
 from replica.expression import complete
 from replica.insert.dependents import Dependent, Passage, Route
 from replica.insert.memory_sink import insert_into_memory
-from replica.runtime.environment import OtherTables, Workers
-from replica.schema import TableSchema, conform
+from replica.runtime.environment import OtherTables, Snapshot, Workers
+from replica.schema import conform
 from replica.state.memory import MemoryTable
 
 
@@ -65,7 +65,7 @@ class Writes:
 
     async def _route(self, name: Name) -> Route:
         definition = self._views.get(name)
-        joined: dict[Name, tuple[pa.Table, TableSchema]] = {}
+        joined: dict[Name, Snapshot] = {}
         while True:  # until a pass needs no reads, so that the route is that of one moment
             wanted: list[Name] = []
             dependents = tuple(self._behind(name, (), (".".join(name),), joined, wanted))

@@ -94,6 +94,7 @@ class TableRegistry:
             row.update(order_by=found.order_by, partition_by=found.partition_by, sample_by=found.sample_by)
             if found.merging_mode:
                 row["copy_engine"] = Merging.of(found).copy_engine
+                row["columns"] = self.views.schema((found.database, found.table)).stored.to_text()
         return row | {
             "engine": engine_name(found),
             "select": found.select if isinstance(found, CreatePlainView) else "",

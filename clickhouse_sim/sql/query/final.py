@@ -6,9 +6,12 @@ from collections.abc import Iterator
 
 import pyarrow as pa
 
+from clickhouse_sim.sql.query.sources import Storage
+from clickhouse_sim.sql.query.temporary_table import hidden
 from clickhouse_sim.sql.references import Reference
 from clickhouse_sim.sql.session import parse_change
 from replica.protocol.part_name import PartName
+from replica.schema import TableSchema
 from replica.sql_engine.syntax import Node, walk
 from replica.state.scan import PART
 from replica.storage.engine_merge import LeveledRows
@@ -26,6 +29,14 @@ def final_setting(tree: Node, reference: Reference, inherited: bool) -> bool:
             if value is not None and any(each is reference.select for each in walk(select)):
                 inherited = value.lower() not in ("0", "false")
     return inherited
+
+
+def with_target_columns(columns: TableSchema, storage: Storage) -> TableSchema:
+    """Add the columns that a Distributed table or materialized view omits, since the engine may need them."""
+    if "columns" not in storage.clauses:
+        return columns
+    omitted = (each for each in TableSchema.parse(storage.clauses["columns"]).columns if each.name not in columns)
+    return TableSchema((*columns.columns, *map(hidden, omitted)))
 
 
 def parts_of(rows: pa.Table, names: tuple[str, ...]) -> Iterator[LeveledRows]:

@@ -11,7 +11,7 @@ import pyarrow as pa
 
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query import system_views
-from clickhouse_sim.sql.query.final import final_setting, has_final, parts_of
+from clickhouse_sim.sql.query.final import final_setting, has_final, parts_of, with_target_columns
 from clickhouse_sim.sql.query.server_functions import keep_column_names, replace_call, server_calls, value_of
 from clickhouse_sim.sql.query.sources import INSERTED_BLOCK, Source, Storage
 from clickhouse_sim.sql.query.temporary_table import (
@@ -146,6 +146,8 @@ class _Staging:
         is_sorted = is_merge_tree(storage) and any(map(_needs_merge_tree, group))
         whole = whole or bool(merging) or is_sorted or not all(each.table_expression for each in group)
         columns = copied_columns(storage, mentioned, whole=whole)
+        if merging:
+            columns = with_target_columns(columns, storage)
         calls = self._calls_as_columns(group) if all_replicas else {}
         schema = TableSchema((*columns.columns, *(hidden(Column(each, parse_type("String"))) for each in calls)))
         # Under its own name, the table keeps its qualified columns and appears as expected in messages.

@@ -241,7 +241,8 @@ class DescribeTable:
 class DescribeStorage:
     """Returns one row about the table that holds the rows: {engine, select, order_by, partition_by, sample_by}.
 
-    `select` is empty except for a plain view. An engine that supports FINAL adds `Merging.copy_engine`.
+    `select` is empty except for a plain view. An engine that supports FINAL adds {copy_engine, columns}: see
+    `Merging` and `TableSchema.to_text`.
     """
 
     database: str

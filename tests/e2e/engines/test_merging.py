@@ -11,7 +11,8 @@ VERSIONS = "INSERT INTO t VALUES (1, 2, 0), (2, 1, 0); INSERT INTO t VALUES (1, 
 def test_final_applies_wherever_the_table_is_read(cluster):
     cluster.sql(f"""{REPLACING.format("Replicated")} SETTINGS max_bytes_to_merge_at_max_space_in_pool = 0; {VERSIONS};
         CREATE VIEW every AS SELECT * FROM t; CREATE VIEW latest AS SELECT * FROM t FINAL;
-        CREATE TABLE other ENGINE = Alias(t); CREATE TABLE spread AS t ENGINE = Distributed(default, default, t)""")
+        CREATE TABLE other ENGINE = Alias(t);
+        CREATE TABLE spread (k UInt8) ENGINE = Distributed(default, default, t)""")
     cluster.wait_until_synced()
     expected = {
         "t": 4,
