@@ -8,7 +8,6 @@ from typing import Any
 import pyarrow as pa
 import pytest
 
-import replica.operations.merge_parts as operation
 from coordinator.api import Create, Set
 from replica.api.commands import OptimizeTable
 from replica.api.errors import BadArguments, NoSuchColumnInTable, TableIsReadOnly, ThereIsNoColumn
@@ -16,6 +15,7 @@ from replica.merges.assigner import MergeAssigner
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.replication.log_puller import LogPuller
+from replica.storage import current_rows
 from tests.support.cluster import QUICK_CLEANUP, ROOT, Cluster, Replica, eventually, rows
 from tests.support.idle import fetch_of, idle_replica
 
@@ -162,18 +162,18 @@ async def test_a_merge_with_other_content_than_registered_is_fetched_instead(clu
     r2 = cluster.replicas["r2"]
     store = r2.table().state.store
     spoiled = pa.table(rows(99), schema=r2.table().state.structure.schema.arrow_schema)
-    read = operation.read_part
+    read = current_rows.read_part
     names = iter([True])
 
     def once_wrong(files, codec):  # type: ignore[no-untyped-def]
         return spoiled if next(names, False) else read(files, codec)
 
-    operation.read_part = once_wrong  # type: ignore[assignment]
+    current_rows.read_part = once_wrong  # type: ignore[assignment]
     try:
         await optimize(r1, final=True)
         await eventually(lambda: [str(part.name) for part in store.active_parts()] == ["all_0_2_1"])
     finally:
-        operation.read_part = read
+        current_rows.read_part = read
     a, b = [await replica.server.scan("default", "t") for replica in (r1, r2)]
     assert a.equals(b)
 

@@ -20,6 +20,7 @@ from replica.api.errors import (
 )
 from replica.metadata.partition import PartitionKey
 from replica.metadata.settings import SETTINGS
+from replica.protocol.part_name import PartName
 from replica.schema import TableSchema
 from replica.system_tables import SYSTEM_TABLES
 from replica.telemetry.part_log import MOST_EVENTS, PartEventType
@@ -269,19 +270,20 @@ async def test_part_log_of_failures(cluster: Cluster, monkeypatch: pytest.Monkey
     r1 = await started(cluster, "r1")
     state = r1.table().state
     running = state.running
-    part = (await r1.insert(rows(1))).parts[0].part_name
+    await r1.insert(rows(1))
     source = state.store.active_parts()
-    with pytest.raises(ChecksumDoesntMatch), running.merge(source[0].name, source):
+    part = PartName.merged([source[0].name])
+    with pytest.raises(ChecksumDoesntMatch), running.merge(part, source):
         raise ChecksumDoesntMatch("not the same")
-    with pytest.raises(SessionLost), running.merge(source[0].name, source):
+    with pytest.raises(SessionLost), running.merge(part, source):
         raise SessionLost("gone")
-    with pytest.raises(asyncio.CancelledError), running.merge(source[0].name, source):
+    with pytest.raises(asyncio.CancelledError), running.merge(part, source):
         raise asyncio.CancelledError
     assert running.merges == []
     ends = [each for each in await table_of(r1, "part_log") if each["event_type"] == "MergeParts"]
     assert [(each["part_name"], each["error"], each["exception"]) for each in ends] == [
-        (part, 40, "not the same"),
-        (part, 999, "gone"),
+        (str(part), 40, "not the same"),
+        (str(part), 999, "gone"),
     ]
 
     async def full(*_: Any) -> Any:
