@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from itertools import groupby
 
+from clickhouse_sim.sql.alter_definition import parse_definition_change, parse_modify_query
 from clickhouse_sim.sql.alter_partition import alter_sync, parse_partition_action
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.mutations import parse_mutation
-from replica.api.commands import AlterCommand, AlterSettings, Command, DropPartition, PartitionCommand
-from replica.api.errors import BadArguments, NotImplementedInModel
+from replica.api.commands import Command, DropPartition
+from replica.api.errors import NotImplementedInModel
+from replica.metadata.alter_actions import changes_definition
 from replica.mutations.commands import is_mutation
-from replica.sql_engine.syntax import Node, children, settings_of
+from replica.sql_engine.syntax import Node, children
 
 
 def parse_alter(tree: Node, context: Context) -> list[Command]:
@@ -19,24 +21,20 @@ def parse_alter(tree: Node, context: Context) -> list[Command]:
         raise NotImplementedInModel(f"ALTER {tree['alter_object']}: only ALTER TABLE is supported")
     name = context.table_of(tree)
     commands: list[Command] = []
-    for mutates, actions in groupby(children(tree, "command_list"), is_mutation):
+    runs = groupby(children(tree, "command_list"), lambda action: (is_mutation(action), changes_definition(action)))
+    for (mutates, redefines), actions in runs:
         if mutates:
             commands.append(parse_mutation(list(actions), name, context))
+        elif redefines:
+            commands += parse_definition_change(list(actions), name, context)
         else:
             commands += [_command(action, name, context) for action in actions]
     return commands
 
 
-def _command(action: Node, name: tuple[str, str], context: Context) -> AlterCommand | PartitionCommand:
-    match action["command_type"]:
-        case "MODIFY_SETTING":
-            changes = action["settings_changes"]
-            return AlterSettings(*name, settings_of(changes), tuple(changes.get("default_settings", ())))
-        case "RESET_SETTING":
-            reset = tuple(each["name"] for each in children(action, "settings_resets"))
-            if twice := [each for each in reset if reset.count(each) > 1]:
-                raise BadArguments(f"setting {twice[0]} is given twice")
-            return AlterSettings(*name, reset=reset)
+def _command(action: Node, name: tuple[str, str], context: Context) -> Command:
+    if action["command_type"] == "MODIFY_QUERY":
+        return parse_modify_query(action, name, context)
     if command := parse_partition_action(action, name, context):
         return command
     raise NotImplementedInModel(f"ALTER TABLE … {action['command_type'].replace('_', ' ')} is not supported")

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import BinaryIO
 
 from clickhouse_sim.sql import run
+from clickhouse_sim.sql.alter_definition import is_logged
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context
@@ -29,6 +30,7 @@ from clickhouse_sim.sql.small_insert import queued_only_if_small
 from clickhouse_sim.sql.statements import Parsed, Statement
 from replica.api.commands import (
     AlterSettings,
+    AlterTable,
     Command,
     CreateDatabase,
     Definition,
@@ -37,6 +39,8 @@ from replica.api.commands import (
     DropDatabase,
     DropDetached,
     DropTable,
+    ListTables,
+    ModifyQuery,
     Mutate,
     OptimizeTable,
     PartitionCommand,
@@ -47,8 +51,8 @@ from replica.mutations.commands import unknown_status
 from replica.schema import TableSchema
 from replica.sql_engine.syntax import parse
 
-CatalogChange = Definition | DropTable | AlterSettings | CreateDatabase | DropDatabase
-"""Commands that change one server's catalog and are never replicated."""
+CatalogChange = Definition | DropTable | AlterSettings | AlterTable | ModifyQuery | CreateDatabase | DropDatabase
+"""Commands that change one server's catalog. Only an AlterTable can also be replicated."""
 
 Logged = PartitionCommand | Mutate | OptimizeTable
 """Commands that reach the other replicas of a replicated table through its log."""
@@ -185,7 +189,11 @@ class Dispatcher:
         ):
             with self._local() as replica:
                 return Executed(command, replica.execute(command))
-        members = self._scope(command, parsed)
+        if isinstance(command, AlterTable) and is_logged(command) and self._has_log(command.database, command.table):
+            command = replace(command, wait_for_peers=parsed.on_cluster or not self.pinned)
+            members = [self.servers.local()]
+        else:
+            members = self._scope(command, parsed)
         if isinstance(command, Definition) and not command.uuid:
             command = replace(command, uuid=str(self.new_uuid()))
         with ExitStack() as stack:
@@ -208,6 +216,13 @@ class Dispatcher:
         ):
             return [local]
         return list(self.servers.members())
+
+    def _has_log(self, database: str, table: str) -> bool:
+        """Unlike `_is_replicated`, this is false for a Distributed table or a view, whose columns are its own."""
+        with self._local() as replica:
+            engines = {(row["database"], row["name"]): row["engine"] for row in replica.execute(ListTables())}
+        engine: str = engines.get((database, table), "")
+        return engine.startswith("Replicated") or (engine == "Alias" and self._is_replicated(database, table))
 
     def _is_replicated(self, database: str, table: str) -> bool:
         with self._local() as replica:

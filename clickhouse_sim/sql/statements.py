@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from clickhouse_sim.sql.alter import parse_alter, parse_truncate
+from clickhouse_sim.sql.alter_definition import parse_index_statement
 from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.ddl.create import DerivedCreate, parse_create
 from clickhouse_sim.sql.ddl.drop import parse_drop
@@ -122,6 +123,8 @@ def _steps(tree: Node, context: Context, data: str | None) -> Sequence[Statement
             return [parse_delete(tree, context)]
         case "KillQueryQuery":
             return [parse_kill(tree, context)]
+        case "CreateIndexQuery" | "DropIndexQuery":
+            return parse_index_statement(tree, context)
         case "OptimizeQuery":
             return [parse_optimize(tree, context)]
         case "SystemQuery":

@@ -15,6 +15,7 @@ import pyarrow as pa
 from replica.api.commands import InsertOptions
 from replica.async_insert.busy_timeout import BusyTimeout
 from replica.dedup.mode import deduplication_of
+from replica.schema import TableSchema
 
 SHARDS = 16
 """Shapes are spread over so many busy timeouts, as ClickHouse spreads them over its `async_insert_threads`."""
@@ -28,6 +29,7 @@ class Shape:
     table: str
     columns: tuple[str, ...]
     options: InsertOptions
+    schema: TableSchema | None = field(default=None, repr=False, hash=False)  # the table's, when they were queued
 
     @property
     def query(self) -> str:

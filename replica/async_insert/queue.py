@@ -58,7 +58,8 @@ class FlushedInsert:
 class AsyncInserts:
     """The asynchronous inserts of one server: those that wait, and a `log` of the last ones that were flushed."""
 
-    def __init__(self, clock: Clock, insert_together: InsertTogether) -> None:
+    def __init__(self, clock: Clock, insert_together: InsertTogether, as_current: AsCurrent | None = None) -> None:
+        self._as_current = as_current
         self._clock = clock
         self._insert_together = insert_together
         self._buffers = Buffers()
@@ -98,7 +99,13 @@ class AsyncInserts:
                     stuck.cancel()
 
     async def insert(
-        self, database: str, table: str, options: InsertOptions, block: pa.Table, deduplication: Deduplication
+        self,
+        database: str,
+        table: str,
+        options: InsertOptions,
+        block: pa.Table,
+        deduplication: Deduplication,
+        schema: TableSchema | None = None,
     ) -> BlockOutcome:
         """Let the rows wait for others, and tell what became of them; at once, unless `wait_for_async_insert`.
 
@@ -108,7 +115,7 @@ class AsyncInserts:
         nobody waits for any more is flushed nevertheless.
         """
         require_usable(options)
-        insert = self._add(database, table, options, block)
+        insert = self._add(database, table, options, block, schema)
         answer = self._answers[insert]
         if not options.wait_for_async_insert:
             return _without_answer(insert, deduplication, InsertStatus.QUEUED)
@@ -130,11 +137,15 @@ class AsyncInserts:
         if flushing := [flush for flush, shape in self._flushing.items() if wanted(shape)]:
             await asyncio.wait(flushing)
 
-    def _add(self, database: str, table: str, options: InsertOptions, block: pa.Table) -> QueuedInsert:
+    def _add(
+        self, database: str, table: str, options: InsertOptions, block: pa.Table, schema: TableSchema | None
+    ) -> QueuedInsert:
         if not self._is_open:
             raise Aborted("This server is starting or stopping and does not accept asynchronous inserts: try again")
         self._came += 1
-        shape = Shape(database, table, tuple(block.column_names), replace(options, insert_deduplication_token=""))
+        shape = Shape(
+            database, table, tuple(block.column_names), replace(options, insert_deduplication_token=""), schema
+        )
         insert = QueuedInsert(f"insert-{self._came}", self._clock.now(), options.insert_deduplication_token, block)
         loop = asyncio.get_running_loop()
         self._answers[insert] = loop.create_future()
@@ -153,6 +164,8 @@ class AsyncInserts:
         shape = buffer.shape
         tokens = [SourceToken(each.block.num_rows, each.token) for each in buffer.inserts]
         block = pa.concat_tables([each.block for each in buffer.inserts])
+        if self._as_current is not None and shape.schema is not None:
+            block = await self._as_current((shape.database, shape.table), shape.schema, block)
         return await self._insert_together(shape.database, shape.table, shape.options, tokens, block)
 
     def _flushed(self, buffer: Buffer, flush_query_id: str, flush: asyncio.Task[BlockOutcome]) -> None:

@@ -14,6 +14,7 @@ from replica.keeper.batches import batches
 from replica.keeper.entry_znode import read_entry
 from replica.keeper.session import ServerSession
 from replica.mutations.finalisation import reset_progress
+from replica.operations.alter_metadata import clone_metadata
 from replica.protocol.log_entry import PART_PRODUCING_TYPES, EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
@@ -50,6 +51,7 @@ async def clone_if_lost(state: TableState, session: ServerSession) -> None:
     await reset_progress(state, session)
     await _empty_queue(session, znodes)
     snapshot = await _take_over_pointer(state, session, source)
+    await clone_metadata(state, session, source)
     await _take_over_parts(state, session, snapshot)
     await session.multi_checked([Set(znodes.is_lost, b"0")])
 

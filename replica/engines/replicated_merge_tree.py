@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 
 import pyarrow as pa
@@ -78,7 +79,10 @@ class ReplicatedTable:
             raise CoordinatorUnreachable(
                 self.state.server.sessions.last_error or "this server has no session with the coordinator"
             )
-        await create_or_join(session, self.state.znodes, self.state.structure, self.creator_info)
+        state = self.state
+        schema = await create_or_join(session, state.znodes, state.structure, self.creator_info)
+        state.structure = replace(state.structure, schema=schema)
+        state.definition = replace(state.definition, metadata_version=schema.version, column_ids=schema.ids)
 
     async def load(self) -> None:
         """Find the parts on the disk: they can be read from then on."""

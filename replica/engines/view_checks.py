@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import replace
 from functools import partial
 
@@ -15,12 +16,19 @@ from replica.api.commands import (
     CreateView,
     Dependent,
 )
-from replica.api.errors import BadArguments, NotImplementedInModel, ThereIsNoColumn, TooDeepRecursion
+from replica.api.errors import (
+    BadArguments,
+    ClickHouseError,
+    NotImplementedInModel,
+    ThereIsNoColumn,
+    TooDeepRecursion,
+    error_class,
+)
 from replica.engines.views import Name, Views
 from replica.metadata.table_structure import compile_schema
 from replica.protocol.quoting import did_you_mean
-from replica.runtime.environment import Workers
-from replica.schema import TableSchema, conform
+from replica.runtime.environment import OtherTables, Workers
+from replica.schema import Column, TableSchema, conform
 
 
 async def checked(definition: Dependent, views: Views, workers: Workers) -> Dependent:
@@ -43,6 +51,31 @@ async def checked(definition: Dependent, views: Views, workers: Workers) -> Depe
         case CreateAlias(), CreateView() | CreatePlainView():
             raise NotImplementedInModel(f"{'.'.join(target)} is a view, but an Alias must refer to a table")
     return definition
+
+
+async def check_unused_by_views(source: Name, dropped: set[str], views: Views, workers: Workers) -> None:
+    """Raise ALTER_OF_COLUMN_IS_FORBIDDEN if a materialized view of the table needs one of the columns."""
+    schema = views.schema(source)
+
+    def selected(view: CreateView, others: OtherTables, without: Collection[str]) -> pa.Schema | None:
+        kept = tuple(Column(each.name, each.type) for each in schema.columns if each.name not in without)
+        try:
+            rest = TableSchema(kept)
+            return views.engine.select(
+                view.select, source, _no_rows(rest), rest, views.schema((view.database, view.table)), others
+            ).schema
+        except ClickHouseError:
+            return None
+
+    for view in views:
+        if isinstance(view, CreateView) and (view.source_database, view.source_table) == source:
+            others = {name: views.empty_snapshot(name) for name in view.joined if views.find(name)}
+            before = await workers.run("check view", partial(selected, view, others, ()))
+            if before != await workers.run("check view", partial(selected, view, others, dropped)):
+                raise error_class(524, "ALTER_OF_COLUMN_IS_FORBIDDEN")(
+                    f"Trying to ALTER DROP column {', '.join(sorted(dropped))} which is referenced by materialized "
+                    f"view {view.database}.{view.table}: drop the view or change it with MODIFY QUERY first"
+                )
 
 
 def _all_read(names: tuple[Name, ...], views: Views) -> list[Name]:

@@ -7,6 +7,7 @@ neither does a source that is itself a view.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import partial
 
 import pyarrow as pa
 
@@ -17,6 +18,7 @@ from replica.dedup.tokens import SourceToken
 from replica.engines.reads import Reads
 from replica.engines.views import Name, Views
 from replica.expression import complete
+from replica.expression.conversion import converted_insert
 from replica.insert.dependents import Dependent, Passage, Route
 from replica.insert.memory_sink import insert_into_memory
 from replica.runtime.environment import OtherTables, Snapshot, Workers
@@ -34,7 +36,7 @@ class Writes:
 
     async def insert(self, name: Name, options: InsertOptions, source_number: int, block: pa.Table) -> BlockOutcome:
         table = self._views.storage(name)
-        route, block = await self._route(name), await self._forwarded(name, block)
+        block, route = await self._forwarded(name, block), await self._route(name)
         if isinstance(table, MemoryTable):
             token = SourceToken(block.num_rows, options.insert_deduplication_token, source_number)
             return await insert_into_memory(table, options, [token], block, route, is_async=False)
@@ -44,10 +46,17 @@ class Writes:
         self, name: Name, options: InsertOptions, tokens: Sequence[SourceToken], block: pa.Table
     ) -> BlockOutcome:
         table = self._views.storage(name)
-        route, block = await self._route(name), await self._forwarded(name, block)
+        block, route = await self._forwarded(name, block), await self._route(name)
         if isinstance(table, MemoryTable):
             return await insert_into_memory(table, options, tokens, block, route, is_async=True)
         return await table.insert_together(options, tokens, block, route)
+
+    async def as_current(self, name: Name, schema: TableSchema, block: pa.Table) -> pa.Table:
+        """Apply to a queued block the ALTERs that its table has had since it had `schema`."""
+        while (current := self._views.schema(name)).version > schema.version:
+            block = await self._workers.run("prepare insert", partial(converted_insert, block, schema, current))
+            schema = current
+        return block
 
     def async_deduplication(self, name: Name, options: InsertOptions) -> Deduplication:
         table = self._views.storage(name)
@@ -97,7 +106,10 @@ class Writes:
                 table = self._views.storage(own)
                 wanted += [each for each in view.joined if each not in joined]
                 further = (*passages, self._passage(view, source, joined))
-                yield Dependent(table if isinstance(table, MemoryTable) else table.state, further)
+                if isinstance(table, MemoryTable):
+                    yield Dependent(table, further)
+                else:
+                    yield Dependent(table.state, further, table.state.structure)
                 yield from self._behind(target, further, onward, joined, wanted)
 
     def _fed_by(self, source: Name) -> list[CreateView]:

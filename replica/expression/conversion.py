@@ -15,7 +15,7 @@ from replica.schema.table import Column, TableSchema
 
 
 def converted(rows: pa.Table, old: TableSchema, new: TableSchema, names: Sequence[str]) -> pa.Table:
-    """Return the named columns of `new`, given rows with the stored columns of `old`.
+    """Return the named columns of `new`, given rows with columns of `old`.
 
     Columns are matched by id and cast to their new type; missing ones get their default. Only the columns that are
     needed are converted. May call the SQL engine, and raises its errors.
@@ -28,10 +28,18 @@ def converted(rows: pa.Table, old: TableSchema, new: TableSchema, names: Sequenc
     return pa.table(conversion.block.select(names).columns, schema=pa.schema(map(new.arrow_schema.field, names)))
 
 
+def converted_insert(block: pa.Table, old: TableSchema, new: TableSchema) -> pa.Table:
+    """Convert the columns that an INSERT listed, leaving out those that it can no longer list."""
+    insertable = {new.column_id(c.name): c.name for c in new.columns if c.default_kind in ("DEFAULT", "EPHEMERAL")}
+    names = [insertable[key] for key in map(old.column_id, block.column_names) if key in insertable]
+    return converted(block, old, new, names or new.ordinary.names)
+
+
 class _Conversion:
     def __init__(self, rows: pa.Table, old: TableSchema, new: TableSchema) -> None:
-        by_id = {old.column_id(each.name): each for each in old.stored.columns}
-        self._sources = {name: by_id[key] for name in new.stored.names if (key := new.column_id(name)) in by_id}
+        by_id = {old.column_id(name): old.column(name) for name in rows.column_names}
+        held = (each.name for each in new.columns if each.default_kind != "ALIAS")
+        self._sources = {name: by_id[key] for name in held if (key := new.column_id(name)) in by_id}
         self._rows = rows
         self._new = new
         self.block = pa.table({"": pa.nulls(rows.num_rows)})  # an unnamed column gives it its length
@@ -47,10 +55,9 @@ class _Conversion:
             return self._missing(column)
         if source.type.text == column.type.text:
             return self._rows[source.name]
-        if source.type.nullable and not column.type.nullable:
-            nullable = string_literal(f"Nullable({column.type.value_type.text})")
-            if column.default is not None:
-                return self._computed(column, f"ifNull(CAST(old, {nullable}), filler)", source, self._default(column))
+        if source.type.nullable and not column.type.nullable and column.default is not None:
+            sql = f"if(isNull(old), filler, CAST(assumeNotNull(old), {string_literal(column.type.text)}))"
+            return self._computed(column, sql, source, self._default(column))
         return self._computed(column, "old", source)
 
     def _missing(self, column: Column) -> pa.ChunkedArray:

@@ -12,6 +12,7 @@ import pyarrow as pa
 
 from replica.api.errors import ClickHouseError
 from replica.expression import rows_to_store
+from replica.metadata.table_structure import TableStructure
 from replica.runtime.environment import OtherTables, QueryEngine
 from replica.schema import TableSchema, conform
 from replica.state.memory import MemoryTable
@@ -56,6 +57,7 @@ class Dependent:
 
     state: StoredTable | MemoryTable
     passages: tuple[Passage, ...]
+    structure: TableStructure | None = None  # a stored table's, which the passages fit even after an ALTER
 
     @property
     def views(self) -> tuple[str, ...]:

@@ -27,6 +27,7 @@ async def insert_into_memory(
     is_async: bool,
 ) -> BlockOutcome:
     """Insert a block and push it to the views. Raises ClickHouseError before anything is written."""
+    schema = table.schema
     tokens = [replace(token, source_id=route.source_id) for token in tokens]
     source_number = max(token.source_number for token in tokens)
     for target in route.stored_targets:
@@ -36,14 +37,14 @@ async def insert_into_memory(
     has_legacy = any(each.structure.settings.insert_deduplication_version.has_legacy for each in route.stored_targets)
 
     def prepare() -> tuple[DeduplicationInfo, pa.Table]:
-        info = DeduplicationInfo(conform(block, table.schema), table.schema, tokens, is_async=is_async)
+        info = DeduplicationInfo(conform(block, schema), schema, tokens, is_async=is_async)
         if has_legacy and not tokens[0].by_user:
             info.source_parts = [info.data_hash(0)]  # legacy ids hash the source's parts, and there are none
-        return info, rows_to_store(info.block, table.schema)
+        return info, rows_to_store(info.block, schema)
 
     info, stored = await table.workers.run("prepare insert", prepare)
     shares = tuple(accepted(token.rows) for token in tokens) if is_async else ()
     outcome = BlockOutcome(
-        source_number, block.num_rows, table.append(stored), str(table.deduplication), inserts=shares
+        source_number, block.num_rows, await table.append(stored, schema), str(table.deduplication), inserts=shares
     )
     return await push_to_views(outcome, route.dependents, info, stored, options) if block.num_rows else outcome

@@ -80,6 +80,7 @@ async def insert_tokens(
 
     Raises as `insert_block`.
     """
+    structure = table.structure  # the whole block uses one schema, even if an ALTER intervenes
     tokens = [replace(token, source_id=route.source_id) for token in tokens]
     source_number = max(token.source_number for token in tokens)
     if source_number == 0:
@@ -91,7 +92,7 @@ async def insert_tokens(
     environment = table.environment
     job = partial(
         prepare_block,
-        table.structure,
+        structure,
         environment.codec,
         tokens,
         block,
@@ -110,7 +111,7 @@ async def insert_tokens(
         told = partial(
             shares_of,
             prepared.info,
-            table.structure,
+            structure,
             parts,
             deduplicated=deduplication.enabled,
             stored=prepared.stored,
@@ -205,9 +206,10 @@ async def _push_to_memory(table: MemoryTable, dependent: Dependent, produced: Pr
     outcome = ViewOutcome(dependent.views, table.full_name, deduplication=str(table.deduplication))
     try:
         rows = await table.workers.run("prepare insert", partial(view_rows, dependent, produced))
+        parts = await table.append(rows, dependent.passages[-1].target_schema)
     except ClickHouseError as problem:
         return replace(outcome, error=f"{problem.message} ({problem.name})", error_code=problem.code)
-    return replace(outcome, parts=table.append(rows))
+    return replace(outcome, parts=parts)
 
 
 async def _push(
@@ -220,7 +222,7 @@ async def _push(
         dependent,
         info,
         produced,
-        table.structure,
+        dependent.structure or table.structure,
         table.environment.codec,
         deduplicated=deduplication.enabled,
         max_partitions=partition_limit(options),

@@ -9,20 +9,25 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from dataclasses import replace
 
-from coordinator.api import BadVersion, MultiFailed, NodeExists, NoNode
+from coordinator.api import BadVersion, MultiFailed, NodeExists, NoNode, Operation, Set
 from replica.api.errors import AllReplicasLost, ReplicaAlreadyExists
+from replica.keeper.column_ids import read_column_ids, record_column_ids
 from replica.keeper.session import ServerSession, ensure_path
 from replica.membership.unregistration import remove_left_overs
+from replica.metadata.shared_metadata import SharedMetadata
 from replica.metadata.table_structure import TableStructure
 from replica.protocol.znodes import (
     ReplicaContents,
     ReplicaZnodes,
+    TableZnodes,
     later_additions,
     leaders,
     replica_creation,
     table_creation,
 )
+from replica.schema import TableSchema
 
 _TRIES = 1000
 _SECONDS_BETWEEN_LOOKS = 0.1
@@ -30,8 +35,8 @@ _SECONDS_BETWEEN_LOOKS = 0.1
 
 async def create_or_join(
     session: ServerSession, znodes: ReplicaZnodes, structure: TableStructure, creator_info: str
-) -> None:
-    """Make the table with this replica as its first, or join it as one more.
+) -> TableSchema:
+    """Create the table or join it. Return the schema with the table's metadata version and column ids.
 
     Raises IncompatibleColumns or MetadataMismatch when the path belongs to another kind of table,
     ReplicaAlreadyExists when another server holds this replica's name, and CoordinationError.
@@ -40,17 +45,19 @@ async def create_or_join(
     await ensure_path(session, table.root.rsplit("/", 1)[0])
     for _ in range(_TRIES):
         if await session.exists(table.replicas) is not None:
-            await _join(session, znodes, structure, creator_info)
-            return
+            return await _join(session, znodes, structure, creator_info)
         if await session.exists(table.dropped) is not None:
             await remove_left_overs(session, table)
             if await session.exists(table.dropped) is not None:
                 await asyncio.sleep(_SECONDS_BETWEEN_LOOKS)  # another server is removing it
             continue
-        contents = _contents(structure, metadata_version=0, is_lost=False, creator_info=creator_info)
+        contents = _contents(
+            structure, metadata_version=structure.schema.version, is_lost=False, creator_info=creator_info
+        )
+        restored = await _restored_version(session, table, structure)
         try:
-            await session.multi_checked(table_creation(table, znodes, contents))
-            return
+            await session.multi_checked([*table_creation(table, znodes, contents), *restored])
+            return structure.schema
         except MultiFailed as failure:
             if not isinstance(failure.error, NodeExists):
                 raise failure.error from failure
@@ -59,11 +66,34 @@ async def create_or_join(
     )
 
 
-async def _join(session: ServerSession, znodes: ReplicaZnodes, structure: TableStructure, creator_info: str) -> None:
+async def _restored_version(session: ServerSession, table: TableZnodes, structure: TableStructure) -> list[Operation]:
+    """Bring a new `metadata` znode to the version that a restored replica and its parts have."""
+    if not structure.schema.version:
+        return []
+    texts = [b""] * (structure.schema.version - 1) + [structure.metadata_text.encode()]
+    return [
+        *(Set(table.metadata, each) for each in texts),
+        *await record_column_ids(session, table, structure.schema),
+    ]
+
+
+async def read_shared_metadata(session: ServerSession, table: TableZnodes) -> SharedMetadata:
+    """Return the table's metadata and the columns of the same version. Raises CoordinationError."""
+    while True:
+        metadata, stat = await session.get(table.metadata)
+        columns, columns_stat = await session.get(table.columns)
+        if columns_stat.mzxid <= stat.mzxid or (await session.get(table.metadata))[1].version == stat.version:
+            return SharedMetadata(stat.version, columns.decode(), metadata.decode())
+
+
+async def _join(
+    session: ServerSession, znodes: ReplicaZnodes, structure: TableStructure, creator_info: str
+) -> TableSchema:
     table = znodes.table
-    metadata, metadata_stat = await session.get(table.metadata)
-    columns, _ = await session.get(table.columns)
-    structure.check_same(metadata.decode(), columns.decode(), table.root)
+    shared = await read_shared_metadata(session, table)
+    structure.check_same(shared.metadata, shared.columns, table.root)
+    ids = await read_column_ids(session, table, shared.version)
+    schema = replace(structure.schema, version=shared.version, ids=ids)
     while True:
         try:
             _, replicas_stat = await session.get(table.replicas)
@@ -71,16 +101,16 @@ async def _join(session: ServerSession, znodes: ReplicaZnodes, structure: TableS
             raise AllReplicasLost(f"Table {table.root} was dropped while this replica was joining it") from problem
         contents = _contents(
             structure,
-            metadata_version=metadata_stat.version,
+            metadata_version=shared.version,
             is_lost=replicas_stat.num_children > 0,
             creator_info=creator_info,
         )
         if await session.exists(znodes.root) is not None:
             await _adopt(session, znodes, contents)
-            return
+            return schema
         try:
             await session.multi_checked(replica_creation(table, znodes, contents, replicas_stat.version))
-            return
+            return schema
         except MultiFailed as failure:
             if not isinstance(failure.error, BadVersion | NodeExists):
                 raise failure.error from failure

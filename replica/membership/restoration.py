@@ -15,12 +15,14 @@ import itertools
 import logging
 from functools import partial
 
-from coordinator.api import CoordinationError
+from coordinator.api import CoordinationError, NoNode
 from replica.api.commands import InsertStatus
 from replica.api.errors import BadArguments, ClickHouseError, KeeperException, TableIsReadOnly
 from replica.insert.commit import PartCommit
 from replica.insert.piece import Piece
+from replica.keeper.column_ids import read_column_ids
 from replica.keeper.session import ServerSession
+from replica.membership.registration import read_shared_metadata
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import ReplicaZnodes
 from replica.state.replicated import TableState
@@ -63,6 +65,31 @@ async def check_restorable(state: TableState) -> None:
             f"Replica path {state.znodes.root} is present, there is nothing to restore. If it is garbage, remove it "
             "with SYSTEM DROP REPLICA on another replica first"
         )
+
+
+async def take_over_metadata(state: TableState) -> None:
+    """Adopt the version of a table that still exists, with any ALTERs that this replica has missed.
+
+    The caller holds `ddl_lock`. Raises IncompatibleColumns, MetadataMismatch, KeeperException and OSError.
+    """
+    session, table = state.server.sessions.current, state.znodes.table
+    if session is None:
+        raise KeeperException(f"{state.full_name} cannot be restored: the session was lost. Try again")
+    try:
+        shared = await read_shared_metadata(session, table)
+        ids = await read_column_ids(session, table, shared.version)
+    except NoNode:
+        return
+    except CoordinationError as problem:
+        raise KeeperException(f"{state.full_name} cannot be restored: {problem}") from problem
+    if (shared.version, ids) == (state.definition.metadata_version, state.definition.column_ids):
+        return
+    definition, structure = await state.environment.workers.run(
+        "compile table", partial(shared.applied_to, state.definition, ids)
+    )
+    is_behind = state.definition.metadata_version < shared.version
+    (structure if is_behind else state.structure).check_same(shared.metadata, shared.columns, table.root)
+    await state.redefine(definition, structure)
 
 
 async def put_parts_aside(state: TableState) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import TypeVar, cast
@@ -25,6 +26,10 @@ _LENIENT = {
     f"allow_suspicious_{name}": "1" for name in ("low_cardinality_types", "fixed_string_types", "variant_types")
 }
 _LENIENT_TABLE = {"allow_dimensions_outside_sorting_key": "1"}  # published schemas predate this check
+_MUTATION = (
+    "SELECT groupArray(command) FROM system.mutations "
+    "WHERE table = (SELECT '_tmp_' || toString(uuid) FROM system.tables WHERE database = '' AND is_temporary)"
+)
 KEY_SETTINGS = ("allow_nullable_key", "allow_floating_point_partition_key")
 
 
@@ -34,6 +39,11 @@ def normalised(definition: _T, statement: str = "", settings: Mapping[str, str] 
     Types are inferred and spelled out, Nested is flattened and codecs get their parameters. The table's identity,
     replication and settings are kept. `settings` are those of the query. Blocks, and raises ClickHouse's error.
     """
+    return run_on_shadow(definition, statement, settings or {})[0]
+
+
+def run_on_shadow(definition: _T, statement: str, settings: Mapping[str, str]) -> tuple[_T, tuple[str, ...]]:
+    """As `normalised`, and also return the commands of the mutation that the statement starts."""
     local = _local(definition)
     trees = [
         parse(
@@ -43,18 +53,19 @@ def normalised(definition: _T, statement: str = "", settings: Mapping[str, str] 
         *([parse(statement)] if statement else []),
     ]
     with connect() as connection:
-        connection.set({**_LENIENT, **(settings or {})})
+        connection.set({**_LENIENT, **settings, "alter_sync": "0"})
         for tree in trees:
             check_access(tree)
             _mark_moves(tree)
             connection.query(to_sql(tree))
         shown = parse(connection.query(f"SHOW CREATE TEMPORARY TABLE {SHADOW}", "RawBLOB").text)
+        commands = json.loads(connection.query(_MUTATION, "JSONCompactEachRow").text)[0] if statement else []
     _unmark_moves(shown)
     kept = ["uuid", "if_not_exists", "or_replace", "must_exist"]
     if isinstance(definition, CreateTable):
         kept += ["engine", "zookeeper_path", "replica_name", "settings"]
     result = table_definition(shown, definition.database, definition.table)
-    return cast("_T", replace(result, **{name: getattr(definition, name) for name in kept}))
+    return cast("_T", replace(result, **{name: getattr(definition, name) for name in kept})), tuple(commands)
 
 
 def _local(definition: TableDefinition) -> TableDefinition:

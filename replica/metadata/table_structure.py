@@ -141,6 +141,7 @@ def _same_text(theirs: str, ours: str) -> bool:
 
 
 def _respelled(text: str) -> str:
+    text = re.sub(r"\tCOMMENT [^\t\n]+", "", text)  # each replica has its own comments
     text = re.sub(r"(?m)^(\w+ key: )(.+)", lambda key: key[1] + plain_spelling(key[2]), text)
     return re.sub(r"(?<=\tDEFAULT\t)[^\t\n]+", lambda default: plain_spelling(unescape(default[0])), text)
 

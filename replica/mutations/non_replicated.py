@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 
 from replica.api.errors import ClickHouseError
@@ -29,25 +29,44 @@ async def load_local_mutations(state: PlainState) -> None:
     for number, name in sorted(names.items()):
         path = f"{folder}/{name}"
         mutation = Mutation(name, MutationEntry.from_file(path, await disk.read(path), number))
+        if mutation.entry.alter_version > state.definition.metadata_version:  # a crash interrupted its ALTER
+            await disk.remove(path)
+            await disk.fsync_folder(folder)
+            continue
         mutation.is_done = not state.parts_to_do(mutation)
         state.mutations.add(mutation)
         state.skip_block_numbers(number)
 
 
-async def create_local_mutation(state: PlainState, commands: str) -> str:
-    """Record a mutation durably and return its id. Takes the lock `committing`. Raises OSError."""
-    return await to_the_end(_create(state, commands))
+async def create_local_mutation(
+    state: PlainState, commands: str, alter_version: int = -1, commit: Callable[[], Awaitable[None]] | None = None
+) -> str:
+    """Record a mutation durably and return its id. Takes the lock `committing`. Raises OSError.
+
+    The mutation of an ALTER is valid only once `commit` has stored the definition with that version.
+    """
+    return await to_the_end(_create(state, commands, alter_version, commit))
 
 
-async def _create(state: PlainState, commands: str) -> str:
+async def _create(
+    state: PlainState, commands: str, alter_version: int, commit: Callable[[], Awaitable[None]] | None
+) -> str:
     disk, folder = state.environment.disk, _folder(state)
     async with state.committing:  # every lower block number is an active part by now, or a gap
         number = state.next_block_number()
-        name, entry = f"mutation_{number}.txt", MutationEntry(int(state.now()), commands, {ALL_PARTITIONS: number})
+        name = f"mutation_{number}.txt"
+        entry = MutationEntry(int(state.now()), commands, {ALL_PARTITIONS: number}, alter_version=alter_version)
         temporary = f"{folder}/tmp_mutation.txt"
         await disk.write(temporary, entry.to_file())
         await disk.fsync(temporary)
         await disk.rename(temporary, f"{folder}/{name}")
+        if commit is not None:
+            try:
+                await disk.fsync_folder(folder)
+                await commit()
+            except OSError:
+                await disk.remove(f"{folder}/{name}")
+                raise
         state.mutations.add(Mutation(name, entry))
         state.parts_changed.set()
         await disk.fsync_folder(folder)

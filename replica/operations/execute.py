@@ -6,6 +6,7 @@ ClickHouse: StorageReplicatedMergeTree.cpp, `executeLogEntry`.
 from __future__ import annotations
 
 from replica.keeper.session import ServerSession
+from replica.operations.alter_metadata import alter_metadata
 from replica.operations.attach_part import attach_part
 from replica.operations.drop_range import drop_range
 from replica.operations.get_part import get_part
@@ -42,6 +43,8 @@ async def execute(state: TableState, session: ServerSession, queued: QueuedEntry
             await drop_range(state, session, queued)
         case EntryType.REPLACE_RANGE:
             await replace_range(state, session, queued)
+        case EntryType.ALTER_METADATA:
+            await alter_metadata(state, session, entry)
         case _:
             raise refusal(queued)
     return True

@@ -23,7 +23,8 @@ from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.runtime.cancellation import to_the_end
 from replica.state.stored_table import StoredTable
-from replica.storage.part_files import COLUMNS_FILE, PartImage, part_columns_text, verified_part
+from replica.storage.current_rows import read_as_current
+from replica.storage.part_files import COLUMNS_FILE, PartImage, part_columns_text, part_schema, verified_part
 from replica.storage.part_store import TemporaryPart
 
 
@@ -71,7 +72,7 @@ async def _attach(table: StoredTable, name: PartName) -> None:
     try:
         job = partial(verified_part, files, environment.codec)
         image = await environment.workers.run("verify part to attach", job)
-        _check_columns(table, name, image)
+        await _check_columns(table, name, image)
     except (ClickHouseError, OSError):
         await detached.take_in(folder, str(name))
         raise
@@ -90,7 +91,24 @@ async def _attach(table: StoredTable, name: PartName) -> None:
         raise table.commit_failure(f"Part {name} is not attached and stays in detached/: {outcome.error}")
 
 
-def _check_columns(table: StoredTable, name: PartName, image: PartImage) -> None:
-    columns = dict(image.files.files)[COLUMNS_FILE].decode()
-    if columns != part_columns_text(table.structure.schema):
+async def _check_columns(table: StoredTable, name: PartName, image: PartImage) -> None:
+    """A part from before an ALTER may have other columns, provided that they can be converted."""
+    structure, environment = table.structure, table.environment
+    schema, columns = structure.schema, dict(image.files.files)[COLUMNS_FILE].decode()
+    if image.metadata_version > schema.version:
+        raise IncompatibleColumns(
+            f"Part {name} has metadata version {image.metadata_version}, but {table.full_name} has {schema.version}: "
+            "if the part is from this table, run SYSTEM SYNC REPLICA first"
+        )
+
+    def converts() -> bool:
+        read_as_current(image.files, schema, environment.codec)
+        keys = (*structure.primary_key.expressions, *structure.partition_key.key.expressions)
+        return all(column in part_schema(image.files) for key in keys for column in key.columns)
+
+    if image.metadata_version < schema.version:
+        fits = await environment.workers.run("verify part to attach", converts)
+    else:
+        fits = columns == part_columns_text(schema)
+    if not fits:
         raise IncompatibleColumns(f"Part {name} has different columns from {table.full_name}: {columns!r}")

@@ -27,6 +27,7 @@ from replica.partition_commands.logged import Logged
 from replica.protocol.log_entry import EntryType, LogEntry, ReplacedPart, ReplaceRange
 from replica.protocol.part_name import PartName
 from replica.runtime.cancellation import to_the_end
+from replica.state.adoption import adopted_copy
 from replica.state.replicated import TableState
 from replica.storage.part_store import StoredPart, TemporaryPart
 from replica.telemetry.part_log import PartEventType
@@ -103,8 +104,9 @@ class CopiedParts:
             name = PartName(part.name.partition_id, lock.number, lock.number, part.name.level)
             self._locks.append(lock)
             self._id_paths.append(id_path)
-            self.parts.append((await self.state.store.copy(self.source.store, part), name))
-            self._replaced.append(ReplacedPart(part.name, name, part.header.total))
+            copy = await adopted_copy(self.state, self.source, part)
+            self.parts.append((copy, name))
+            self._replaced.append(ReplacedPart(part.name, name, copy.image.header.total))
 
     def _id_path(self, part: StoredPart) -> str:
         """The znode of the id; "" for a content that is among these parts already."""

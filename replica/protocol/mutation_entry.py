@@ -23,7 +23,7 @@ _ZNODE = re.compile(
     r"(?P<numbers>(?:[0-9A-Za-z-]+\t[0-9]{1,18}\n)*+)commands: (?P<commands>.*)"
     r"(?:\nalter version: (?P<alter>-?[0-9]{1,10}))?"
 )
-_FILE = re.compile(_HEAD + r"commands: (?P<commands>.*)\n")
+_FILE = re.compile(_HEAD + r"commands: (?P<commands>.*)\n(?:alter version: (?P<alter>[0-9]{1,10})\n)?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +47,8 @@ class MutationEntry:
         )
 
     def to_file(self) -> bytes:
-        return self._encoded(f"commands: {escape(self.commands)}\n")
+        alter = "" if self.alter_version == -1 else f"alter version: {self.alter_version}\n"
+        return self._encoded(f"commands: {escape(self.commands)}\n{alter}")
 
     def _encoded(self, body: str) -> bytes:
         time = datetime.fromtimestamp(self.create_time, UTC).strftime(_TIME)
@@ -65,8 +66,8 @@ class MutationEntry:
     @classmethod
     def from_file(cls, path: str, data: bytes, number: int) -> MutationEntry:
         """Raises CannotParseText."""
-        _, time, commands = _read(_FILE, path, data)
-        return cls(time, commands, {ALL_PARTITIONS: number})
+        match, time, commands = _read(_FILE, path, data)
+        return cls(time, commands, {ALL_PARTITIONS: number}, alter_version=int(match["alter"] or -1))
 
 
 def _read(pattern: re.Pattern[str], path: str, data: bytes) -> tuple[re.Match[str], int, str]:

@@ -91,6 +91,14 @@ class ReplicaZnodes:
         return f"{self.root}/flags/force_restore_data"
 
     @property
+    def metadata(self) -> str:
+        return f"{self.root}/metadata"
+
+    @property
+    def columns(self) -> str:
+        return f"{self.root}/columns"
+
+    @property
     def metadata_version(self) -> str:
         return f"{self.root}/metadata_version"
 
@@ -150,6 +158,10 @@ class TableZnodes:
     @property
     def deduplication_hashes(self) -> str:
         return f"{self.root}/deduplication_hashes"
+
+    @property
+    def column_ids(self) -> str:
+        return f"{self.root}/column_ids"
 
     @property
     def replicas(self) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from functools import partial
 
 from coordinator.api import CoordinationError, NoNode, SessionLost
 from replica.api.commands import Action
@@ -17,6 +18,7 @@ from replica.operations import execute
 from replica.operations.merge_parts import becomes_fetch
 from replica.operations.not_done import NotDone
 from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES
+from replica.replication.alter_sequence import why_out_of_sequence
 from replica.runtime.environment import drawn_factor
 from replica.scheduling.merge_limits import max_bytes_to_merge, max_bytes_to_mutate
 from replica.scheduling.pools import NoFreeSlot, Slot
@@ -82,6 +84,7 @@ class Executor:
         settings, merges = self._state.structure.settings, self._pools.merges_mutations
         return Limits(
             is_fetch=self._is_fetch,
+            why_out_of_sequence=partial(why_out_of_sequence, self._state),
             fetches_executing=self._pools.fetches.running,
             max_fetches=self._pools.fetches.capacity,
             fetches_blocked=self._state.blockers.is_stopped(Action.FETCHES),

@@ -1,7 +1,7 @@
 """Which entry of the queue may run next, and why the others may not.
 
 Source of the rules and of every reason's text: ClickHouse's `ReplicatedMergeTreeQueue` (selectEntryToProcess,
-shouldExecuteLogEntry). The checks for TTL, alters and mutations are not here yet.
+shouldExecuteLogEntry).
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ class Limits:
     """
 
     is_fetch: Callable[[QueuedEntry], bool] = lambda queued: queued.entry.type in INSERT_TYPES
+    why_out_of_sequence: Callable[[QueuedEntry], str | None] = field(default=lambda queued: None, kw_only=True)
     fetches_executing: int = 0
     max_fetches: int = 16
     fetches_blocked: bool = False
@@ -216,6 +217,10 @@ def _sources_too_large(queue: ReplicationQueue, queued: QueuedEntry, now: float,
     )
 
 
+def _waits_for_alter(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> str | None:
+    return limits.why_out_of_sequence(queued)
+
+
 def _overlaps_executing_range(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> str | None:
     drop_range = queued.entry.drop_range
     if drop_range is not None:
@@ -252,6 +257,7 @@ _CHECKS: tuple[Callable[[ReplicationQueue, QueuedEntry, float, Limits], str | No
     _merges_blocked,
     _source_not_ready,
     _sources_too_large,
+    _waits_for_alter,
     _overlaps_executing_range,
     _depends_on_replace_range,
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import astuple, dataclass, replace
 from functools import cached_property
 
 import pyarrow as pa
@@ -26,7 +26,7 @@ _COUNT_LINE = re.compile(r"(\d+) columns:")
 _COLUMN_LINE = re.compile(r"`((?:[^`\\]|\\.)*)` ([^\t]+)(.*)", re.DOTALL)
 _CLAUSES = re.compile(
     r"(?:\t(DEFAULT|MATERIALIZED|ALIAS|EPHEMERAL)\t([^\t]+))?(?:\tCOMMENT ([^\t]+))?"
-    r"(?:\t(CODEC\([^\t]+))?(?:\tTTL ([^\t]+))?"
+    r"(?:\t(CODEC\([^\t]+))?(?:\t(STATISTICS\([^\t]+))?(?:\tTTL ([^\t]+))?(?:\tSETTINGS \(([^\t]+)\))?"
 )
 
 
@@ -41,6 +41,8 @@ class Column:
     comment: str = ""
     codec: str = ""
     ttl: str = ""
+    statistics: str = ""
+    settings: str = ""
 
     def to_text(self) -> str:
         """Return its line in the `columns` znode, without the newline."""
@@ -49,7 +51,9 @@ class Column:
             *(() if self.default is None else (self.default_kind, self.default)),
             self.comment and f"COMMENT {string_literal(self.comment)}",
             self.codec,
+            self.statistics,
             self.ttl and f"TTL {self.ttl}",
+            self.settings and f"SETTINGS ({self.settings})",
         )
         return f"{backquote(self.name)} " + "\t".join(map(escape, filter(None, fields)))
 
@@ -63,9 +67,10 @@ class Column:
         known = _CLAUSES.fullmatch(clauses)
         if known is None:
             raise NotImplementedInModel(f"column {unescape(name)!r} has unsupported clauses: {unescape(clauses)!r}")
-        kind, default, comment, codec, ttl = map(unescape, known.groups(""))
+        kind, default, comment, codec, statistics, ttl, settings = map(unescape, known.groups(""))
         data_type = parse_type(unescape(type_text))
-        return cls(unescape(name), data_type, default or None, kind or "DEFAULT", unescape(comment[1:-1]), codec, ttl)
+        rest = (unescape(comment[1:-1]), codec, ttl, statistics, settings)
+        return cls(unescape(name), data_type, default or None, kind or "DEFAULT", *rest)
 
 
 @dataclass(frozen=True)
@@ -165,7 +170,7 @@ class TableSchema:
     def parse(cls, text: str) -> TableSchema:
         """The schema of such a text.
 
-        Raises UnknownFormatVersion, CannotParseText, NotImplementedInModel for STATISTICS or SETTINGS, and
+        Raises UnknownFormatVersion, CannotParseText, NotImplementedInModel for an unknown clause, and
         what `parse_type` raises.
         """
         version, *rest = text.split("\n")
@@ -179,7 +184,7 @@ class TableSchema:
 
 def _columns_of(definition: ColumnDefinition) -> list[Column]:
     nested = nested_columns(definition.type)
-    clauses = (definition.default, definition.default_kind, definition.comment, definition.codec, definition.ttl)
+    clauses = astuple(definition)[2:]
     if nested is None:
         return [Column(definition.name, parse_type(definition.type), *clauses)]
     if definition.default is not None:

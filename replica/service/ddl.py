@@ -26,7 +26,7 @@ from replica.api.errors import (
 )
 from replica.background.attach import take_force_flag
 from replica.engines.view_checks import checked
-from replica.engines.views import Name
+from replica.engines.views import Name, Table
 from replica.metadata.inner_table import inner_name, is_inner, with_inner_name
 from replica.protocol.macros import expanded_where_known
 from replica.runtime.environment import Environment
@@ -163,6 +163,8 @@ class Ddl:
             definition = _with_names_in_path(definition)
         await self._drops.wait(*_name(definition))  # a drop may have begun while this waited for the lock
         instance = await self._lifecycle.prepare(definition)
+        if isinstance(instance, Table):
+            definition = instance.definition  # a joining replica has learned the metadata version
         if isinstance(old, CreateTable):
             await self._catalog.stage(definition)
             await self._catalog.mark_dropped(old)  # the commit point

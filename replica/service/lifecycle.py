@@ -29,7 +29,7 @@ from replica.engines.merge_tree import PlainTable
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Name, Table
 from replica.insert.retries import KeeperRetries
-from replica.membership.restoration import check_restorable, put_parts_aside
+from replica.membership.restoration import check_restorable, put_parts_aside, take_over_metadata
 from replica.metadata.alter_settings import altered
 from replica.metadata.table_structure import compile_schema
 from replica.protocol.znodes import Host
@@ -74,7 +74,7 @@ class TableLifecycle:
         self._identifier = new_process_identifier(share.environment.chance)
         self._catalog = Catalog(share.environment.disk)
         self._workers = share.environment.workers
-        self.ddl_lock = asyncio.Lock()
+        self.ddl_lock = share.ddl_lock
 
     async def prepare(self, definition: Definition) -> Instance:
         """Compile a new definition, and register its replica. Raises ClickHouseError."""
@@ -136,6 +136,7 @@ class TableLifecycle:
                 TableIsBeingRestarted(f"Table {table.state.full_name} is being restored: try again")
             )
             try:
+                await take_over_metadata(table.state)
                 await put_parts_aside(table.state)
                 await self._register(await self._new_instance(table))
             finally:

@@ -14,6 +14,7 @@ import pyarrow as pa
 
 from replica.api.commands import (
     AlterSettings,
+    AlterTable,
     ArmFault,
     BlockOutcome,
     Command,
@@ -32,6 +33,7 @@ from replica.api.commands import (
     KillMutation,
     ListFaults,
     ListTables,
+    ModifyQuery,
     Mutate,
     OptimizeTable,
     PartitionCommand,
@@ -64,6 +66,7 @@ from replica.runtime.cancellation import to_the_end
 from replica.runtime.environment import Environment, PartFiles, PartRequest
 from replica.scheduling.pools import Pools
 from replica.schema import conform
+from replica.service.alter_table import Alters
 from replica.service.catalog import Catalog
 from replica.service.ddl import Ddl
 from replica.service.drop_table import Drops
@@ -93,7 +96,7 @@ class Server:
         self._views = self._registry.views
         self._reads = Reads(self._views, environment.workers)
         self._writes = Writes(self._views, environment.workers)
-        self._async_inserts = AsyncInserts(environment.clock, self.insert_together)
+        self._async_inserts = AsyncInserts(environment.clock, self.insert_together, self._writes.as_current)
         self._share: ServerShare | None = None
         self.started = asyncio.Event()
 
@@ -118,8 +121,10 @@ class Server:
             sessions,
             Pools(self._config.settings),
             server_uuid,
+            catalog.add,
             snapshots=self._reads.snapshots,
         )
+        self._alters = Alters(self._share, self._registry)
         interserver_address = await environment.transfer.serve(self)
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -173,6 +178,14 @@ class Server:
                 return []
             case AlterSettings():
                 await self._lifecycle.alter_settings(command)
+                return []
+            case AlterTable():
+                await self.started.wait()
+                await self._alters.alter(command)
+                return []
+            case ModifyQuery():
+                await self.started.wait()
+                await self._alters.modify_query(command)
                 return []
             case SwitchAction():
                 for table in self._meant(command):
@@ -259,10 +272,11 @@ class Server:
     ) -> BlockOutcome:
         is_first_chunk = source_number == 0 and not chunk_number(block)
         if options.async_insert and options.row_source is RowSource.DATA and is_first_chunk and block.num_rows:
-            listed = conform(block, self._views.schema((database, table)))
+            schema = self._views.schema((database, table))
+            listed = conform(block, schema)
             if listed.nbytes < options.async_insert_max_data_size:
                 decided = self._writes.async_deduplication((database, table), options)
-                return await self._async_inserts.insert(database, table, options, listed, decided)
+                return await self._async_inserts.insert(database, table, options, listed, decided, schema)
         await self._reach(Point.BEFORE_WRITE, f"{database}.{table}")
         return await self._writes.insert((database, table), options, source_number, block)
 

@@ -20,6 +20,7 @@ from replica.metadata.settings import MergeTreeSettings, ServerSettings
 from replica.metadata.table_structure import TableStructure
 from replica.protocol.log_entry import MergeType
 from replica.protocol.part_name import PartName
+from replica.runtime.cancellation import to_the_end
 from replica.runtime.environment import Environment, OtherTables
 from replica.scheduling.pools import Pools
 from replica.state.blockers import Blockers
@@ -40,6 +41,8 @@ class ServerShare:
     sessions: SessionKeeper
     pools: Pools
     server_uuid: str
+    save_definition: Callable[[CreateTable], Awaitable[None]]
+    ddl_lock: asyncio.Lock = field(default_factory=asyncio.Lock)  # held while the catalog changes
     part_log: PartLog = field(default_factory=PartLog)
     events: ProfileEvents = field(default_factory=ProfileEvents)
     metrics: CurrentMetrics = field(default_factory=CurrentMetrics)
@@ -127,6 +130,16 @@ class StoredTable(ABC):
         self.store.fsync = bool(settings.fsync_after_insert)
         self.settings_changed.set()
         self.parts_changed.set()
+
+    async def redefine(self, definition: CreateTable, structure: TableStructure) -> None:
+        """Store an altered definition and use it, even if cancelled. The caller holds `ddl_lock`. Raises OSError."""
+
+        async def change() -> None:
+            await self.server.save_definition(definition)
+            self.structure = structure
+            self.change_settings(definition)
+
+        await to_the_end(change())
 
     def switch(self, action: Action, *, stop: bool) -> None:
         """Stop an action of this table, or let it go on at once."""

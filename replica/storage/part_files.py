@@ -34,6 +34,7 @@ COUNT_FILE = "count.txt"
 CHECKSUMS_FILE = "checksums.txt"
 VERSION_FILE = "metadata_version.txt"
 IDS_FILE = "column_ids.json"
+VERSION_FILES = (VERSION_FILE, IDS_FILE)
 FILES_IN_A_PART = 4
 
 _SMALL_PART_BYTES = 32 * 1024
@@ -153,7 +154,7 @@ def checked_header(part: PartFiles, codec: PartCodec) -> PartHeader:
 
 def _check_files(part: PartFiles, codec: PartCodec) -> None:
     contents = dict(part.files)
-    versioned = (VERSION_FILE, IDS_FILE) if VERSION_FILE in contents else ()
+    versioned = VERSION_FILES if VERSION_FILE in contents else ()
     expiring = (TTL_FILE,) if TTL_FILE in contents else ()
     expected = [codec.file_name, COLUMNS_FILE, COUNT_FILE, *versioned, *expiring, CHECKSUMS_FILE]
     if sorted(name for name, _ in part.files) != sorted(expected):

@@ -10,7 +10,7 @@ from replica.metadata.ttl import TtlKind
 from replica.state.stored_table import StoredTable
 from replica.storage.checksums import PartChecksums
 from replica.storage.file_names import table_folder
-from replica.storage.part_files import FILES_IN_A_PART
+from replica.storage.part_files import FILES_IN_A_PART, VERSION_FILES
 from replica.storage.part_store import PartState, StoredPart
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import NO_UUID, Columns, Row
@@ -121,7 +121,7 @@ def _row(table: StoredTable, part: StoredPart) -> Row:
         "active": active,
         "marks": marks(table, part),
         "rows": part.rows,
-        "files": FILES_IN_A_PART + bool(part.ttl),
+        "files": FILES_IN_A_PART + bool(part.ttl) + (len(VERSION_FILES) if part.metadata_version else 0),
         "bytes_on_disk": part.bytes_on_disk,
         "data_compressed_bytes": compressed,
         "data_uncompressed_bytes": uncompressed,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from replica.api.commands import ColumnDefinition, CreatePlainView, CreateView, Definition, Dependent
+from replica.api.commands import ColumnDefinition, CreatePlainView, CreateView, Definition, Dependent, Engine
 from replica.metadata.clauses import engine_full, engine_name
 from replica.metadata.create_statement import canonical, create_table_query
 from replica.metadata.create_view import create_dependent_query
@@ -90,6 +90,7 @@ def _merge_tree(table: StoredTable) -> Row:
         "partition_key": table.structure.partition_key.text,
         "sorting_key": table.structure.sorting_key.text,
         "primary_key": table.structure.primary_key.text,
+        "metadata_version": 0 if definition.engine is Engine.MERGE_TREE else definition.metadata_version,
         "sampling_key": definition.sample_by,
         "storage_policy": definition.settings.get("storage_policy", "default"),
         "total_rows": sum(part.rows for part in active),

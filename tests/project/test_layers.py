@@ -11,7 +11,7 @@ PACKAGES = {
     "replica": """
         _moved __init__ api protocol hashing schema sql_engine expression dedup metadata runtime storage transfer
         telemetry keeper scheduling state quorum mutations operations replication insert merges membership
-        async_insert partition_commands background system_tables engines service
+        async_insert partition_commands alter background system_tables engines service
     """,
     "clickhouse_sim": """
         _moved __init__ terminal access client formats sql ingest cluster inspector faults endpoints daemons

@@ -24,6 +24,7 @@ from replica.protocol.znodes import Host
 from replica.replication.log_puller import LogPuller
 from replica.runtime.environment import Environment
 from replica.scheduling.pools import Pools
+from replica.service.catalog import Catalog
 from replica.state.replicated import TableState
 from replica.state.stored_table import ServerShare
 from replica.system_tables import Asked, scan_system_table
@@ -101,7 +102,14 @@ async def idle_replica(
     coordinator = cluster.coordinator(name, operation_timeout_seconds)
     environment = replace(cluster.environment(name, coordinator), **changes)
     sessions = SessionKeeper(environment.coordinator, f"uuid-of-{name}", ZooKeeperLog(environment.clock))
-    share = ServerShare(environment, cluster.settings, sessions, Pools(cluster.settings), f"uuid-of-{name}")
+    share = ServerShare(
+        environment,
+        cluster.settings,
+        sessions,
+        Pools(cluster.settings),
+        f"uuid-of-{name}",
+        Catalog(environment.disk).add,
+    )
     table = ReplicatedTable(share, definition(uuid="u", settings=settings or {}), {"shard": "01", "replica": name})
     keeper = asyncio.create_task(sessions.run())
     try:

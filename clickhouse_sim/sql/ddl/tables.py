@@ -20,7 +20,15 @@ from replica.metadata.stored_settings import clickhouse_defaults
 from replica.metadata.table_syntax import KEYS, table_definition
 from replica.sql_engine.syntax import Node, children, parse, settings_of, string_node, to_sql, walk
 
-_VALIDATION_SETTINGS = ("allow_suspicious_", "allow_experimental_", "enable_", "create_table_empty_primary_key")
+_VALIDATION_SETTINGS = (
+    "allow_suspicious_",
+    "allow_experimental_",
+    "enable_",
+    "create_table_empty_primary_key",
+    "allow_statistics",
+    "allow_non_metadata_alters",
+    "materialize_ttl_after_modify",
+)
 
 
 def parse_table(tree: Node, context: Context) -> Definition:
@@ -39,22 +47,32 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
     storage = tree.setdefault("storage", {})
     context = replace(context, settings={**context.settings, **_take_query_settings(tree)})
     storage.setdefault("engine", {"name": context.settings.get("default_table_engine", "MergeTree")})
-    for column in children(tree.get("columns_list", {}), "columns"):
-        family = column.get("data_type", {}).get("name")
-        if family == "Nested" and not context.is_on("flatten_nested", default=True):
-            raise NotImplementedInModel("flatten_nested = 0 is not supported: use Array(Tuple(…)) instead of Nested")
-        if family not in (None, "Nullable") and context.is_on("data_type_default_nullable"):
-            column.setdefault("null_modifier", True)
+    apply_column_settings(children(tree.get("columns_list", {}), "columns"), context)
     definition = table_definition(tree, *context.table_of(tree))
     if not definition.columns:
         raise IncorrectQuery("A table needs a list of columns, AS another table, or AS SELECT")
-    settings = {name: text for name, text in context.settings.items() if name.startswith(_VALIDATION_SETTINGS)}
+    settings = validation_settings(context)
     try:
         return normalised(definition, settings=settings)
     except ClickHouseError:
         if settings or not was_accepted(definition):
             raise
         return definition
+
+
+def apply_column_settings(columns: Iterable[Node], context: Context) -> None:
+    """Change column declarations in place, as the query's settings say."""
+    for column in columns:
+        family = column.get("data_type", {}).get("name")
+        if family == "Nested" and not context.is_on("flatten_nested", default=True):
+            raise NotImplementedInModel("flatten_nested = 0 is not supported: use Array(Tuple(…)) instead of Nested")
+        if family not in (None, "Nullable") and context.is_on("data_type_default_nullable"):
+            column.setdefault("null_modifier", True)
+
+
+def validation_settings(context: Context) -> dict[str, str]:
+    """Return the query's settings that decide how the engine treats a CREATE or ALTER."""
+    return {name: text for name, text in context.settings.items() if name.startswith(_VALIDATION_SETTINGS)}
 
 
 def fold_arguments(tree: Node, context: Context) -> None:

@@ -15,9 +15,7 @@ from replica.sql_engine.syntax import Node, children, to_sql
 
 def parse_materialized_view(tree: Node, context: Context) -> CreateView:
     """Return a view whose source is the leftmost table of its SELECT. Without TO, the tree must list columns."""
-    tables = _tables(tree, context)
-    if not tables:
-        raise NotImplementedInModel("The SELECT of a materialized view must read a table: use CREATE VIEW instead")
+    tables = source_tables(tree, context)
     name, target, select = context.table_of(tree), target_of(tree, context), to_sql(tree["select"])
     if target is not None:
         columns, lenient = _declared(tree, context), context.is_on("allow_materialized_view_with_bad_select")
@@ -29,6 +27,14 @@ def parse_materialized_view(tree: Node, context: Context) -> CreateView:
     fold_arguments(inner_tree, context)
     inner = parse_storing_table(inner_tree, context)
     return CreateView(*name, name[0], "", *tables[0], select, inner.columns, joined=tables[1:], inner=inner)
+
+
+def source_tables(tree: Node, context: Context) -> tuple[tuple[str, str], ...]:
+    """Return the tables that a materialized view reads, the source first."""
+    tables = _tables(tree, context)
+    if not tables:
+        raise NotImplementedInModel("The SELECT of a materialized view must read a table: use CREATE VIEW instead")
+    return tables
 
 
 def parse_plain_view(tree: Node, context: Context, selected: tuple[ColumnDefinition, ...]) -> CreatePlainView:

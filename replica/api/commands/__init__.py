@@ -1,5 +1,6 @@
 """Requests to a server and their results, as immutable values."""
 
+from replica.api.commands.alter import AlterTable, ModifyQuery
 from replica.api.commands.faults import ArmFault, FaultCommand, ListFaults
 from replica.api.commands.inserts import (
     BlockOutcome,
@@ -72,6 +73,8 @@ Command = (
     | Mutate
     | KillMutation
     | AlterCommand
+    | AlterTable
+    | ModifyQuery
     | PartitionCommand
     | SystemCommand
     | FaultCommand
@@ -81,6 +84,7 @@ __all__ = [
     "Action",
     "AlterCommand",
     "AlterSettings",
+    "AlterTable",
     "ArmFault",
     "AttachPartition",
     "BlockOutcome",
@@ -118,6 +122,7 @@ __all__ = [
     "ListFaults",
     "ListTables",
     "MergingMode",
+    "ModifyQuery",
     "MovePartition",
     "Mutate",
     "OptimizeTable",

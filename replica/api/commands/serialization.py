@@ -7,6 +7,7 @@ from collections.abc import Callable
 from enum import StrEnum
 from typing import Any
 
+from replica.api.commands.alter import AlterTable, ModifyQuery
 from replica.api.commands.faults import ArmFault, ListFaults
 from replica.api.commands.inserts import (
     BlockOutcome,
@@ -72,6 +73,7 @@ _KINDS: dict[str, type[Any]] = {
         *(CreateMemoryTable, CreatePlainView, CreateDistributed, CreateDatabase, DropDatabase, DescribeStorage),
         *(ArmFault, ListFaults),
         *(Mutate, KillMutation),
+        *(AlterTable, ModifyQuery),
         *(InsertOptions, BlockOutcome),
     )
 }
@@ -97,7 +99,7 @@ def from_json(text: str | bytes) -> Any:
     try:
         record = json.loads(text)
         kind = _KINDS[record.pop("kind")]
-        if issubclass(kind, Definition):
+        if issubclass(kind, AlterTable | ModifyQuery | Definition):
             record = definition_fields(record)
         if kind is OptimizeTable:
             record["deduplicate_by"] = tuple(record["deduplicate_by"])
@@ -143,7 +145,7 @@ _DECODERS: dict[str, Callable[[Any], object]] = {
     "engine": Engine,
     "merging_mode": MergingMode,
     "inner": _inner_table,
-    **dict.fromkeys(("arguments", "merging_columns", "projections"), tuple),
+    **dict.fromkeys(("actions", "arguments", "merging_columns", "projections"), tuple),
 }
 
 

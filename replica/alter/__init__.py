@@ -1,0 +1,1 @@
+"""ALTER TABLE statements that change a definition."""

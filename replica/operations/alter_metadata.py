@@ -1,0 +1,54 @@
+"""ALTER_METADATA: take over a new version of the table's columns and metadata.
+
+ClickHouse: StorageReplicatedMergeTree.cpp, `executeMetadataAlter` and `cloneMetadataIfNeeded`. The catalog is written
+before the replica's znodes, so `metadata_version` never claims more than the replica has. Both steps can be repeated.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from coordinator.api import Set
+from replica.keeper.column_ids import read_column_ids
+from replica.keeper.session import ServerSession
+from replica.metadata.shared_metadata import SharedMetadata
+from replica.protocol.log_entry import LogEntry
+from replica.protocol.znodes import ReplicaZnodes
+from replica.state.replicated import TableState
+
+
+async def alter_metadata(state: TableState, session: ServerSession, entry: LogEntry) -> None:
+    """Raises ClickHouseError, CoordinationError and OSError."""
+    alter = entry.alter_metadata
+    assert alter is not None
+    await _advance(state, session, SharedMetadata(entry.alter_version, alter.columns, alter.metadata))
+
+
+async def clone_metadata(state: TableState, session: ServerSession, source: ReplicaZnodes) -> None:
+    """Catch up with the ALTERs that another replica has executed. Call it after reading that replica's queue."""
+    while True:
+        version, stat = await session.get(source.metadata_version)
+        if not int(version):
+            return
+        (columns, _), (metadata, _) = await session.get(source.columns), await session.get(source.metadata)
+        if (await session.get(source.metadata_version))[1].version == stat.version:
+            await _advance(state, session, SharedMetadata(int(version), columns.decode(), metadata.decode()))
+            return
+
+
+async def _advance(state: TableState, session: ServerSession, shared: SharedMetadata) -> None:
+    if shared.version < state.definition.metadata_version:
+        return
+    znodes = state.znodes
+    if shared.version > state.definition.metadata_version:
+        ids = await read_column_ids(session, znodes.table, shared.version)
+        async with state.server.ddl_lock:
+            compiled = partial(shared.applied_to, state.definition, ids)
+            await state.redefine(*await state.environment.workers.run("compile table", compiled))
+    await session.multi_checked(
+        [
+            Set(znodes.columns, shared.columns.encode()),
+            Set(znodes.metadata, shared.metadata.encode()),
+            Set(znodes.metadata_version, str(shared.version).encode()),
+        ]
+    )

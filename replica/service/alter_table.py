@@ -1,0 +1,121 @@
+"""Run an ALTER of any kind of table or view. The change holds `ddl_lock`; the wait that follows does not."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from replica.alter.local import alter_locally
+from replica.alter.other_engines import Described, altered_description, altered_memory
+from replica.alter.plan import AlterPlan, actions_of, plan_alter
+from replica.alter.replicated import assign_alter, wait_for_alter
+from replica.api.commands import AlterTable, CreateAlias, CreateMemoryTable, CreateTable, CreateView, ModifyQuery
+from replica.api.errors import Aborted, NotImplementedInModel, TableIsBeingRestarted, Unfinished
+from replica.engines.view_checks import check_unused_by_views, checked
+from replica.engines.views import Name
+from replica.metadata.alter_actions import former_names
+from replica.metadata.clauses import engine_name
+from replica.mutations.waiting import wait_for_mutation
+from replica.partition_commands.logged import check_alter_sync
+from replica.runtime.cancellation import to_the_end
+from replica.schema import TableSchema
+from replica.service.catalog import Catalog
+from replica.service.registry import TableRegistry
+from replica.state.replicated import TableState
+from replica.state.stored_table import ServerShare, StoredTable
+
+_Wait = tuple[StoredTable, Callable[[], Coroutine[Any, Any, None]]]
+
+
+class Alters:
+    """Methods raise ClickHouseError and OSError."""
+
+    def __init__(self, share: ServerShare, registry: TableRegistry) -> None:
+        self._lock = share.ddl_lock
+        self._workers = share.environment.workers
+        self._catalog = Catalog(share.environment.disk)
+        self._registry = registry
+        self._views = registry.views
+
+    async def alter(self, command: AlterTable) -> None:
+        check_alter_sync(command.alter_sync)
+        async with self._lock:
+            remaining = await to_the_end(self._change(command))
+        if remaining is not None:
+            table, wait = remaining
+            try:
+                await table.requests.wait_for(wait())
+            except (Aborted, TableIsBeingRestarted) as problem:
+                raise Unfinished(f"The ALTER is recorded, but waiting for it failed. {problem.message}") from None
+
+    async def modify_query(self, command: ModifyQuery) -> None:
+        async with self._lock:
+            old = self._views.definition((command.database, command.table))
+            if not isinstance(old, CreateView):
+                raise NotImplementedInModel(
+                    f"MODIFY QUERY needs a materialized view, but {old.table} has the engine {engine_name(old)}"
+                )
+            new = replace(
+                old,
+                source_database=command.source_database,
+                source_table=command.source_table,
+                select=command.select,
+                joined=command.joined,
+            )
+            # An inner table exists by now and may have been altered, so it is checked like a TO table.
+            selected = await checked(replace(new, columns=(), inner=None), self._views, self._workers)
+            assert isinstance(selected, CreateView)
+            await to_the_end(self._describe(replace(new, columns=selected.columns)))
+
+    async def _change(self, command: AlterTable) -> _Wait | None:
+        name = (command.database, command.table)
+        while isinstance(old := self._views.definition(name), CreateAlias):
+            name = self._views.chain(name)[1]
+        if isinstance(old, CreateTable):
+            return await self._change_stored(self._registry.tables[name].state, command)
+        if isinstance(old, CreateMemoryTable):
+            table = self._registry.memory[name]
+            new, schema = await self._workers.run("plan alter", partial(altered_memory, old, table.schema, command))
+            await self._check_views(name, command)
+            await table.redefine(new, schema, self._catalog.add)
+        else:
+            described = await self._workers.run("plan alter", partial(altered_description, old, command))
+            await self._check_views(name, command)
+            await self._describe(described)
+        return None
+
+    async def _change_stored(self, table: StoredTable, command: AlterTable) -> _Wait | None:
+        table.check_alterable()
+        plan = await self._workers.run("plan alter", partial(plan_alter, table.definition, table.structure, command))
+        await self._check_views((table.database, table.name), command)
+        if isinstance(table, TableState) and not plan.is_local:
+            assigned = await assign_alter(table, plan)
+            await _keep_local_changes(table, plan)
+            return table, partial(wait_for_alter, table, assigned, command)
+        mutation = await alter_locally(table, plan)
+        return (table, partial(wait_for_mutation, table, mutation, command.alter_sync)) if mutation else None
+
+    async def _check_views(self, name: Name, command: AlterTable) -> None:
+        names = self._views.schema(name).names
+        former = await self._workers.run("plan alter", lambda: former_names(names, actions_of(command)))
+        if dropped := set(names) - set(former.values()):
+            await check_unused_by_views(name, dropped, self._views, self._workers)
+
+    async def _describe(self, definition: Described) -> None:
+        schema = await self._workers.run("compile table", partial(TableSchema.from_definitions, definition.columns))
+        await self._catalog.add(definition)
+        self._views.add(definition, schema)
+
+
+async def _keep_local_changes(table: TableState, plan: AlterPlan) -> None:
+    """Apply the settings and the table's comment, which the log entry does not carry."""
+    local = replace(table.definition, settings=plan.definition.settings, comment=plan.definition.comment)
+    if local != table.definition:
+        try:
+            await table.redefine(local, table.structure)
+        except OSError as problem:
+            raise Unfinished(
+                f"The ALTER is in the log, but its settings and comment could not be stored: {problem}. Repeat those"
+            ) from None
