@@ -46,7 +46,14 @@ from replica.api.commands import (
     PartitionCommand,
     ShowCreateTable,
 )
-from replica.api.errors import NetworkError, Readonly, UnknownDatabase, UnknownTable, error_class
+from replica.api.errors import (
+    CannotAssignOptimize,
+    NetworkError,
+    Readonly,
+    UnknownDatabase,
+    UnknownTable,
+    error_class,
+)
 from replica.mutations.commands import unknown_status
 from replica.schema import TableSchema
 from replica.sql_engine.syntax import parse
@@ -180,7 +187,7 @@ class Dispatcher:
         must_merge = parsed.context.is_on("optimize_throw_if_noop")
         if must_merge and isinstance(result, Executed) and not any(row["new_part"] for row in result.rows):
             reasons = "; ".join(row["reason"] for row in result.rows) or "the table is empty"
-            raise error_class(388, "CANNOT_ASSIGN_OPTIMIZE")(f"Cannot select parts for optimization: {reasons}")
+            raise CannotAssignOptimize(f"Cannot select parts for optimization: {reasons}")
         return result
 
     def _command(self, command: Command, parsed: Parsed) -> Executed | ExecutedOnCluster:

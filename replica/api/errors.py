@@ -375,6 +375,10 @@ class NoCommonType(ClickHouseError):
     code, name = 386, "NO_COMMON_TYPE"
 
 
+class CannotAssignOptimize(ClickHouseError):
+    code, name = 388, "CANNOT_ASSIGN_OPTIMIZE"
+
+
 class InsertWasDeduplicated(ClickHouseError):
     code, name = 389, "INSERT_WAS_DEDUPLICATED"
 
@@ -397,6 +401,10 @@ class AllReplicasLost(ClickHouseError):
 
 class ReplicaStatusChanged(ClickHouseError):
     code, name = 416, "REPLICA_STATUS_CHANGED"
+
+
+class BadTtlExpression(ClickHouseError):
+    code, name = 450, "BAD_TTL_EXPRESSION"
 
 
 class UnknownQueryParameter(ClickHouseError):
@@ -429,6 +437,10 @@ class AuthenticationFailed(ClickHouseError):
 
 class CannotAssignAlter(ClickHouseError):
     code, name = 517, "CANNOT_ASSIGN_ALTER"
+
+
+class AlterOfColumnIsForbidden(ClickHouseError):
+    code, name = 524, "ALTER_OF_COLUMN_IS_FORBIDDEN"
 
 
 class DataTypeCannotBeUsedInKey(ClickHouseError):

@@ -17,12 +17,12 @@ from replica.api.commands import (
     Dependent,
 )
 from replica.api.errors import (
+    AlterOfColumnIsForbidden,
     BadArguments,
     ClickHouseError,
     NotImplementedInModel,
     ThereIsNoColumn,
     TooDeepRecursion,
-    error_class,
 )
 from replica.engines.views import Name, Views
 from replica.metadata.table_structure import compile_schema
@@ -72,7 +72,7 @@ async def check_unused_by_views(source: Name, dropped: set[str], views: Views, w
             others = {name: views.empty_snapshot(name) for name in view.joined if views.find(name)}
             before = await workers.run("check view", partial(selected, view, others, ()))
             if before != await workers.run("check view", partial(selected, view, others, dropped)):
-                raise error_class(524, "ALTER_OF_COLUMN_IS_FORBIDDEN")(
+                raise AlterOfColumnIsForbidden(
                     f"Trying to ALTER DROP column {', '.join(sorted(dropped))} which is referenced by materialized "
                     f"view {view.database}.{view.table}: drop the view or change it with MODIFY QUERY first"
                 )

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from replica.api.commands import MergingMode, OptimizeTable
-from replica.api.errors import error_class
+from replica.api.errors import CannotAssignOptimize, SupportIsDisabled
 from replica.metadata.partition_id import check_partition_id
 from replica.protocol.log_entry import MergeType
 from replica.protocol.part_name import PartName
@@ -42,9 +42,9 @@ async def asked_by(command: OptimizeTable, table: StoredTable) -> Optimize:
 
 def _check_cleanup(table: StoredTable) -> None:
     if table.structure.merging.mode is not MergingMode.REPLACING:
-        raise error_class(388, "CANNOT_ASSIGN_OPTIMIZE")("CLEANUP needs a ReplacingMergeTree table: omit it")
+        raise CannotAssignOptimize("CLEANUP needs a ReplacingMergeTree table: omit it")
     if not table.structure.settings.allow_experimental_replacing_merge_with_cleanup:
-        raise error_class(344, "SUPPORT_IS_DISABLED")(
+        raise SupportIsDisabled(
             "CLEANUP is experimental: enable the table setting allow_experimental_replacing_merge_with_cleanup"
         )
 
