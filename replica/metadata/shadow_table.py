@@ -26,6 +26,8 @@ _LENIENT = {
     f"allow_suspicious_{name}": "1" for name in ("low_cardinality_types", "fixed_string_types", "variant_types")
 }
 _LENIENT_TABLE = {"allow_dimensions_outside_sorting_key": "1"}  # published schemas predate this check
+# An existing table may have been created with these, whatever the session that alters it has set.
+_WAIVERS = ("allow_suspicious_ttl_expressions", "allow_suspicious_primary_key", "allow_suspicious_codecs")
 _MUTATION = (
     "SELECT groupArray(command) FROM system.mutations "
     "WHERE table = (SELECT '_tmp_' || toString(uuid) FROM system.tables WHERE database = '' AND is_temporary)"
@@ -53,8 +55,10 @@ def run_on_shadow(definition: _T, statement: str, settings: Mapping[str, str]) -
         *([parse(statement)] if statement else []),
     ]
     with connect() as connection:
-        connection.set({**_LENIENT, **settings, "alter_sync": "0"})
         for tree in trees:
+            is_existing = tree is not trees[-1]
+            waived = {name: "1" if is_existing else settings.get(name, "0") for name in _WAIVERS}
+            connection.set({**_LENIENT, **settings, **waived, "alter_sync": "0"})
             check_access(tree)
             _mark_moves(tree)
             connection.query(to_sql(tree))

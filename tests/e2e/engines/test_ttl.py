@@ -68,3 +68,15 @@ def test_mutations_apply_ttl(cluster, replicated):
 def test_moves_and_recompression_keep_the_rows(cluster):
     create(cluster, "", ttl="d TO VOLUME 'cold', d RECOMPRESS CODEC(ZSTD(3))")
     assert cluster.sql(f"INSERT INTO t VALUES (1, {PAST}); OPTIMIZE TABLE t FINAL; {KEYS}") == [(1,)]
+
+
+def test_a_modified_ttl_waits_for_its_materialization_in_another_session(cluster, replicated):
+    create(cluster, replicated)
+    cluster.sql(
+        f"""INSERT INTO t VALUES (1, {FUTURE});
+        SET materialize_ttl_after_modify = 0, allow_suspicious_ttl_expressions = 1;
+        ALTER TABLE t MODIFY TTL toDate({PAST})""",
+        "r1",
+    )
+    assert cluster.sql(KEYS) == [(1,)]
+    assert cluster.sql(f"ALTER TABLE t MATERIALIZE TTL SETTINGS mutations_sync = 1; {KEYS}") == []
