@@ -30,6 +30,8 @@ def test_cluster_folder(chsim):
         "INSERT INTO visits (day, user) VALUES ('2026-10-05',16); SELECT sum(user) AS x FROM users": 31,
         "OPTIMIZE TABLE visits FINAL; SELECT sum(n) AS x FROM visits": 2,
         "INSERT INTO notes VALUES (7); SELECT count() AS x FROM notes": 1,
+        "ALTER TABLE visits RENAME COLUMN n TO m; SELECT sum(m) AS x FROM visits": 2,
+        "ALTER TABLE notes ADD COLUMN added UInt8 DEFAULT 5; SELECT sum(added) AS x FROM notes": 5,
     }
     assert values("r1", ";".join(steps)) == list(steps.values())
 

@@ -220,6 +220,10 @@ class RealCluster:
             found = re.search(r"Code: ([0-9]+)", str(problem))
             raise Refused(int(found[1]) if found else -1, str(problem)) from problem
 
+    def lines(self, replica: str, sql: str) -> list[str]:
+        """Run a statement and return its output. An ALTER waits for both replicas."""
+        return self._servers[replica].query(sql, {"replication_alter_partitions_sync": 2}).splitlines()
+
     def is_readonly(self, replica: str) -> bool:
         return self._servers[replica].query("SELECT is_readonly FROM system.replicas WHERE table = 't'") != "0"
 
