@@ -443,10 +443,6 @@ class AlterOfColumnIsForbidden(ClickHouseError):
     code, name = 524, "ALTER_OF_COLUMN_IS_FORBIDDEN"
 
 
-class AlterOfColumnIsForbidden(ClickHouseError):
-    code, name = 524, "ALTER_OF_COLUMN_IS_FORBIDDEN"
-
-
 class DataTypeCannotBeUsedInKey(ClickHouseError):
     code, name = 549, "DATA_TYPE_CANNOT_BE_USED_IN_KEY"
 
