@@ -22,7 +22,7 @@ from replica.expression.conversion import converted_insert
 from replica.insert.dependents import Dependent, Passage, Route
 from replica.insert.memory_sink import insert_into_memory
 from replica.runtime.environment import OtherTables, Snapshot, Workers
-from replica.schema import conform
+from replica.schema import TableSchema, conform
 from replica.state.memory import MemoryTable
 
 
