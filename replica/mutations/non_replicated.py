@@ -67,9 +67,11 @@ async def _create(
             except OSError:
                 await disk.remove(f"{folder}/{name}")
                 raise
-        state.mutations.add(Mutation(name, entry))
-        state.parts_changed.set()
-        await disk.fsync_folder(folder)
+        try:
+            await disk.fsync_folder(folder)
+        finally:  # the file is there, so the next start would run it
+            state.mutations.add(Mutation(name, entry))
+            state.parts_changed.set()
     return name
 
 

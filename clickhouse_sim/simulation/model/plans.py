@@ -196,6 +196,56 @@ class PlainPlan:
 
 PLAIN = PlainPlan()
 
+_QUICK_CLEANUP = {
+    "finished_mutations_to_keep": "1",
+    "old_parts_lifetime": "10",
+    "cleanup_delay_period": "10",
+    "max_cleanup_delay_period": "20",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class MutationPlan:
+    """Mutations among inserts and other `statements`, such as partition commands. Other fields are as in `Plan`."""
+
+    replicated: bool = True
+    clients: int = 2
+    blocks_per_client: int = 6
+    mutations: int = 8
+    statements: int = 5
+    interventions: int = 3
+    pause_seconds: int = 4
+    faults: int = 10
+    longest_down_seconds: int = 20
+    quorums: bool = False
+    destruction: bool = False
+    always: tuple[str, ...] = ("late commit", "one lost reply")
+    table_settings: Mapping[str, str] = field(default_factory=lambda: MappingProxyType(_QUICK_CLEANUP))
+
+
+MUTATING = (
+    MutationPlan(),
+    MutationPlan(always=("late commit", "cancelled statements", "bad weather")),
+    MutationPlan(quorums=True, pause_seconds=8, longest_down_seconds=60, always=("lost writer", "late commit")),
+    MutationPlan(destruction=True, always=("lost disk", "rot")),
+    MutationPlan(  # replicas are marked lost, and clone others
+        pause_seconds=20,
+        faults=6,
+        longest_down_seconds=150,
+        always=("left alone, then down",),
+        table_settings={**_QUICK_CLEANUP, "min_replicated_logs_to_keep": "3", "max_replicated_logs_to_keep": "5"},
+    ),
+)
+MUTATING_PLAIN = MutationPlan(
+    replicated=False,
+    blocks_per_client=10,
+    mutations=20,
+    statements=15,
+    pause_seconds=6,
+    longest_down_seconds=3,
+    always=("power loss",),
+)
+
 
 PLANS: Mapping[str, Plan] = MappingProxyType(
     {

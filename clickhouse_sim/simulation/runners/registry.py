@@ -16,13 +16,22 @@ from clickhouse_sim.simulation.ingest.partition_log_scenario import (
     PartitionLogReport,
     simulate_partition_log,
 )
-from clickhouse_sim.simulation.model.plans import PLAIN, PLANS, PlainPlan, Plan
+from clickhouse_sim.simulation.model.plans import (
+    MUTATING,
+    MUTATING_PLAIN,
+    PLAIN,
+    PLANS,
+    MutationPlan,
+    PlainPlan,
+    Plan,
+)
+from clickhouse_sim.simulation.runners.mutating import MutationReport, simulate_mutations
 from clickhouse_sim.simulation.runners.non_replicated import PlainReport, simulate_plain
 from clickhouse_sim.simulation.runners.replicated import simulate
 from clickhouse_sim.simulation.world.tape import Tape
 
-SinglePlan = Plan | PlainPlan | DedupePlan | PartitionLogPlan
-AnyReport = Report | PlainReport | DedupeReport | PartitionLogReport
+SinglePlan = Plan | PlainPlan | MutationPlan | DedupePlan | PartitionLogPlan
+AnyReport = Report | PlainReport | MutationReport | DedupeReport | PartitionLogReport
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +47,8 @@ ALL_PLANS: Mapping[str, AnyPlan] = MappingProxyType(
     {
         **PLANS,
         "plain": PLAIN,
+        "mutating": OneOf(MUTATING),
+        "mutating-plain": MUTATING_PLAIN,
         "dedupe": OneOf((dedupe.IN_MEMORY, dedupe.DURABLE, dedupe.FULL)),
         "partition-log": OneOf((partition_log.WITHOUT_CACHE, partition_log.STANDARD, partition_log.CROWDED)),
     }
@@ -53,6 +64,8 @@ def play(seed: int, plan: AnyPlan, *, tape: Tape | None = None, recording: Recor
     match plan:
         case PlainPlan():
             return simulate_plain(seed, plan, tape=tape, recording=recording)
+        case MutationPlan():
+            return simulate_mutations(seed, plan, tape=tape, recording=recording)
         case DedupePlan():
             return simulate_dedupe(seed, plan, tape=tape, recording=recording)
         case PartitionLogPlan():

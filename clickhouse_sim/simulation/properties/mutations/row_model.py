@@ -1,0 +1,136 @@
+"""The rows that each part must hold: those of its blocks, each changed by exactly the mutations that follow it.
+
+The model shares no code with the replicas' assignment and evaluation of mutations.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Set
+from dataclasses import dataclass, field
+from math import inf
+
+from clickhouse_sim.simulation.model.mutation_statements import MutationStatement, Row, model_rows
+from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.world.disk_image import DiskImage
+from replica.protocol.part_name import PartName
+from replica.runtime.environment import PartFiles
+from replica.storage.part_codec import ArrowCodec
+from replica.storage.part_files import read_part
+
+APPLIES_ONCE = "a mutation applies once, to the rows before it"
+AS_MODELLED = "rows equal the reference model"
+RECORDED_ONCE = "an acknowledged mutation is recorded once"
+DONE_IS_TRUE = "a finished mutation has no parts left"
+FINISHES = "every mutation finishes"
+
+PART_MUTATED = "a part was mutated"
+LATE_BLOCK = "a block was committed after a mutation that covers it"
+KILLED = "a failing mutation was killed"
+CLEANED_UP = "a finished mutation was cleaned up"
+UNKNOWN_STATUS = "a mutation was recorded but not acknowledged"
+
+
+@dataclass(slots=True, eq=False)
+class Recorded:
+    """A mutation that got an entry, with its block number by partition."""
+
+    statement: MutationStatement
+    numbers: dict[str, int]
+    removed: bool = False
+
+
+@dataclass(slots=True, eq=False)
+class Block:
+    """The rows that an insert, ATTACH or REPLACE added as `part`, and the mutations that must change them."""
+
+    part: PartName
+    rows: list[Row]
+    mutations: list[tuple[int, Recorded]] = field(default_factory=list)
+
+    def rows_at(self, version: float) -> list[Row]:
+        rows = self.rows
+        for number, mutation in self.mutations:
+            if number <= version and self.part.partition_id in mutation.statement.partitions:
+                rows = list(filter(None, map(mutation.statement.apply, rows)))
+        return rows
+
+
+class RowModel:
+    """`parts` maps every part that has existed to its blocks. Methods raise PropertyBroken."""
+
+    def __init__(self) -> None:
+        self.parts: dict[PartName, list[Block]] = {}
+        self.blocks: list[Block] = []
+        self.recorded: dict[str, Recorded] = {}
+        self.destroyed_keys: Set[int] = frozenset()
+        self.sometimes = dict.fromkeys((PART_MUTATED, KILLED, CLEANED_UP, UNKNOWN_STATUS), 0)
+        self.acknowledged: Counter[str] = Counter()
+        self._sent: Counter[str] = Counter()
+        self._statements: dict[str, tuple[MutationStatement, list[Block]]] = {}
+
+    def send(self, statement: MutationStatement) -> None:
+        """A client is about to send the statement."""
+        self._sent[statement.sql] += 1
+        self._statements.setdefault(statement.sql, (statement, list(self.blocks)))
+
+    def add_block(self, part: PartName, rows: list[Row]) -> Block:
+        self.blocks.append(block := Block(part, rows))
+        self.parts[part] = [block]
+        return block
+
+    def derive(self, part: PartName, sources: Iterable[PartName]) -> None:
+        self.parts[part] = [block for source in sources for block in self.parts[source]]
+
+    def record(self, mutation_id: str, sql: str, numbers: dict[str, int]) -> None:
+        """An entry was created. One that was not sent as a mutation belongs to an ALTER, and keeps the rows."""
+        statement, earlier = self._statements.get(sql, (MutationStatement(sql, lambda row: row), []))
+        self.recorded[mutation_id] = mutation = Recorded(statement, numbers)
+        for block in self.blocks:
+            if block.part.min_block < (number := numbers.get(block.part.partition_id, 0)):
+                block.mutations.append((number, mutation))
+            elif block in earlier and block.part.partition_id in statement.partitions:
+                raise PropertyBroken(
+                    APPLIES_ONCE, f"{mutation_id} misses {block.part}, which was committed before it"
+                )
+
+    def remove(self, mutation_id: str) -> None:
+        mutation = self.recorded[mutation_id]
+        mutation.removed = True
+        self.sometimes[KILLED if mutation.statement.fails else CLEANED_UP] += 1
+
+    def to_kill(self) -> list[str]:
+        return [name for name, each in self.recorded.items() if each.statement.fails and not each.removed]
+
+    def check_part(self, replica: str, part: PartName, rows: list[Row]) -> None:
+        """A replica has written or fetched a part. A block of it must not be left behind the part's data version."""
+        self.sometimes[PART_MUTATED] += bool(part.mutation)
+        expected = [row for block in self.parts[part] for row in block.rows_at(part.data_version)]
+        self._compare(APPLIES_ONCE, f"part {part} on {replica}", rows, expected)
+
+    def check_table(self, replica: str, parts: Iterable[PartName], rows: list[Row]) -> None:
+        """After quiescence: the replica shows the blocks of these parts, with all their mutations."""
+        expected = [row for part in parts for block in self.parts[part] for row in block.rows_at(inf)]
+        self._compare(AS_MODELLED, replica, rows, expected)
+
+    def check_recorded(self) -> None:
+        counts = Counter(each.statement.sql for each in self.recorded.values())
+        self.sometimes[UNKNOWN_STATUS] = ((counts & self._sent) - self.acknowledged).total()
+        for sql, sent in self._sent.items():
+            if not self.acknowledged[sql] <= counts[sql] <= sent:
+                raise PropertyBroken(
+                    RECORDED_ONCE,
+                    f"{sql}: {sent} sent, {self.acknowledged[sql]} acknowledged, {counts[sql]} recorded",
+                )
+
+    def _compare(self, invariant: str, where: str, rows: list[Row], expected: list[Row]) -> None:
+        extra = list(Counter(rows) - Counter(expected))
+        missing = [row for row in Counter(expected) - Counter(rows) if row.k not in self.destroyed_keys]
+        if extra or missing:
+            raise PropertyBroken(
+                invariant, f"{where} lacks the rows {missing[:3]} and has the extra rows {extra[:3]}"
+            )
+
+
+def rows_on_disk(image: DiskImage, path: str) -> list[Row]:
+    return model_rows(read_part(PartFiles(tuple(image.read_folder(path).items())), ArrowCodec()))

@@ -1,0 +1,253 @@
+"""Runs one simulation of mutations, on three replicas or on a non-replicated table, against a model of the rows."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+
+from clickhouse_sim.simulation.faults.at_disk_operations import AtDiskOperations
+from clickhouse_sim.simulation.faults.destruction import Destruction, let_start_by_force
+from clickhouse_sim.simulation.faults.injection import Faults
+from clickhouse_sim.simulation.faults.kinds import Scene
+from clickhouse_sim.simulation.harness.client import LONGEST_WAY_SECONDS
+from clickhouse_sim.simulation.harness.cluster import SimulatedCluster, past
+from clickhouse_sim.simulation.harness.configurations import POOLS
+from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.model.client_history import InsertHistory
+from clickhouse_sim.simulation.model.errors import DidNotConverge
+from clickhouse_sim.simulation.model.mutation_statements import MUTATED_TABLE, model_rows
+from clickhouse_sim.simulation.model.places import TableTransaction
+from clickhouse_sim.simulation.model.plans import MutationPlan
+from clickhouse_sim.simulation.model.standard_table import FOLDER, REPLICAS, TABLE
+from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.equal_parts import check_equal_parts
+from clickhouse_sim.simulation.properties.followed import FollowedProperties
+from clickhouse_sim.simulation.properties.mutations.from_disk import DiskFeed
+from clickhouse_sim.simulation.properties.mutations.from_log import LogFeed
+from clickhouse_sim.simulation.properties.mutations.row_model import FINISHES, RowModel
+from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run, run_checked
+from clickhouse_sim.simulation.properties.nothing_goes_on import check_stops
+from clickhouse_sim.simulation.properties.queue_adds_up import check_queue
+from clickhouse_sim.simulation.workloads.inserts import ALL_QUORUMS, NO_QUORUM, insert_blocks
+from clickhouse_sim.simulation.workloads.mutations import MutationWorkload
+from clickhouse_sim.simulation.workloads.operator import intervene_now_and_again, let_everything_go
+from clickhouse_sim.simulation.workloads.partitions import SOURCE_TABLE, fill_source
+from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.world.tape import Tape
+from coordinator.api import Session
+from coordinator.core.processor import Transaction
+from replica.api.commands import Engine
+from replica.api.errors import ChecksumDoesntMatch, CorruptedData, UnknownTable
+from replica.service.server import DEFAULT_DATABASE
+
+LONGEST_CONVERGENCE_SECONDS = 900
+_LONGEST_WORK_SECONDS = 3600
+
+
+@dataclass(frozen=True, slots=True)
+class MutationReport:
+    """As `Report`; `mutations` counts those that were recorded."""
+
+    seed: int
+    trace_hash: str
+    simulated_seconds: float
+    faults: dict[str, int]
+    rates: dict[str, int]
+    mutations: int
+    sometimes: dict[str, int]
+
+
+def simulate_mutations(
+    seed: int, plan: MutationPlan, *, tape: Tape | None = None, recording: Recording | None = None
+) -> MutationReport:
+    """Run a seed, or replay the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
+    choices = Tape(seed) if tape is None else tape
+
+    async def run() -> MutationReport:
+        return await _Run(choices, plan, recording).run(seed)
+
+    return run_checked(run(), choices)
+
+
+@contextmanager
+def _failing_the_run() -> Iterator[None]:
+    """A violation must not be raised into the coordinator or disk operation that revealed it."""
+    try:
+        yield
+    except PropertyBroken as broken:
+        fail_run(broken)
+
+
+class _Run:
+    def __init__(self, tape: Tape, plan: MutationPlan, recording: Recording | None) -> None:
+        self._tape = tape
+        self._plan = plan
+        self._names = names = REPLICAS if plan.replicated else REPLICAS[:1]
+        self._model = model = RowModel()
+        self._followed = followed = FollowedProperties(TABLE, self._is_safe, plan.destruction)
+        followed.on_broken = lambda: fail_run(followed.broken)
+        self._cluster = cluster = SimulatedCluster(
+            tape,
+            names,
+            "t",
+            TABLE,
+            recording=recording,
+            listeners=[followed.hear],
+            follow=self._follow,
+            moved=self._moved,
+            answered=followed.answered if plan.replicated else lambda options, outcome: None,
+            settings=tape.choose("sizes of the pools", POOLS),
+        )
+        self._world = world = cluster.world
+        self._feed = LogFeed(model) if plan.replicated else DiskFeed(model, world.images[names[0]])
+        world.trace.on_mark = self._see
+        destruction = Destruction(world, TABLE)
+        model.destroyed_keys = destruction.keys
+        self._scene = Scene(
+            world, tape, names, cluster.start, cluster.habits, destruction if plan.destruction else None
+        )
+        self._faults = Faults(self._scene, plan.longest_down_seconds, plan.always, quorums=plan.quorums)
+        self._disk_faults: AtDiskOperations | None = None
+        self._workload = MutationWorkload(plan, cluster.client("mutations"), tape, names, model, self._feed.active)
+        if recording is not None:
+            recording.course = lambda: self._faults.course(model.sometimes)
+
+    async def run(self, seed: int) -> MutationReport:
+        await self._create_tables()
+        async with asyncio.TaskGroup() as group:
+            killing = group.create_task(self._workload.kill_failing())
+            working = group.create_task(self._work())
+            await self._faults.inject(self._plan.faults, self._plan.pause_seconds)
+            self._faults.heal()
+            if self._disk_faults is not None:
+                self._disk_faults.heal()
+            session = await self._cluster.observer()
+            await self._wait_for_clients(working, session)
+            await self._converge(session)
+            killing.cancel()
+        self._model.check_recorded()
+        course = self._faults.course(self._model.sometimes)
+        report = MutationReport(
+            seed,
+            self._world.trace.digest(),
+            course.simulated_seconds,
+            course.faults,
+            course.rates,
+            len(self._model.recorded),
+            course.sometimes,
+        )
+        await session.close()
+        await check_stops(self._world)
+        return report
+
+    def _is_safe(self, name: str, path: str) -> bool:
+        return self._plan.destruction or self._cluster.is_safe(name, path)
+
+    def _follow(self, transaction: Transaction) -> None:
+        self._followed.follow(transaction)
+        if isinstance(self._feed, LogFeed) and self._followed.broken is None:
+            with _failing_the_run():
+                self._feed.follow(TableTransaction.of(TABLE, transaction))
+
+    def _moved(self, name: str, source: str, target: str) -> None:
+        self._followed.moved(name, source, target)
+        with _failing_the_run():
+            self._feed.moved(name, self._world.images[name], source, target)
+        if self._disk_faults is not None:
+            self._disk_faults.moved(source, target)
+
+    def _see(self, who: str, what: str, mark: Mark) -> None:
+        if mark is Mark.RESTART and who in self._names and isinstance(self._feed, DiskFeed):
+            self._feed.restarted()
+
+    async def _create_tables(self) -> None:
+        client = self._cluster.client("operator")
+        base = self._tape.choose("merge_selector_base", ("2", "1"))
+        table = replace(MUTATED_TABLE, settings={**self._plan.table_settings, "merge_selector_base": base})
+        if not self._plan.replicated:
+            (name,) = self._names
+            await client.execute(name, replace(table, engine=Engine.MERGE_TREE, zookeeper_path="", replica_name=""))
+            self._disk_faults = AtDiskOperations(self._scene, name, FOLDER)
+            return
+        source = replace(MUTATED_TABLE, table=SOURCE_TABLE, zookeeper_path="/clickhouse/tables/{shard}/s")
+        for name in self._names:
+            await client.execute(name, table)
+            await client.execute(name, source)
+        await fill_source(client, self._names[0])
+
+    async def _work(self) -> None:
+        plan, tape, names, pause = self._plan, self._tape, self._names, self._plan.pause_seconds
+        operator, history = self._cluster.client("operator"), InsertHistory()
+        quorums = ALL_QUORUMS if plan.quorums else NO_QUORUM
+        async with asyncio.TaskGroup() as group:
+            for number in range(plan.clients):
+                client = self._cluster.client(f"c{number}")
+                blocks = range(number * plan.blocks_per_client, (number + 1) * plan.blocks_per_client)
+                group.create_task(
+                    insert_blocks(client, tape, names, blocks, 2 * pause, history, rows_twice=False, quorums=quorums)
+                )
+            group.create_task(self._workload.mutate())
+            group.create_task(self._workload.run_other_statements())
+            await intervene_now_and_again(operator, tape, names, plan.interventions, 2 * pause)
+            await asyncio.sleep(LONGEST_WAY_SECONDS)
+            await let_everything_go(operator, names)
+
+    async def _wait_for_clients(self, working: asyncio.Task[None], session: Session) -> None:
+        deadline = self._world.now() + _LONGEST_WORK_SECONDS
+        while not working.done():
+            if self._world.now() > deadline:
+                raise DidNotConverge(f"clients are still waiting {_LONGEST_WORK_SECONDS} s after healing")
+            await self._force_start(session)
+            await asyncio.wait([working], timeout=30)
+        await asyncio.sleep(LONGEST_WAY_SECONDS)  # for statements that were not answered
+
+    async def _force_start(self, session: Session) -> None:
+        for name in self._world.running if self._plan.replicated else ():
+            with suppress(UnknownTable):
+                state = self._cluster.server(name).replicated_table(DEFAULT_DATABASE, "t").state
+                await let_start_by_force(session, TABLE, name, state.readonly_reason)
+
+    async def _converge(self, session: Session) -> None:
+        deadline = self._world.now() + LONGEST_CONVERGENCE_SECONDS
+        busy = unfinished = None
+        while self._world.now() < deadline:
+            await asyncio.sleep(2)
+            await self._force_start(session)
+            before = await self._position(session)
+            busy = await self._cluster.why_not_quiet(session) if self._plan.replicated else None
+            if busy or (unfinished := self._unfinished()):
+                continue
+            try:
+                await self._check(session)
+                return
+            except (ChecksumDoesntMatch, CorruptedData):
+                pass  # reading has revealed a corrupted part, which is now repaired
+            except PropertyBroken:
+                if await self._position(session) == before:
+                    raise
+        message = f"{LONGEST_CONVERGENCE_SECONDS} s after healing, {busy or unfinished}"
+        raise DidNotConverge(message) if busy or not unfinished else PropertyBroken(FINISHES, message)
+
+    async def _position(self, session: Session) -> int:
+        return past(await session.children(TABLE.log)) if self._plan.replicated else 0
+
+    def _unfinished(self) -> str | None:
+        for name in self._names:
+            known = self._cluster.server(name).table(DEFAULT_DATABASE, "t").state.mutations
+            for mutation_id, recorded in self._model.recorded.items():
+                mutation = known.get(mutation_id)
+                if not recorded.removed and (mutation is None or not mutation.is_done):
+                    return f"{name} has not finished {mutation_id}: {recorded.statement.sql}"
+        return None
+
+    async def _check(self, session: Session) -> None:
+        for name in self._names:
+            server = self._cluster.server(name)
+            rows = model_rows(await server.scan(DEFAULT_DATABASE, "t"))
+            self._model.check_table(name, self._feed.active(), rows)
+            if self._plan.replicated:
+                check_queue(name, server)
+        if self._plan.replicated:
+            await check_equal_parts(session, TABLE)
