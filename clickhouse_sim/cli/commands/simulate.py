@@ -29,6 +29,8 @@ PLAN_NAMES = (
     "views",
     "changing-views",
     "plain",
+    "mutating",
+    "mutating-plain",
     "dedupe",
     "partition-log",
 )

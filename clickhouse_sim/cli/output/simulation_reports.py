@@ -13,6 +13,7 @@ from clickhouse_sim.simulation.ingest.partition_log_scenario import PartitionLog
 from clickhouse_sim.simulation.reports.replay import Replay
 from clickhouse_sim.simulation.reports.shrink import Cost, Shrinker
 from clickhouse_sim.simulation.reports.verdict import Verdict
+from clickhouse_sim.simulation.runners.mutating import MutationReport
 from clickhouse_sim.simulation.runners.non_replicated import PlainReport
 from clickhouse_sim.simulation.runners.registry import AnyReport
 
@@ -33,6 +34,8 @@ def sentences(report: AnyReport | Course) -> list[str]:
     drawn = ", ".join(f"{kind} (weight {rate})" for kind, rate in report.rates.items()) or "no faults"
     if isinstance(report, Course):
         return [f"Configuration: {drawn}", elapsed]
+    if isinstance(report, MutationReport):
+        return [f"Configuration: {drawn}", elapsed, f"{counted(report.mutations, 'mutation')} recorded"]
     if isinstance(report, PlainReport):
         drawn = f"a window of {report.window}, {drawn}"
     return [f"Configuration: {drawn}", elapsed, f"{counted(len(report.acknowledged), 'block')} acknowledged"]

@@ -79,6 +79,9 @@ class NothingIsAskedTwice:
             match operation, place(self._table, operation.path):
                 case ask.SetData(data=data), ["replicas", _, "log_pointer"]:
                     self._copied_up_to[session] = int(data or b"0")
+                case ask.Delete(path=partition), ["block_numbers", _]:  # FORGET PARTITION: numbers start again
+                    for lock in [each for each in self._about_locks if parent_path(each[1]) == partition]:
+                        del self._about_locks[lock]
                 case ask.Create(), ["replicas", _, "queue"]:  # of a new replica: it begins with no knowledge
                     self._copied_up_to.pop(session, None)
                     self._removed = {each for each in self._removed if parent_path(each[1]) != operation.path}
