@@ -69,7 +69,7 @@ def _bind(action: Node, name: tuple[str, str], context: Context) -> None:
     """Make the action independent of the session, because it runs later and in the background."""
     for each in list(references(action, name[0])):
         if each.table_expression is None:  # `x IN table`
-            each.replace(*parse_expressions(f"(SELECT * FROM {to_sql(each.node)})"))
+            each.replace(parse_expressions(f"(SELECT * FROM {to_sql(each.node)})")[0])
     qualify(action, name[0])
     for node in walk(action):
         if node["type"] == "Function" and node["name"] == "currentDatabase":

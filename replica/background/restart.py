@@ -23,7 +23,7 @@ from replica.keeper.session import ServerSession
 from replica.membership.restoration import attach_restored_parts, check_registered
 from replica.merges.assigner import MergeAssigner
 from replica.mutations.finalisation import finalise_mutations
-from replica.mutations.loading import load_mutations, watch_mutations
+from replica.mutations.loading import loading_mutations, watch_mutations
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import Host
 from replica.quorum.confirm import confirm_own_parts
@@ -85,8 +85,8 @@ async def _activate(state: TableState, session: ServerSession, host: Host, ident
     await _announce(state, session, host, identifier)
     await put_failed_parts_away(state, session)
     await clone_if_lost(state, session)
-    await _load_queue(state, session)
-    await load_mutations(state, session)
+    async with loading_mutations(state, session):
+        await _load_queue(state, session)
     await fetch_missing_parts(state, session)
     await confirm_own_parts(state, session)
     puller = LogPuller(state, session)

@@ -30,7 +30,7 @@ from replica.keeper.session import ServerSession
 from replica.merges.candidates import Choice, choices, parts_to_mutate
 from replica.merges.predicate import KeeperMergePredicate, LocalMergePredicate, parse_block_number_locks
 from replica.merges.ttl_selector import background_choices, record_assignment
-from replica.mutations.loading import load_mutations
+from replica.mutations.loading import load_mutations, loading_mutations
 from replica.protocol.log_entry import MERGE_TYPES, EntryType, LogEntry, MergeType
 from replica.protocol.part_name import PartName
 from replica.quorum.confirm import sequential_quorum_part
@@ -173,8 +173,6 @@ class MergeAssigner:
         if isinstance(candidates, str):
             return Assignment.NOTHING, candidates
         predicate, log_version = await self._keeper_predicate([candidates[0].name.partition_id])
-        # After the locks were listed: a mutation between two parts then either held its lock or has its znode.
-        await load_mutations(self._state, self._session)
         predicate = replace(predicate, mutation_numbers=self._local_predicate().mutation_numbers)
         chosen = choose(predicate)
         if isinstance(chosen, str):
@@ -197,7 +195,9 @@ class MergeAssigner:
             except NoNode:
                 continue
             committing[partition] = parse_block_number_locks(names)
-        log_version = await self._puller.pull()
+        # After the locks were listed: a mutation between two parts then either held its lock or has its znode.
+        async with loading_mutations(self._state, self._session):
+            log_version = await self._puller.pull()
         return KeeperMergePredicate(previous, committing, self._state.queue.virtual_parts, waiting), log_version
 
     async def _write_entry(

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 from coordinator.api import CoordinationError, SessionLost, Watch
 from replica.api.errors import CannotParseText
@@ -55,6 +57,19 @@ async def load_mutations(state: TableState, session: ServerSession, watch: Watch
     if new or gone:
         state.parts_changed.set()
         state.queue_changed.set()
+
+
+@asynccontextmanager
+async def loading_mutations(state: TableState, session: ServerSession) -> AsyncIterator[None]:
+    """Run `load_mutations` concurrently with the block, so that an empty list adds no sequential round trip."""
+    loading = asyncio.create_task(load_mutations(state, session))
+    try:
+        yield
+    except BaseException:
+        loading.cancel()
+        await asyncio.gather(loading, return_exceptions=True)
+        raise
+    await loading
 
 
 async def _read(state: TableState, session: ServerSession, ids: list[str]) -> list[Mutation]:
