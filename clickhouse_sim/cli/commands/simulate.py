@@ -31,6 +31,7 @@ PLAN_NAMES = (
     "plain",
     "mutating",
     "mutating-plain",
+    "altering",
     "dedupe",
     "partition-log",
 )

@@ -212,6 +212,7 @@ class MutationPlan:
     clients: int = 2
     blocks_per_client: int = 6
     mutations: int = 8
+    alters: int = 0
     statements: int = 5
     interventions: int = 3
     pause_seconds: int = 4
@@ -244,6 +245,11 @@ MUTATING_PLAIN = MutationPlan(
     pause_seconds=6,
     longest_down_seconds=3,
     always=("power loss",),
+)
+# ALTERs end early in plans with long outages: a later one would repair a replica that has missed some.
+ALTERING = tuple(
+    replace(each, mutations=4, alters=5 if each.longest_down_seconds > 60 else 12)
+    for each in (*MUTATING, MUTATING_PLAIN)
 )
 
 

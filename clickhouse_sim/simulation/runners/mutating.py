@@ -30,6 +30,8 @@ from clickhouse_sim.simulation.properties.mutations.row_model import FINISHES, R
 from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run, run_checked
 from clickhouse_sim.simulation.properties.nothing_goes_on import check_stops
 from clickhouse_sim.simulation.properties.queue_adds_up import check_queue
+from clickhouse_sim.simulation.properties.schema_model import check_values
+from clickhouse_sim.simulation.workloads.alters import AlterWorkload
 from clickhouse_sim.simulation.workloads.inserts import ALL_QUORUMS, NO_QUORUM, insert_blocks
 from clickhouse_sim.simulation.workloads.mutations import MutationWorkload
 from clickhouse_sim.simulation.workloads.operator import intervene_now_and_again, let_everything_go
@@ -111,6 +113,7 @@ class _Run:
         self._faults = Faults(self._scene, plan.longest_down_seconds, plan.always, quorums=plan.quorums)
         self._disk_faults: AtDiskOperations | None = None
         self._workload = MutationWorkload(plan, cluster.client("mutations"), tape, names, model, self._feed.active)
+        self._alters = AlterWorkload(cluster.client("alters"), tape, names, self._columns_on)
         if recording is not None:
             recording.course = lambda: self._faults.course(model.sometimes)
 
@@ -169,12 +172,16 @@ class _Run:
         if not self._plan.replicated:
             (name,) = self._names
             await client.execute(name, replace(table, engine=Engine.MERGE_TREE, zookeeper_path="", replica_name=""))
+            if self._plan.alters:
+                await self._alters.prepare()
             self._disk_faults = AtDiskOperations(self._scene, name, FOLDER)
             return
         source = replace(MUTATED_TABLE, table=SOURCE_TABLE, zookeeper_path="/clickhouse/tables/{shard}/s")
         for name in self._names:
             await client.execute(name, table)
             await client.execute(name, source)
+        if self._plan.alters:
+            await self._alters.prepare()
         await fill_source(client, self._names[0])
 
     async def _work(self) -> None:
@@ -189,6 +196,8 @@ class _Run:
                     insert_blocks(client, tape, names, blocks, 2 * pause, history, rows_twice=False, quorums=quorums)
                 )
             group.create_task(self._workload.mutate())
+            if plan.alters:
+                group.create_task(self._alters.alter(plan.alters, pause))
             group.create_task(self._workload.run_other_statements())
             await intervene_now_and_again(operator, tape, names, plan.interventions, 2 * pause)
             await asyncio.sleep(LONGEST_WAY_SECONDS)
@@ -242,7 +251,21 @@ class _Run:
                     return f"{name} has not finished {mutation_id}: {recorded.statement.sql}"
         return None
 
+    def _columns_on(self, name: str) -> list[str]:
+        if name not in self._world.running:
+            return []
+        return [each.name for each in self._cluster.server(name).table(DEFAULT_DATABASE, "t").definition.columns]
+
+    async def _check_schema(self) -> None:
+        servers = {name: self._cluster.server(name) for name in self._names}
+        definitions = {name: each.table(DEFAULT_DATABASE, "t").definition for name, each in servers.items()}
+        columns = self._alters.model.check_definitions(definitions)
+        for name, server in servers.items():
+            check_values(name, await server.scan(DEFAULT_DATABASE, "t"), columns)
+
     async def _check(self, session: Session) -> None:
+        if self._plan.alters:
+            await self._check_schema()
         for name in self._names:
             server = self._cluster.server(name)
             rows = model_rows(await server.scan(DEFAULT_DATABASE, "t"))

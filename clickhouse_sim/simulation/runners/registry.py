@@ -17,6 +17,7 @@ from clickhouse_sim.simulation.ingest.partition_log_scenario import (
     simulate_partition_log,
 )
 from clickhouse_sim.simulation.model.plans import (
+    ALTERING,
     MUTATING,
     MUTATING_PLAIN,
     PLAIN,
@@ -49,6 +50,7 @@ ALL_PLANS: Mapping[str, AnyPlan] = MappingProxyType(
         "plain": PLAIN,
         "mutating": OneOf(MUTATING),
         "mutating-plain": MUTATING_PLAIN,
+        "altering": OneOf(ALTERING),
         "dedupe": OneOf((dedupe.IN_MEMORY, dedupe.DURABLE, dedupe.FULL)),
         "partition-log": OneOf((partition_log.WITHOUT_CACHE, partition_log.STANDARD, partition_log.CROWDED)),
     }
