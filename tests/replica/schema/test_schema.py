@@ -123,8 +123,8 @@ def test_kinds_comments_and_codecs_keep_the_text_that_clickhouse_wrote() -> None
 
 
 def test_a_clause_that_the_model_lacks_is_refused_by_name() -> None:
-    with pytest.raises(NotImplementedInModel, match="STATISTICS"):
-        Column.parse("`a` UInt8\tSTATISTICS(uniq)")
+    with pytest.raises(NotImplementedInModel, match="UNHEARD_OF"):
+        Column.parse("`a` UInt8\tUNHEARD_OF(uniq)")
 
 
 def test_the_time_zone_of_a_type_is_escaped_in_the_text() -> None:
