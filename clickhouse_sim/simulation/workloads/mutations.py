@@ -18,6 +18,7 @@ from replica.api.commands import (
     DropPartition,
     ForgetPartition,
     KillMutation,
+    MovePartition,
     Mutate,
     OptimizeTable,
     ReplacePartition,
@@ -84,6 +85,7 @@ class MutationWorkload:
             return [*scripts, [drop]]
         for replaces in (False, True):
             scripts.append([ReplacePartition(*_TABLE, DEFAULT_DATABASE, SOURCE_TABLE, partition, replace=replaces)])
+        scripts.append([MovePartition(*_TABLE, DEFAULT_DATABASE, SOURCE_TABLE, partition)])
         return [*scripts, [drop, ForgetPartition(*_TABLE, partition)]]
 
     async def _try(self, command: Command) -> bool:
