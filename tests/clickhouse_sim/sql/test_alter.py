@@ -35,9 +35,9 @@ def test_statements(text: str, command: Command) -> None:
         ("ALTER TABLE", SqlSyntaxError, "failed at position"),
         ("ALTER TABLE t", SqlSyntaxError, "failed at position"),
         (
-            "ALTER TABLE t ADD COLUMN c Int8",
+            "ALTER TABLE t FREEZE",
             NotImplementedInModel,
-            "ALTER TABLE … ADD COLUMN is not supported",
+            "ALTER TABLE … FREEZE.* is not supported",
         ),
         ("ALTER TABLE t MODIFY SETTING", SqlSyntaxError, "failed at position"),
         ("ALTER TABLE t MODIFY SETTING a = 1, RESET SETTING b", SqlSyntaxError, "failed at position"),

@@ -131,7 +131,7 @@ _BODY = "(a Int8) ENGINE = ReplicatedMergeTree('/t', 'r') ORDER BY a"
         ("CREATE TABLE t (s String) ENGINE = Distributed(c, d, u, s)", "TYPE_MISMATCH", "Sharding key"),
         ("CREATE MATERIALIZED VIEW v REFRESH EVERY 1 DAY TO t AS SELECT 1", "NOT_IMPLEMENTED", "REFRESH"),
         ("CREATE DATABASE d ENGINE = Replicated('/d')", "UNKNOWN_DATABASE_ENGINE", "Replicated"),
-        ("ALTER TABLE t DELETE WHERE 1", "NOT_IMPLEMENTED", "ALTER"),
+        ("ALTER TABLE t FREEZE", "NOT_IMPLEMENTED", "ALTER"),
         ("HELLO", "SYNTAX_ERROR", "HELLO"),
         ("SELECT 'open", "SYNTAX_ERROR", "never closed"),
         (" ; -- nothing\n;", "SYNTAX_ERROR", "no statement"),
