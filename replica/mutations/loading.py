@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 from coordinator.api import CoordinationError, SessionLost, Watch
 from replica.api.errors import CannotParseText
@@ -67,7 +67,9 @@ async def loading_mutations(state: TableState, session: ServerSession) -> AsyncI
         yield
     except BaseException:
         loading.cancel()
-        await asyncio.gather(loading, return_exceptions=True)
+        await asyncio.wait([loading])
+        with suppress(asyncio.CancelledError, CannotParseText, CoordinationError):
+            loading.result()  # only a programming error replaces the block's error
         raise
     await loading
 
