@@ -33,7 +33,7 @@ def model_rows(table: pa.Table) -> list[Row]:
 
 @dataclass(frozen=True, slots=True)
 class MutationStatement:
-    """`sql` is canonical, as in the entry. `apply` returns None for a deleted row. One that `fails` must be killed."""
+    """`sql` is the text of the entry. `apply` returns None for a deleted row. One that `fails` must be killed."""
 
     sql: str
     apply: Callable[[Row], Row | None]

@@ -1,0 +1,54 @@
+"""Mutations give the same rows, ids and block numbers as on a ClickHouse 18.16 pair."""
+
+import time
+from contextlib import ExitStack
+
+import pytest
+
+from benchmarks.processes import NotInstalled
+from benchmarks.zookeeper import ZooKeeper
+from clickhouse_sim.testing import ThrowawayCluster
+from tests.conformance.clickhouse_18.twins import RealCluster
+
+pytestmark = [pytest.mark.real, pytest.mark.timeout(600)]
+
+STEPS = (
+    ("r1", "INSERT INTO t VALUES (1, 2, 'x'), (2, 3, 'y')"),
+    ("r2", "ALTER TABLE t UPDATE a = a + 10 WHERE k < 5"),
+    ("r2", "INSERT INTO t VALUES (3, 4, 'z')"),
+    ("r1", "ALTER TABLE t UPDATE b = toString(a) WHERE k > 1, DELETE WHERE a = 12"),
+)
+QUERIES = (
+    "SELECT hex(toString(tuple(*))) FROM t ORDER BY k",
+    "SELECT concat(mutation_id, toString(`block_numbers.number`)) FROM system.mutations ORDER BY mutation_id",
+)
+FINISHED = "SELECT toString(uniqExact(mutation_id)) FROM system.mutations WHERE is_done"
+
+
+def test_rows_and_block_numbers_after_each_mutation(tmp_path):
+    with ExitStack() as stack:
+        try:
+            real = RealCluster(tmp_path / "clickhouse", stack.enter_context(ZooKeeper(tmp_path / "zookeeper")))
+        except NotInstalled as missing:
+            pytest.skip(str(missing))
+        stack.callback(real.stop)
+        real.up()
+        ours = stack.enter_context(ThrowawayCluster(2))
+
+        def both(replica, sql):
+            return [row[0] for row in ours.sql(sql, replica)], real.lines(replica, sql)
+
+        for name in ours.urls:
+            engine = f"ReplicatedMergeTree('/t', '{name}')"
+            both(name, f"CREATE TABLE t (k UInt64, a Int32, b String) ENGINE = {engine} ORDER BY k")
+        mutations = 0
+        for replica, sql in STEPS:
+            both(replica, sql)
+            mutations += sql.startswith("ALTER")
+            for name in ours.urls:
+                while both(name, FINISHED) != ([str(mutations)],) * 2:  # 18.16 has no mutations_sync
+                    time.sleep(0.2)
+                both(name, "SYSTEM SYNC REPLICA t")
+                for query in QUERIES:
+                    found, expected = both(name, query)
+                    assert found == expected, (sql, query)
