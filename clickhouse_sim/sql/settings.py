@@ -9,7 +9,7 @@ from enum import StrEnum
 from typing import Any
 
 from replica.api.commands import InsertOptions
-from replica.api.errors import BadArguments, SqlSyntaxError, UnknownSetting
+from replica.api.errors import BadArguments, UnknownSetting
 from replica.protocol.quoting import did_you_mean
 from replica.quorum.insert_quorum import quorum_size
 

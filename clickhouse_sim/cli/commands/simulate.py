@@ -32,6 +32,7 @@ PLAN_NAMES = (
     "mutating",
     "mutating-plain",
     "altering",
+    "engines",
     "dedupe",
     "partition-log",
 )

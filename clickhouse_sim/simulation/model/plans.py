@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 
+from replica.api.commands import MergingMode
+
 
 @dataclass(frozen=True, slots=True)
 class Plan:
@@ -222,6 +224,7 @@ class MutationPlan:
     destruction: bool = False
     always: tuple[str, ...] = ("late commit", "one lost reply")
     table_settings: Mapping[str, str] = field(default_factory=lambda: MappingProxyType(_QUICK_CLEANUP))
+    merging: MergingMode | None = None  # if set, the table has this engine and a TTL
 
 
 MUTATING = (
@@ -236,6 +239,11 @@ MUTATING = (
         always=("left alone, then down",),
         table_settings={**_QUICK_CLEANUP, "min_replicated_logs_to_keep": "3", "max_replicated_logs_to_keep": "5"},
     ),
+)
+ENGINES = tuple(
+    MutationPlan(blocks_per_client=5, mutations=3, faults=8, merging=mode, table_settings={**_QUICK_CLEANUP, **ttl})
+    for mode in (MergingMode.ORDINARY, MergingMode.REPLACING, MergingMode.SUMMING, MergingMode.COLLAPSING)
+    for ttl in ({"merge_with_ttl_timeout": "20"}, {"ttl_only_drop_parts": "1"})
 )
 MUTATING_PLAIN = MutationPlan(
     replicated=False,

@@ -17,6 +17,7 @@ from clickhouse_sim.simulation.harness.configurations import POOLS
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.client_history import InsertHistory
 from clickhouse_sim.simulation.model.errors import DidNotConverge
+from clickhouse_sim.simulation.model.merging_tables import merging_table
 from clickhouse_sim.simulation.model.mutation_statements import MUTATED_TABLE, model_rows
 from clickhouse_sim.simulation.model.places import TableTransaction
 from clickhouse_sim.simulation.model.plans import MutationPlan
@@ -26,6 +27,7 @@ from clickhouse_sim.simulation.properties.equal_parts import check_equal_parts
 from clickhouse_sim.simulation.properties.followed import FollowedProperties
 from clickhouse_sim.simulation.properties.mutations.from_disk import DiskFeed
 from clickhouse_sim.simulation.properties.mutations.from_log import LogFeed
+from clickhouse_sim.simulation.properties.mutations.merging_model import MergingModel
 from clickhouse_sim.simulation.properties.mutations.row_model import FINISHES, RowModel
 from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run, run_checked
 from clickhouse_sim.simulation.properties.nothing_goes_on import check_stops
@@ -87,7 +89,7 @@ class _Run:
         self._tape = tape
         self._plan = plan
         self._names = names = REPLICAS if plan.replicated else REPLICAS[:1]
-        self._model = model = RowModel()
+        self._model = model = RowModel() if plan.merging is None else MergingModel(plan.merging)
         self._followed = followed = FollowedProperties(TABLE, self._is_safe, plan.destruction)
         followed.on_broken = lambda: fail_run(followed.broken)
         self._cluster = cluster = SimulatedCluster(
@@ -168,7 +170,8 @@ class _Run:
     async def _create_tables(self) -> None:
         client = self._cluster.client("operator")
         base = self._tape.choose("merge_selector_base", ("2", "1"))
-        table = replace(MUTATED_TABLE, settings={**self._plan.table_settings, "merge_selector_base": base})
+        definition = MUTATED_TABLE if self._plan.merging is None else merging_table(self._plan.merging)
+        table = replace(definition, settings={**self._plan.table_settings, "merge_selector_base": base})
         if not self._plan.replicated:
             (name,) = self._names
             await client.execute(name, replace(table, engine=Engine.MERGE_TREE, zookeeper_path="", replica_name=""))
@@ -176,7 +179,7 @@ class _Run:
                 await self._alters.prepare()
             self._disk_faults = AtDiskOperations(self._scene, name, FOLDER)
             return
-        source = replace(MUTATED_TABLE, table=SOURCE_TABLE, zookeeper_path="/clickhouse/tables/{shard}/s")
+        source = replace(definition, table=SOURCE_TABLE, ttl="", zookeeper_path="/clickhouse/tables/{shard}/s")
         for name in self._names:
             await client.execute(name, table)
             await client.execute(name, source)

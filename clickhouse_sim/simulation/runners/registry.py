@@ -18,6 +18,7 @@ from clickhouse_sim.simulation.ingest.partition_log_scenario import (
 )
 from clickhouse_sim.simulation.model.plans import (
     ALTERING,
+    ENGINES,
     MUTATING,
     MUTATING_PLAIN,
     PLAIN,
@@ -51,6 +52,7 @@ ALL_PLANS: Mapping[str, AnyPlan] = MappingProxyType(
         "mutating": OneOf(MUTATING),
         "mutating-plain": MUTATING_PLAIN,
         "altering": OneOf(ALTERING),
+        "engines": OneOf(ENGINES),
         "dedupe": OneOf((dedupe.IN_MEMORY, dedupe.DURABLE, dedupe.FULL)),
         "partition-log": OneOf((partition_log.WITHOUT_CACHE, partition_log.STANDARD, partition_log.CROWDED)),
     }

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from clickhouse_sim.simulation.harness.client import SimulatedClient
+from clickhouse_sim.simulation.model.merging_tables import MATERIALIZE_TTL
 from clickhouse_sim.simulation.model.mutation_statements import PARTITIONS, draw_mutation
 from clickhouse_sim.simulation.model.plans import MutationPlan
 from clickhouse_sim.simulation.properties.mutations.row_model import RowModel
@@ -73,6 +74,8 @@ class MutationWorkload:
     def _scripts(self, partition: str) -> list[list[Command]]:
         """Return the sequences to choose from. Any statement fits that keeps the values of the model's columns."""
         scripts: list[list[Command]] = [[OptimizeTable(*_TABLE)], [OptimizeTable(*_TABLE, final=True)]] * 2
+        if self.plan.merging is not None:
+            scripts += [[Mutate(*_TABLE, MATERIALIZE_TTL)]] * 3
         if self.plan.destruction:  # it could not be told whether the last copy of a detached row was destroyed
             return scripts
         attach = AttachPartition(*_TABLE, partition)

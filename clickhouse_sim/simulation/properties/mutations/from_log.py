@@ -66,7 +66,7 @@ class LogFeed:
                 continue
             self._logged.add(part)
             if entry.type in MERGE_TYPES:
-                self._model.derive(part, entry.source_parts)
+                self._model.assign(part, entry)
                 continue
             block = self._model.add_block(part, self._uncommitted.pop(part))
             for mutation in self._model.recorded.values():

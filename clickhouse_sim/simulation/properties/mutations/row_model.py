@@ -13,6 +13,7 @@ from math import inf
 from clickhouse_sim.simulation.model.mutation_statements import MutationStatement, Row, model_rows
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.world.disk_image import DiskImage
+from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
 from replica.runtime.environment import PartFiles
 from replica.storage.part_codec import ArrowCodec
@@ -81,6 +82,10 @@ class RowModel:
 
     def derive(self, part: PartName, sources: Iterable[PartName]) -> None:
         self.parts[part] = [block for source in sources for block in self.parts[source]]
+
+    def assign(self, part: PartName, entry: LogEntry) -> None:
+        """A merge or mutation was logged."""
+        self.derive(part, entry.source_parts)
 
     def record(self, mutation_id: str, sql: str, numbers: dict[str, int]) -> None:
         """An entry was created. One that was not sent as a mutation belongs to an ALTER, and keeps the rows."""

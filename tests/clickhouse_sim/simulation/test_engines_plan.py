@@ -1,0 +1,15 @@
+"""The plan with merging engines and TTL holds and is reproducible, although it calls the SQL engine."""
+
+import pytest
+
+from clickhouse_sim.simulation.model.plans import ENGINES
+from clickhouse_sim.simulation.properties.mutations.merging_model import COMBINED, EMPTIED, EXPIRED, TTL_MERGE
+from clickhouse_sim.simulation.runners.registry import play
+
+
+@pytest.mark.slow
+def test_each_engine_follows_the_model():
+    reports = [play(seed, plan) for seed, plan in enumerate(ENGINES[::2])]
+    for event in (COMBINED, EMPTIED, EXPIRED, TTL_MERGE):
+        assert any(report.sometimes[event] for report in reports), event
+    assert play(1, ENGINES[2]) == reports[1]
