@@ -9,6 +9,7 @@ from replica.api.commands import (
     DropDetached,
     DropPart,
     DropPartition,
+    FetchPartition,
     ForgetPartition,
     MovePartition,
     PartitionCommand,
@@ -30,12 +31,17 @@ def parse_partition_action(action: Node, name: tuple[str, str], context: Context
             return AttachPartition(*name, *_target(action))
         case "DROP_DETACHED_PARTITION":
             return DropDetached(*name, *_target(action), context.is_on("allow_drop_detached"))
+        case "FETCH_PARTITION":
+            return FetchPartition(*name, action.get("from", ""), *_target(action))
         case "FORGET_PARTITION":
             return ForgetPartition(*name, *parse_partition(action["partition"]))
         case "REPLACE_PARTITION":
             replaces = bool(action.get("replace"))
             partition = parse_partition(action["partition"], may_be_all=not replaces)
-            return ReplacePartition(*name, *context.table_of(action, "from_"), *partition, replaces, sync)
+            may_be_empty = context.is_on("allow_replace_partition_from_empty_source")
+            return ReplacePartition(
+                *name, *context.table_of(action, "from_"), *partition, replaces, sync, may_be_empty
+            )
         case "MOVE_PARTITION":
             if action["move_destination_type"] != "TABLE" or action.get("part"):
                 raise NotImplementedInModel("MOVE PARTITION needs TO TABLE: disks and volumes are not supported")

@@ -28,9 +28,11 @@ from clickhouse_sim.sql.session import ContextChange, Session
 from clickhouse_sim.sql.show import DescribeQuery, ExistsTable, Question, ShowTables
 from clickhouse_sim.sql.small_insert import queued_only_if_small
 from clickhouse_sim.sql.statements import Parsed, Statement
+from clickhouse_sim.sql.table_statements import run_check
 from replica.api.commands import (
     AlterSettings,
     AlterTable,
+    CheckTable,
     Command,
     CreateDatabase,
     Definition,
@@ -39,9 +41,11 @@ from replica.api.commands import (
     DropDatabase,
     DropDetached,
     DropTable,
+    FetchPartition,
     ListTables,
     ModifyQuery,
     Mutate,
+    NameCommand,
     OptimizeTable,
     PartitionCommand,
     ShowCreateTable,
@@ -58,12 +62,15 @@ from replica.mutations.commands import unknown_status
 from replica.schema import TableSchema
 from replica.sql_engine.syntax import parse
 
-CatalogChange = Definition | DropTable | AlterSettings | AlterTable | ModifyQuery | CreateDatabase | DropDatabase
+CatalogChange = (
+    Definition | DropTable | AlterSettings | AlterTable | ModifyQuery | CreateDatabase | DropDatabase | NameCommand
+)
 """Commands that change one server's catalog. Only an AlterTable can also be replicated."""
 
 Logged = PartitionCommand | Mutate | OptimizeTable
 """Commands that reach the other replicas of a replicated table through its log."""
 
+_FLAGS = ("result", "is_passed")
 _DESCRIBE_COLUMNS = (
     "name",
     "type",
@@ -111,7 +118,7 @@ class Dispatcher:
             yield run.result_of(step, self.servers, self.cancellation)
         elif isinstance(step, Question | KillMutations):
             found = self._kill(step, parsed) if isinstance(step, KillMutations) else self._answer(step, parsed)
-            columns = ", ".join(f"{name} {'UInt8' if name == 'result' else 'String'}" for name in found.columns)
+            columns = ", ".join(f"{name} {'UInt8' if name in _FLAGS else 'String'}" for name in found.columns)
             yield QueryResult(constant_select(columns, found.rows), parsed.context, GivenSource({}))
         elif isinstance(step, InsertStatement):
             yield from self._insert(step)
@@ -125,13 +132,17 @@ class Dispatcher:
             yield self._command(step, parsed)
 
     def _answer(
-        self, step: ShowTables | ExistsTable | DescribeQuery | DescribeTable | ShowCreateTable, parsed: Parsed
+        self,
+        step: ShowTables | ExistsTable | DescribeQuery | DescribeTable | ShowCreateTable | CheckTable,
+        parsed: Parsed,
     ) -> Answer:
         with self._local() as replica:
             match step:
                 case ShowTables():
                     self.require_database(step.database)
                     return run.show_tables(step.database, replica)
+                case CheckTable():
+                    return run_check(step, replica, parsed.context)
                 case ExistsTable():
                     return run.exists(step, replica)
                 case DescribeQuery():
@@ -218,7 +229,7 @@ class Dispatcher:
             return [local]
         if (
             isinstance(command, Logged)
-            and not isinstance(command, DropDetached)
+            and not isinstance(command, DropDetached | FetchPartition)
             and self._is_replicated(command.database, command.table)
         ):
             return [local]

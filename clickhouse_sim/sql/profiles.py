@@ -26,7 +26,11 @@ class Profile:
 CLICKHOUSE = Profile(
     {"async_insert": "1", "max_partitions_per_insert_block": "100"}, strict_input=False, ddl_on_cluster=False
 )
-CLI = Profile({"async_insert": "0", "joined_subquery_requires_alias": "0"}, strict_input=True, ddl_on_cluster=True)
+CLI = Profile(
+    {"async_insert": "0", "joined_subquery_requires_alias": "0", "allow_replace_partition_from_empty_source": "1"},
+    strict_input=True,
+    ddl_on_cluster=True,
+)
 
 
 def network_profile(release: str) -> Profile:

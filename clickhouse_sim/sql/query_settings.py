@@ -24,7 +24,7 @@ _NOT_MODELLED = frozenset(
     force_data_skipping_indexes force_index_by_date force_optimize_projection force_optimize_projection_name
     force_primary_key ignore_drop_queries_probability ignore_materialized_views_with_dropped_target_table
     implicit_table_at_top_level implicit_transaction insert_keeper_fault_injection_probability
-    insert_keeper_max_retries materialized_views_ignore_errors max_partitions_to_read
+    materialized_views_ignore_errors max_partitions_to_read
     min_free_disk_bytes_to_perform_insert min_free_disk_ratio_to_perform_insert
     min_insert_block_size_bytes_for_materialized_views min_insert_block_size_rows_for_materialized_views
     optimize_skip_merged_partitions parts_to_throw_insert

@@ -10,7 +10,7 @@ from clickhouse_sim.sql.query.system_views import CLUSTERS, ENGINE_TABLES, SETTI
 from clickhouse_sim.sql.query_settings import canonical_name
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.select import Query, query_of
-from replica.api.commands import DescribeTable, ShowCreateTable
+from replica.api.commands import CheckTable, DescribeTable, ShowCreateTable
 from replica.api.errors import NotImplementedInModel
 from replica.protocol.quoting import string_literal
 from replica.sql_engine.syntax import Node, children, formatted, name_parts, parse, to_sql
@@ -40,7 +40,7 @@ class DescribeQuery:
     select: str
 
 
-Question = Query | ShowTables | ShowCreateTable | ExistsTable | DescribeTable | DescribeQuery
+Question = Query | ShowTables | ShowCreateTable | ExistsTable | DescribeTable | DescribeQuery | CheckTable
 
 
 def object_query_tree(sql: str) -> Node:
@@ -116,7 +116,10 @@ def _listing(tree: Node, context: Context) -> tuple[str, str]:
         columns = "cluster, shard_num, replica_num, host_name, host_address, port"
         return f"SELECT {columns} FROM system.clusters WHERE 1", "replica_num"
     if tree.get("settings"):
-        return f"SELECT name, type, value FROM system.settings WHERE {'changed' if tree.get('changed') else 1}", "name"
+        return (
+            f"SELECT name, type, value FROM system.settings WHERE {'changed' if tree.get('changed') else 1}",
+            "name",
+        )
     if other := [key for key in ("dictionaries", "merges", "caches", "temporary") if tree.get(key)]:
         raise NotImplementedInModel(f"SHOW {other[0].upper()} is not supported")
     database = string_literal(name_at(tree, "from") or context.database)

@@ -25,6 +25,7 @@ from clickhouse_sim.sql.session import ContextChange, parse_change
 from clickhouse_sim.sql.show import Question, object_query_tree, parse_object_query, parse_show
 from clickhouse_sim.sql.system import parse_system
 from clickhouse_sim.sql.table_name import parse_table_name
+from clickhouse_sim.sql.table_statements import parse_attach, parse_check, parse_detach, parse_rename
 from replica.api.commands import Command
 from replica.api.errors import BadArguments, ClickHouseError, NotImplementedInModel, SqlSyntaxError
 from replica.sql_engine.guard import check_access
@@ -112,6 +113,14 @@ def _steps(tree: Node, context: Context, data: str | None) -> Sequence[Statement
             return [query_of(tree, context)]
         case "InsertQuery":
             return [parse_insert(tree, context, data)]
+        case "CreateQuery" if tree.get("attach"):
+            return [parse_attach(tree, context)]
+        case "DropQuery" if tree["kind"] == "Detach":
+            return [parse_detach(each, context) for each in _for_each_table(tree)]
+        case "RenameQuery":
+            return [parse_rename(tree, context)]
+        case "CheckTableQuery":
+            return [parse_check(tree, context)]
         case "CreateQuery":
             return [parse_create(tree, context)]
         case "DropQuery":

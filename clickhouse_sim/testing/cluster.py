@@ -195,7 +195,8 @@ class ThrowawayCluster:
         await asyncio.wait(self._listeners)
         for task in (left := asyncio.all_tasks() - {asyncio.current_task()}):
             task.cancel()
-        await asyncio.gather(*left, return_exceptions=True)
+        if left:
+            await asyncio.wait(left)
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,7 @@ import contextlib
 import logging
 
 from coordinator.api import CoordinationError, Delete, MultiFailed, NoNode, SessionLost
+from replica.api.commands import Action
 from replica.api.errors import ClickHouseError, LogicalError
 from replica.background.cleanup_period import Cleaned, CleanupPeriod
 from replica.background.deduplication_window import DeduplicationWindows
@@ -30,6 +31,7 @@ async def clean_up(state: TableState, session: ServerSession) -> None:
     period = CleanupPeriod(state.structure.settings)
     windows = DeduplicationWindows(state, session)
     while True:
+        await state.blockers.wait_until_going(Action.CLEANUP)
         state.settings_changed.clear()
         settings = state.structure.settings
         if period.settings is not settings:

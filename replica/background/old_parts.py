@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import logging
 
+from replica.api.commands import Action
 from replica.background.empty_parts import drop_empty_local_parts
 from replica.mutations.non_replicated import remove_old_local_mutations
 from replica.state.non_replicated import PlainState
@@ -19,6 +20,7 @@ log = logging.getLogger(__name__)
 async def delete_old_parts(table: PlainState) -> None:
     """Look at once and every `cleanup_delay_period` seconds; other settings begin it anew."""
     while True:
+        await table.blockers.wait_until_going(Action.CLEANUP)
         table.settings_changed.clear()
         settings = table.structure.settings
         try:

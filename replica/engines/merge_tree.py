@@ -21,6 +21,7 @@ from replica.merges.non_replicated import PlainMerges
 from replica.metadata.table_structure import TableStructure
 from replica.mutations.non_replicated import load_local_mutations
 from replica.partition_commands.plain import carry_out_plain
+from replica.partition_commands.replace_local import settle_replacement
 from replica.state.non_replicated import PlainState
 from replica.state.optimize import asked_by
 from replica.state.scan import scan_parts
@@ -52,6 +53,7 @@ class PlainTable:
     async def load(self) -> None:
         """Find the parts and the deduplication log on the disk: it can be read and written from then on."""
         await self.state.load()
+        await settle_replacement(self.state)
         await load_local_mutations(self.state)
 
     def begin(self, tasks: asyncio.TaskGroup) -> None:

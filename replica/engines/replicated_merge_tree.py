@@ -15,7 +15,15 @@ from functools import partial
 import pyarrow as pa
 
 from coordinator.api import CoordinationError, CoordinatorUnreachable, Delete
-from replica.api.commands import BlockOutcome, CreateTable, InsertOptions, OptimizeTable, PartitionCommand, SyncMode
+from replica.api.commands import (
+    Action,
+    BlockOutcome,
+    CreateTable,
+    InsertOptions,
+    OptimizeTable,
+    PartitionCommand,
+    SyncMode,
+)
 from replica.api.errors import BadDataPartName, ClickHouseError, KeeperException, TimeoutExceeded
 from replica.background.attach import check_up_parts
 from replica.background.restart import keep_active
@@ -241,6 +249,7 @@ class ReplicatedTable:
         if name is None:
             raise BadDataPartName(f"Unexpected part name: {part_name[:100]!r}")
         state = self.state
+        state.blockers.check(Action.REPLICATED_SENDS)
         with state.reading(name):
             files = await state.store.files(name)
             job = partial(checked_header, files, state.environment.codec)

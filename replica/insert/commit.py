@@ -56,13 +56,18 @@ class PartCommit(PieceCommit):
     """Brings one written piece of a replicated table to its end."""
 
     def __init__(
-        self, state: TableState, piece: Piece, temporary: TemporaryPart, quorum: InsertQuorum | None = None
+        self,
+        state: TableState,
+        piece: Piece,
+        temporary: TemporaryPart,
+        quorum: InsertQuorum | None = None,
+        retries: int | None = None,
     ) -> None:
         super().__init__(state, piece, temporary)
         self._state = state
         self._quorum = quorum
         self._terms: QuorumTerms | None = None
-        self._retries = KeeperRetries(state.server.settings)
+        self._retries = KeeperRetries(state.server.settings, retries)
         # A part from detached/ is nowhere else, so a crash must not find it among what is temporary.
         self._folder_again = temporary.folder if piece.detached_folder else ""
 

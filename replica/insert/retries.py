@@ -10,8 +10,8 @@ from replica.metadata.settings import ServerSettings
 class KeeperRetries:
     """The budget of one insert: `insert_keeper_max_retries` waits, each twice as long as the one before."""
 
-    def __init__(self, settings: ServerSettings) -> None:
-        self._left = settings.insert_keeper_max_retries
+    def __init__(self, settings: ServerSettings, retries: int | None = None) -> None:
+        self._left = settings.insert_keeper_max_retries if retries is None else retries
         self._wait_ms = settings.insert_keeper_retry_initial_backoff_ms
         self._longest_wait_ms = settings.insert_keeper_retry_max_backoff_ms
 

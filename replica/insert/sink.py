@@ -104,7 +104,7 @@ async def insert_tokens(
     prepared = await environment.workers.run("prepare insert", job)
     if prepared.computations:
         table.server.events.add(ProfileEvent.DUPLICATION_DATA_HASH_COMPUTATIONS, prepared.computations)
-    storing = _store(table, prepared.pieces, started, quorum)
+    storing = _store(table, prepared.pieces, started, quorum, options)
     parts = with_partition_warning(await table.requests.run_to_its_end(storing), options)
     outcome = BlockOutcome(source_number, block.num_rows, parts, str(deduplication), prepared.computations)
     if is_async and block.num_rows:
@@ -232,7 +232,7 @@ async def _push(
         with table.requests.insert():
             quorum = await begin_quorum(table, options, is_async=info.is_async)
             pieces = await table.environment.workers.run("prepare insert", job)
-            parts = await table.requests.run_to_its_end(_store(table, pieces, started, quorum))
+            parts = await table.requests.run_to_its_end(_store(table, pieces, started, quorum, options))
     except ClickHouseError as problem:
         error = f"{problem.message} ({problem.name})"
         return ViewOutcome(dependent.views, table.full_name, (), str(deduplication), error, problem.code)
@@ -243,7 +243,7 @@ async def _push(
 
 
 async def _store(
-    table: StoredTable, pieces: Sequence[Piece], started: float, quorum: InsertQuorum | None
+    table: StoredTable, pieces: Sequence[Piece], started: float, quorum: InsertQuorum | None, options: InsertOptions
 ) -> tuple[PartOutcome, ...]:
     """Write all pieces, then commit one after the other."""
     try:
@@ -265,7 +265,7 @@ async def _store(
         else:
             if outcomes:
                 await table.environment.fault_points.reach(Point.BETWEEN_PARTITIONS, table.full_name)
-            commit = commit_of(table, piece, temporary, quorum)
+            commit = commit_of(table, piece, temporary, quorum, options.insert_keeper_max_retries)
             outcomes.append(await commit.run())
             tell_part_log(table, commit, outcomes[-1], started)
     return tuple(outcomes)

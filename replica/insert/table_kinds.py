@@ -28,12 +28,16 @@ async def begin_quorum(table: StoredTable, options: InsertOptions, *, is_async: 
 
 
 def commit_of(
-    table: StoredTable, piece: Piece, temporary: TemporaryPart, quorum: InsertQuorum | None = None
+    table: StoredTable,
+    piece: Piece,
+    temporary: TemporaryPart,
+    quorum: InsertQuorum | None = None,
+    retries: int | None = None,
 ) -> PieceCommit:
     """What brings a written piece to its end."""
     match table:
         case TableState():
-            return PartCommit(table, piece, temporary, quorum)
+            return PartCommit(table, piece, temporary, quorum, retries)
         case PlainState():
             return LocalCommit(table, piece, temporary)
     raise LogicalError(f"Cannot insert into {table.full_name}")

@@ -7,6 +7,7 @@ from replica.api.commands import (
     DropDetached,
     DropPart,
     DropPartition,
+    FetchPartition,
     ForgetPartition,
     MovePartition,
     PartitionCommand,
@@ -16,6 +17,7 @@ from replica.partition_commands.attach import attach_partition
 from replica.partition_commands.drop_detached import drop_detached
 from replica.partition_commands.drop_part import drop_part
 from replica.partition_commands.drop_partition import drop_partition
+from replica.partition_commands.fetch_partition import fetch_partition
 from replica.partition_commands.forget_partition import forget_partition
 from replica.partition_commands.move_partition import move_partition
 from replica.partition_commands.replace_partition import replace_partition
@@ -42,3 +44,5 @@ async def carry_out(state: TableState, command: PartitionCommand) -> None:
             await replace_partition(state, command)
         case MovePartition():
             await move_partition(state, command)
+        case FetchPartition():
+            await fetch_partition(state, command)

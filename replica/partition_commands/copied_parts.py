@@ -29,12 +29,13 @@ from replica.protocol.part_name import PartName
 from replica.runtime.cancellation import to_the_end
 from replica.state.adoption import adopted_copy
 from replica.state.replicated import TableState
+from replica.state.stored_table import StoredTable
 from replica.storage.part_store import StoredPart, TemporaryPart
 from replica.telemetry.part_log import PartEventType
 
 
 def check_copy_fits(
-    state: TableState, session: ServerSession, source: TableState, parts: Sequence[StoredPart]
+    state: TableState, session: ServerSession, source: StoredTable, parts: Sequence[StoredPart]
 ) -> None:
     """Raise TooManyParts if the copies may not fit in one multi. Call it before the statement changes anything."""
     if not parts:
@@ -61,7 +62,9 @@ def check_copy_fits(
         ) from None
 
 
-def _entry(state: TableState, source: TableState, drop_range: PartName, replaced: Sequence[ReplacedPart]) -> LogEntry:
+def _entry(
+    state: TableState, source: StoredTable, drop_range: PartName, replaced: Sequence[ReplacedPart]
+) -> LogEntry:
     return LogEntry(
         type=EntryType.REPLACE_RANGE,
         create_time=int(state.now()),
@@ -85,7 +88,7 @@ class CopiedParts:
 
     state: TableState
     session: ServerSession
-    source: TableState
+    source: StoredTable
     parts: list[tuple[TemporaryPart, PartName]] = field(default_factory=list)
     _replaced: list[ReplacedPart] = field(default_factory=list)
     _locks: list[BlockNumberLock] = field(default_factory=list)

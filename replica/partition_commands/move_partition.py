@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack
 
 from coordinator.api import BadVersion, CoordinationError, Create, Delete, MultiFailed, Set
 from replica.api.commands import MovePartition
-from replica.api.errors import BadArguments, CannotAssignAlter, KeeperException
+from replica.api.errors import BadArguments, CannotAssignAlter, KeeperException, NotImplementedInModel
 from replica.keeper.block_number import BlockNumberLock
 from replica.keeper.session import ServerSession
 from replica.partition_commands.copied_parts import CopiedParts, check_copy_fits
@@ -34,6 +34,10 @@ async def move_partition(state: TableState, command: MovePartition) -> None:
     check_alter_sync(command.alter_sync)
     partition_id = await one_partition(state, command.partition, command.partition_id)
     destination = other_table(state, command.to_database, command.to_table)
+    if not isinstance(destination, TableState):
+        raise NotImplementedInModel(
+            f"MOVE PARTITION needs a replicated destination, but {destination.full_name} is not"
+        )
     if destination is state:
         raise BadArguments(f"Cannot move a partition from {state.full_name} to the same table")
     check_same_structure(state, destination)

@@ -5,20 +5,22 @@ from __future__ import annotations
 from replica.api.errors import BadArguments, IncompatibleColumns, UnknownTable
 from replica.expression.spelling import plain_spelling
 from replica.protocol.quoting import did_you_mean
-from replica.state.replicated import TableState
+from replica.state.stored_table import StoredTable
 
 
-def other_table(state: TableState, database: str, name: str) -> TableState:
-    """A replicated table of the same server. Raises UnknownTable."""
+def other_table(state: StoredTable, database: str, name: str) -> StoredTable:
+    """Return a MergeTree table of the same server. Raises UnknownTable."""
     tables = state.server.tables
     other = tables.get((database, name))
-    if not isinstance(other, TableState):
+    if other is None:
         known = [each for _, each in sorted(tables)]
-        raise UnknownTable(f"Table {database}.{name} does not exist.{did_you_mean(name, known)}")
+        raise UnknownTable(
+            f"Table {database}.{name} does not exist or is not a MergeTree table.{did_you_mean(name, known)}"
+        )
     return other
 
 
-def check_same_structure(one: TableState, other: TableState) -> None:
+def check_same_structure(one: StoredTable, other: StoredTable) -> None:
     """Raises IncompatibleColumns or BadArguments unless parts of one table can be parts of the other."""
     mine, theirs = one.structure, other.structure
     if [(each.name, each.type) for each in mine.schema.stored.columns] != [

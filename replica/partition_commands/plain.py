@@ -14,6 +14,7 @@ from replica.api.commands import (
     DropDetached,
     DropPart,
     DropPartition,
+    FetchPartition,
     ForgetPartition,
     MovePartition,
     PartitionCommand,
@@ -23,6 +24,7 @@ from replica.api.errors import NoSuchDataPart, NotImplementedInModel
 from replica.partition_commands.attach import attach_partition
 from replica.partition_commands.drop_detached import drop_detached
 from replica.partition_commands.meant_partition import meant_partition
+from replica.partition_commands.replace_local import replace_local_partition
 from replica.protocol.part_name import PartName
 from replica.runtime.cancellation import to_the_end
 from replica.state.non_replicated import PlainState
@@ -47,10 +49,13 @@ async def carry_out_plain(state: PlainState, command: PartitionCommand) -> None:
             await drop_detached(state, command)
         case ForgetPartition():
             raise NotImplementedInModel("FORGET PARTITION is not supported by storage MergeTree")
-        case ReplacePartition() | MovePartition():
+        case FetchPartition():
+            raise NotImplementedInModel("FETCH PARTITION is not supported by storage MergeTree")
+        case ReplacePartition():
+            await to_the_end(replace_local_partition(state, command))
+        case MovePartition():
             raise NotImplementedInModel(
-                f"Table {state.full_name} is not replicated: REPLACE PARTITION, ATTACH PARTITION FROM and MOVE "
-                "PARTITION TO TABLE are supported between replicated tables only"
+                f"Table {state.full_name} is not replicated: use ATTACH PARTITION FROM and DROP PARTITION, not MOVE"
             )
 
 

@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack
 
 from coordinator.api import CoordinationError
 from replica.api.commands import ReplacePartition
-from replica.api.errors import Aborted, TableIsReadOnly
+from replica.api.errors import Aborted, BadArguments, TableIsReadOnly
 from replica.partition_commands.copied_parts import CopiedParts, check_copy_fits
 from replica.partition_commands.drop_partition import TRIES, too_many_tries
 from replica.partition_commands.intent import drop_replace_intent
@@ -20,7 +20,22 @@ from replica.partition_commands.other_table import check_same_structure, other_t
 from replica.partition_commands.range_to_drop import clear_range
 from replica.protocol.part_name import PartName
 from replica.state.replicated import TableState
+from replica.state.stored_table import StoredTable
 from replica.storage.part_store import StoredPart
+
+
+async def check_source(table: StoredTable, command: ReplacePartition) -> list[str]:
+    """If REPLACE would only drop the partition, raise BadArguments or, where that is allowed, return a warning."""
+    source = other_table(table, command.from_database, command.from_table)
+    check_same_structure(table, source)
+    if not command.replace or active_parts(
+        source, partition := await one_partition(table, command.partition, command.partition_id)
+    ):
+        return []
+    empty = f"Source table {source.full_name} has no parts in partition {partition}"
+    if not command.allow_empty_source:
+        raise BadArguments(f"{empty}: use DROP PARTITION, or set allow_replace_partition_from_empty_source = 1")
+    return [f"{empty}, so that partition of {table.full_name} is now empty"]
 
 
 async def replace_partition(state: TableState, command: ReplacePartition) -> None:
@@ -41,7 +56,7 @@ async def replace_partition(state: TableState, command: ReplacePartition) -> Non
     raise too_many_tries(state)
 
 
-async def _replace(state: TableState, source: TableState, partition_id: str, replace: bool) -> Logged | None:
+async def _replace(state: TableState, source: StoredTable, partition_id: str, replace: bool) -> Logged | None:
     """What is in the log now; None when another statement was quicker."""
     session, table = state.writable_session(), state.znodes.table
     check_copy_fits(state, session, source, active_parts(source, partition_id))
@@ -75,6 +90,6 @@ def nothing_to_drop(partition_id: str) -> PartName:
     return PartName(partition_id, 0, 0, 0)
 
 
-def active_parts(source: TableState, partition_id: str) -> list[StoredPart]:
+def active_parts(source: StoredTable, partition_id: str) -> list[StoredPart]:
     """Those of one partition, in order of their blocks."""
     return [part for part in source.store.active_parts() if part.name.partition_id == partition_id]

@@ -3,6 +3,7 @@
     .database.json    the database, unless it is built in
     <table>.json      a table or view
     <table>.dropped   a dropped table whose data or znodes are still to be removed
+    <table>.detached  marks a table that is detached permanently
     <table>.new.json  the replacement of a table; it takes effect once `<table>.json` is gone
 
 Dots in names are escaped. Older releases read every `.json` file, so they refuse what they do not understand.
@@ -21,6 +22,8 @@ _FOLDER = "metadata"
 _SUFFIX = ".json"
 _DROPPED_SUFFIX = ".dropped"
 _STAGED_SUFFIX = ".new.json"
+_DETACHED_SUFFIX = ".detached"
+RENAME_JOURNALS = (f"{_FOLDER}/default/.rename.1", f"{_FOLDER}/default/.rename.2")  # see rename_journal.py
 
 
 @dataclass(slots=True)
@@ -31,6 +34,8 @@ class Contents:
     definitions: list[Definition] = field(default_factory=list)
     staged: list[Definition] = field(default_factory=list)
     dropped: list[CreateTable] = field(default_factory=list)
+    detached: list[Definition] = field(default_factory=list)
+    is_renaming: bool = False
 
 
 class Catalog:
@@ -52,12 +57,15 @@ class Catalog:
         await make_durable_folder(self._disk, _FOLDER)
         found = Contents()
         for database in await self._disk.list(_FOLDER):
-            for file_name in await self._disk.list(f"{_FOLDER}/{database}"):
+            for file_name in (files := await self._disk.list(f"{_FOLDER}/{database}")):
+                found.is_renaming |= f"{_FOLDER}/{database}/{file_name}" in RENAME_JOURNALS
                 if not file_name.endswith((_SUFFIX, _DROPPED_SUFFIX)):
                     continue
                 entry = await self._read(f"{_FOLDER}/{database}/{file_name}")
                 if isinstance(entry, CreateDatabase):
                     found.databases.append(entry)
+                elif file_name.removesuffix(_SUFFIX) + _DETACHED_SUFFIX in files:
+                    found.detached.append(entry)
                 elif file_name.endswith(_SUFFIX):
                     (found.staged if file_name.endswith(_STAGED_SUFFIX) else found.definitions).append(entry)
                 elif isinstance(entry, CreateTable):
@@ -88,6 +96,15 @@ class Catalog:
     async def remove(self, definition: Entry) -> None:
         """Remove an entry that has neither data nor znodes."""
         await self._disk.remove(f"{_stem(definition)}{_SUFFIX}")
+        await self._disk.fsync_folder(_folder(definition))
+
+    async def mark_detached(self, definition: Definition, *, detached: bool) -> None:
+        path = f"{_stem(definition)}{_DETACHED_SUFFIX}"
+        if detached:
+            await self.unstage(definition)
+            await self._disk.write(path, b"")
+        elif await self._disk.exists(path):
+            await self._disk.remove(path)
         await self._disk.fsync_folder(_folder(definition))
 
     async def mark_dropped(self, definition: CreateTable) -> None:

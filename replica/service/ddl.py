@@ -23,6 +23,7 @@ from replica.api.errors import (
     IncorrectQuery,
     TableAlreadyExists,
     TableNotEmpty,
+    error_class,
 )
 from replica.background.attach import take_force_flag
 from replica.engines.view_checks import checked
@@ -59,6 +60,7 @@ class Ddl:
     async def start(self, contents: Contents) -> None:
         """Finish or undo the statements that a crash interrupted, and start what the catalog lists."""
         self._registry.databases.update({each.database: each for each in contents.databases})
+        self._registry.detached.update({_name(each): each for each in contents.detached})
         stored = {_name(each): each for each in contents.definitions}
         for staged in contents.staged:
             if _name(staged) in stored:
@@ -94,6 +96,8 @@ class Ddl:
             if command.if_exists and command.database not in self._registry.databases:
                 return
             self._views.check_database(command.database)
+            if detached := [table for database, table in self._registry.detached if database == command.database]:
+                raise error_class(219, "DATABASE_NOT_EMPTY")(f"Table {detached[0]} is detached: attach it first")
             names = [name for name in self._views.names() if name[0] == command.database]
             for name in sorted(names, key=lambda each: self._views.get(each) is None):  # views before their targets
                 await self._remove(self._views.definition(name))
@@ -144,6 +148,10 @@ class Ddl:
             raise AccessDenied(f"Database {SYSTEM_DATABASE} is read-only: create the table in another one")
         if not definition.table:
             raise BadArguments("A table needs a name")
+        if name in self._registry.detached:
+            if definition.if_not_exists:
+                return self._registry.detached[name]
+            raise TableAlreadyExists(f"Table {'.'.join(name)} already exists (detached): use ATTACH TABLE")
         old = self._views.definition(name) if definition.must_exist else self._views.find(name)
         if old is not None and not definition.if_not_exists:
             if not definition.or_replace:
@@ -160,7 +168,7 @@ class Ddl:
 
     async def _add(self, definition: Definition, old: Definition | None) -> None:
         if isinstance(definition, CreateTable):
-            definition = _with_names_in_path(definition)
+            definition = with_names_in_path(definition)
         await self._drops.wait(*_name(definition))  # a drop may have begun while this waited for the lock
         instance = await self._lifecycle.prepare(definition)
         if isinstance(instance, Table):
@@ -200,7 +208,7 @@ class Ddl:
 
     async def _drop_orphans(self) -> list[Name]:
         """Drop the inner tables that have no view. They are created before their view and dropped after it."""
-        owned = {inner_name(view) for view in self._views}
+        owned = {inner_name(view) for view in (*self._views, *self._registry.detached.values())}
         orphans = [
             name for name in self._views.names() if is_inner(self._views.definition(name)) and name not in owned
         ]
@@ -217,7 +225,7 @@ def _name(definition: Definition) -> Name:
     return definition.database, definition.table
 
 
-def _with_names_in_path(table: CreateTable) -> CreateTable:
+def with_names_in_path(table: CreateTable) -> CreateTable:
     """Expand {database} and {table} for good, so that the replica's path does not depend on the table's name."""
     names = {"database": table.database, "table": table.table}
     values = {macro: name for macro, name in names.items() if "{" not in name}  # it would be read as a macro later

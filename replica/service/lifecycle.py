@@ -106,13 +106,13 @@ class TableLifecycle:
         elif isinstance(instance, tuple):
             self._views.add(*instance)
 
-    async def stop(self, name: Name) -> None:
+    async def stop(self, name: Name, reason: str = "dropped") -> None:
         """Remove a name, and wait for its running inserts."""
         self._views.remove(name)
         self._registry.memory.pop(name, None)
         self._share.tables.pop(name, None)
         if table := self._tables.pop(name, None):
-            await table.shut_down(TableIsDropped(f"Table {table.state.full_name} is dropped"))
+            await table.shut_down(TableIsDropped(f"Table {table.state.full_name} is {reason}"))
 
     async def alter_settings(self, command: AlterSettings) -> None:
         async with self.ddl_lock:
@@ -175,10 +175,10 @@ class TableLifecycle:
         await table.load()
         definition = table.definition
         self._tables[definition.database, definition.table] = table
+        self._share.tables[definition.database, definition.table] = table.state
         if isinstance(table, PlainTable):
             table.begin(self._tasks)
             return
-        self._share.tables[definition.database, definition.table] = table.state
         address, _, port = self._interserver_address.rpartition(":")
         host = Host(address, int(port), self._config.tcp_port, definition.database, definition.table)
         table.begin(self._tasks, host, self._identifier, forced=forced)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 from typing import Any
 
@@ -41,6 +42,9 @@ class TableRegistry:
         self.databases = {name: CreateDatabase(name) for name in (DEFAULT_DATABASE, SYSTEM_DATABASE)}
         self.tables: dict[Name, Table] = {}
         self.memory: dict[Name, MemoryTable] = {}
+        self.detached: dict[Name, Definition] = {}
+        self.names_are_stable = asyncio.Event()  # requests wait for it, so that none sees half of a RENAME
+        self.names_are_stable.set()
         self.views = Views(self.databases, self.tables, self.memory, query_engine)
 
     def owned(self, database: str, name: str) -> Name:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -17,6 +18,7 @@ from replica.api.commands import (
     AlterTable,
     ArmFault,
     BlockOutcome,
+    CheckTable,
     Command,
     CreateDatabase,
     DatabaseCommand,
@@ -28,6 +30,7 @@ from replica.api.commands import (
     DropPartition,
     DropReplica,
     DropTable,
+    FetchPartition,
     FlushAsyncInserts,
     InsertOptions,
     KillMutation,
@@ -35,8 +38,10 @@ from replica.api.commands import (
     ListTables,
     ModifyQuery,
     Mutate,
+    NameCommand,
     OptimizeTable,
     PartitionCommand,
+    ReplacePartition,
     RestartReplica,
     RestoreReplica,
     RowSource,
@@ -62,6 +67,9 @@ from replica.metadata.create_statement import laid_out
 from replica.metadata.releases import with_release_defaults
 from replica.mutations.memory import mutate_memory
 from replica.mutations.statements import kill, mutate
+from replica.partition_commands.check_table import check_table
+from replica.partition_commands.replace_partition import check_source
+from replica.protocol.macros import expanded
 from replica.runtime.cancellation import to_the_end
 from replica.runtime.environment import Environment, PartFiles, PartRequest
 from replica.scheduling.pools import Pools
@@ -77,6 +85,8 @@ from replica.service.identity import (
 )
 from replica.service.lifecycle import TableLifecycle
 from replica.service.registry import DEFAULT_DATABASE, SYSTEM_DATABASE, TableRegistry
+from replica.service.rename_journal import complete_renames
+from replica.service.table_names import TableNames
 from replica.state.stored_table import ServerShare
 from replica.system_tables import Asked, scan_system_table
 from replica.telemetry.zookeeper_log import ZooKeeperLog
@@ -113,6 +123,9 @@ class Server:
         # Read first, so that a damaged or newer catalog stops the server before it changes anything.
         catalog = Catalog(environment.disk)
         contents = await catalog.contents()
+        if contents.is_renaming:
+            await complete_renames(environment.disk)
+            contents = await catalog.contents()
         server_uuid = await load_server_uuid(environment)
         sessions = SessionKeeper(environment.coordinator, server_uuid, ZooKeeperLog(environment.clock))
         self._share = ServerShare(
@@ -134,6 +147,7 @@ class Server:
                 )
                 drops = Drops(self._share, catalog, self._config.macros, tasks)
                 self._ddl = Ddl(environment, self._registry, self._lifecycle, drops)
+                self._names = TableNames(environment.disk, self._registry, self._lifecycle, drops)
                 await self._ddl.start(contents)
                 self.started.set()
                 await self._async_inserts.run()
@@ -149,6 +163,12 @@ class Server:
 
         A command that creates, drops, alters or restarts a table completes even if it is cancelled.
         """
+        await self._registry.names_are_stable.wait()
+        if isinstance(command, NameCommand):
+            await self.started.wait()
+            await self._async_inserts.flush()  # they are queued by name
+            await to_the_end(self._names.execute(command))
+            return []
         if isinstance(
             command, Definition | DatabaseCommand | DropTable | AlterSettings | RestartReplica | RestoreReplica
         ):
@@ -225,6 +245,12 @@ class Server:
                 return [{"kill_status": await kill(self.table(command.database, command.table).state, command)}]
             case ListTables():
                 return self._registry.list_tables()
+            case CheckTable():
+                return await check_table(self.table(command.database, command.table).state, command)
+            case ReplacePartition():
+                warnings = await check_source(self.table(command.database, command.table).state, command)
+                await self._alter_partition(command)
+                return [{"warning": each} for each in warnings]
             case _ if isinstance(command, PartitionCommand):
                 await self._alter_partition(command)
                 return []
@@ -244,6 +270,9 @@ class Server:
         match command:
             case DropPartition(partition="", partition_id="", detach=False) if memory is not None:
                 memory.truncate()
+            case FetchPartition(database, table, path):
+                path = expanded(path, {**self._config.macros, "database": database, "table": table})
+                await self.table(database, table).alter_partition(replace(command, path=path))
             case _:
                 await self.table(command.database, command.table).alter_partition(command)
 
@@ -270,6 +299,7 @@ class Server:
     async def _insert(
         self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
     ) -> BlockOutcome:
+        await self._registry.names_are_stable.wait()
         is_first_chunk = source_number == 0 and not chunk_number(block)
         if options.async_insert and options.row_source is RowSource.DATA and is_first_chunk and block.num_rows:
             schema = self._views.schema((database, table))
@@ -286,6 +316,7 @@ class Server:
         """Insert a block that asynchronous inserts have put together, as `ReplicatedTable.insert_together`."""
         await self._reach(Point.BEFORE_ASYNC_FLUSH, f"{database}.{table}")
         await self._reach(Point.BEFORE_WRITE, f"{database}.{table}")
+        await self._registry.names_are_stable.wait()
         return await self._writes.insert_together((database, table), options, tokens, block)
 
     async def scan(
@@ -302,6 +333,7 @@ class Server:
         `paths` are the znodes whose children system.zookeeper is to list; no other table looks at them.
         `sequential_consistency` is the setting select_sequential_consistency.
         """
+        await self._registry.names_are_stable.wait()
         if database == SYSTEM_DATABASE:
             await self.started.wait()
             rows = await scan_system_table(table, self._asked(paths))

@@ -13,6 +13,7 @@ from replica.api.errors import Aborted
 _REFUSALS = {
     Action.MERGES: "Cancelled merging parts",
     Action.TTL_MERGES: "Cancelled merging parts with TTL",
+    Action.REPLICATED_SENDS: "Transferring part to replica was cancelled",
     Action.FETCHES: "Replicated fetches are cancelled",
     Action.REPLICATION_QUEUES: "Replication queues are stopped",
     Action.PULLING_REPLICATION_LOG: "Log pulling is cancelled",

@@ -34,7 +34,7 @@ from replica.telemetry.running_operations import RunningOperations
 
 @dataclass(frozen=True, slots=True)
 class ServerShare:
-    """What all tables of a server share; `tables` are the replicated ones, by database and name."""
+    """What all tables of a server share; `tables` are those with parts, by database and name."""
 
     environment: Environment
     settings: ServerSettings

@@ -46,7 +46,9 @@ from replica.api.commands import (
     CreateDatabase,
     Definition,
     DropDatabase,
+    DropDetached,
     DropTable,
+    FetchPartition,
     Mutate,
     OptimizeTable,
     SyncReplica,
@@ -147,7 +149,12 @@ class SqlClient:
                 narrate(f"Mutation {name} runs in the background: see system.mutations, or use mutations_sync = 1.")
             else:
                 narrate(f"Done on {local.name}.")
+        elif isinstance(result.command, DropDetached | FetchPartition):
+            narrate(f"Done on {local.name}; each replica has its own detached parts.")
         elif isinstance(result.command, Logged):
+            for row in result.rows:
+                if "warning" in row:
+                    narrate(f"Warning: {row['warning']}.")
             narrate(f"Done on {local.name}; any other replicas will apply it from the replication log.")
         else:
             narrate(f"Done on {local.name}; a SYSTEM statement affects one server only.")

@@ -17,7 +17,6 @@ from replica.metadata.table_syntax import comment_of
 from replica.sql_engine.syntax import Node, children, name_parts, to_sql
 
 _UNSUPPORTED = {
-    "attach": "ATTACH is not supported: use CREATE",
     "is_dictionary": "CREATE DICTIONARY is not supported: use a table and a JOIN",
     "is_temporary": "TEMPORARY tables are not supported: use ENGINE = Memory",
     "is_window_view": "WINDOW VIEW is not supported: use a materialized view",

@@ -10,8 +10,6 @@ from replica.sql_engine.syntax import Node
 
 def parse_drop(tree: Node, context: Context) -> DropTable | DropDatabase:
     """Return the command for one table or database. Every drop is synchronous. Raises NotImplementedInModel."""
-    if tree["kind"] != "Drop":
-        raise NotImplementedInModel(f"{tree['kind'].upper()} of a table or database is not supported")
     for key, what in (("is_dictionary", "DICTIONARY"), ("is_temporary", "TEMPORARY TABLE")):
         if tree.get(key):
             raise NotImplementedInModel(f"DROP {what}: only databases, tables and views are supported")

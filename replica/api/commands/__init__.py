@@ -18,6 +18,7 @@ from replica.api.commands.partitions import (
     DropDetached,
     DropPart,
     DropPartition,
+    FetchPartition,
     ForgetPartition,
     MovePartition,
     PartitionCommand,
@@ -35,6 +36,7 @@ from replica.api.commands.system import (
     SyncReplica,
     SystemCommand,
 )
+from replica.api.commands.table_statements import AttachTable, CheckTable, DetachTable, NameCommand, RenameTable
 from replica.api.commands.tables import (
     AlterCommand,
     AlterSettings,
@@ -78,6 +80,8 @@ Command = (
     | PartitionCommand
     | SystemCommand
     | FaultCommand
+    | NameCommand
+    | CheckTable
 )
 
 __all__ = [
@@ -87,7 +91,9 @@ __all__ = [
     "AlterTable",
     "ArmFault",
     "AttachPartition",
+    "AttachTable",
     "BlockOutcome",
+    "CheckTable",
     "ColumnDefinition",
     "Command",
     "Constraint",
@@ -105,6 +111,7 @@ __all__ = [
     "Dependent",
     "DescribeStorage",
     "DescribeTable",
+    "DetachTable",
     "DropDatabase",
     "DropDetached",
     "DropPart",
@@ -113,6 +120,7 @@ __all__ = [
     "DropTable",
     "Engine",
     "FaultCommand",
+    "FetchPartition",
     "FlushAsyncInserts",
     "ForgetPartition",
     "Index",
@@ -125,10 +133,12 @@ __all__ = [
     "ModifyQuery",
     "MovePartition",
     "Mutate",
+    "NameCommand",
     "OptimizeTable",
     "PartOutcome",
     "PartitionCommand",
     "Question",
+    "RenameTable",
     "ReplacePartition",
     "RestartReplica",
     "RestoreReplica",

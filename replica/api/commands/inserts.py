@@ -66,6 +66,7 @@ class InsertOptions:
     select_sequential_consistency: bool = False
     row_source: RowSource = RowSource.DATA
     max_partitions_per_insert_block: int | None = None  # see replica.insert.partition_limit
+    insert_keeper_max_retries: int | None = None  # by default, the server setting
     optimize_on_insert: bool = True
 
 

@@ -77,6 +77,7 @@ class ReplacePartition:
     partition_id: str = ""
     replace: bool = True
     alter_sync: int = 1
+    allow_empty_source: bool = True  # then the partition is dropped, and the result is one row: {warning}
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +93,25 @@ class MovePartition:
     alter_sync: int = 1
 
 
+@dataclass(frozen=True, slots=True)
+class FetchPartition:
+    """ALTER TABLE … FETCH PARTITION or PART FROM the table at a ZooKeeper `path`, into this server's `detached/`."""
+
+    database: str
+    table: str
+    path: str
+    partition: str = ""
+    partition_id: str = ""
+    part: str = ""
+
+
 PartitionCommand = (
-    DropPartition | DropPart | AttachPartition | DropDetached | ForgetPartition | ReplacePartition | MovePartition
+    DropPartition
+    | DropPart
+    | AttachPartition
+    | DropDetached
+    | ForgetPartition
+    | ReplacePartition
+    | MovePartition
+    | FetchPartition
 )

@@ -25,6 +25,7 @@ from replica.api.commands.partitions import (
     DropDetached,
     DropPart,
     DropPartition,
+    FetchPartition,
     ForgetPartition,
     MovePartition,
     ReplacePartition,
@@ -39,6 +40,7 @@ from replica.api.commands.system import (
     SyncMode,
     SyncReplica,
 )
+from replica.api.commands.table_statements import AttachTable, CheckTable, DetachTable, RenameTable
 from replica.api.commands.tables import (
     AlterSettings,
     ColumnDefinition,
@@ -72,6 +74,7 @@ _KINDS: dict[str, type[Any]] = {
         *(DropPartition, DropPart, AttachPartition, DropDetached, ForgetPartition, ReplacePartition, MovePartition),
         *(CreateMemoryTable, CreatePlainView, CreateDistributed, CreateDatabase, DropDatabase, DescribeStorage),
         *(ArmFault, ListFaults),
+        *(DetachTable, AttachTable, RenameTable, CheckTable, FetchPartition),
         *(Mutate, KillMutation),
         *(AlterTable, ModifyQuery),
         *(InsertOptions, BlockOutcome),
@@ -101,6 +104,8 @@ def from_json(text: str | bytes) -> Any:
         kind = _KINDS[record.pop("kind")]
         if issubclass(kind, AlterTable | ModifyQuery | Definition):
             record = definition_fields(record)
+        if kind is RenameTable and record.get("then"):
+            record["then"] = from_json(json.dumps({**record["then"], "kind": kind.__name__}))
         if kind is OptimizeTable:
             record["deduplicate_by"] = tuple(record["deduplicate_by"])
         if kind is AlterSettings:

@@ -1,0 +1,83 @@
+"""REPLACE PARTITION FROM and ATTACH PARTITION FROM into a non-replicated table (StorageMergeTree.cpp).
+
+A file names the new parts and those that they replace. If it is still there at startup, the statement is completed
+when all new parts exist, and undone otherwise.
+"""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+
+from replica.api.commands import ReplacePartition
+from replica.api.errors import ClickHouseError
+from replica.partition_commands.meant_partition import one_partition
+from replica.partition_commands.other_table import check_same_structure, other_table
+from replica.partition_commands.replace_partition import active_parts
+from replica.protocol.part_name import PartName
+from replica.state.adoption import adopted_copy
+from replica.state.non_replicated import PlainState
+from replica.storage.file_names import table_folder
+from replica.storage.part_store import StoredPart, TemporaryPart
+
+
+async def replace_local_partition(state: PlainState, command: ReplacePartition) -> None:
+    """Raises ClickHouseError and OSError."""
+    partition_id = await one_partition(state, command.partition, command.partition_id)
+    source = other_table(state, command.from_database, command.from_table)
+    check_same_structure(state, source)
+    copies: dict[PartName, TemporaryPart] = {}
+    published: list[StoredPart] = []
+    async with state.committing:
+        old = [each.name for each in active_parts(state, partition_id) if command.replace]
+        try:
+            for part in active_parts(source, partition_id):
+                number = state.next_block_number()
+                copies[PartName(partition_id, number, number, part.name.level)] = await adopted_copy(
+                    state, source, part
+                )
+            await _write_plan(state, list(copies), old)
+            for name in list(copies):
+                published.append(await state.store.publish(copies[name], name, state.now()))
+                del copies[name]
+        except (ClickHouseError, OSError):
+            for part in published:
+                await state.store.delete(part)
+            for temporary in copies.values():
+                await state.store.discard(temporary)
+            await _finish(state, [])
+            raise
+        for part in published:
+            state.activate(part)
+        await _finish(state, old)
+
+
+async def settle_replacement(state: PlainState) -> None:
+    """Call after the parts are loaded."""
+    with suppress(FileNotFoundError):
+        new, old = (
+            list(map(PartName.parse, names)) for names in json.loads(await state.environment.disk.read(_plan(state)))
+        )
+        await _finish(state, old if all(map(state.store.active_containing, new)) else new)
+
+
+def _plan(state: PlainState) -> str:
+    return f"{table_folder(state.database, state.name)}/replacement.json"
+
+
+async def _write_plan(state: PlainState, new: list[PartName], old: list[PartName]) -> None:
+    disk, path = state.environment.disk, _plan(state)
+    await disk.write(f"{path}.tmp", json.dumps([list(map(str, names)) for names in (new, old)]).encode())
+    await disk.fsync(f"{path}.tmp")
+    await disk.rename(f"{path}.tmp", path, fsync=True)
+
+
+async def _finish(state: PlainState, unwanted: list[PartName]) -> None:
+    """As in ClickHouse, the ids of replaced parts stay in the deduplication log."""
+    for name in unwanted:
+        state.store.drop(name)
+    for name in unwanted:
+        await state.store.delete_dropped(name)
+    with suppress(FileNotFoundError):
+        await state.environment.disk.remove(_plan(state))
+    await state.environment.disk.fsync_folder(table_folder(state.database, state.name))

@@ -1,0 +1,144 @@
+"""DETACH, ATTACH, RENAME and EXCHANGE of tables and views (DatabaseAtomic.cpp). Views refer to tables by name."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from dataclasses import replace
+
+from replica.api.commands import AttachTable, CreateTable, Definition, DetachTable, NameCommand, RenameTable
+from replica.api.errors import AccessDenied, NotImplementedInModel, TableAlreadyExists, UnknownTable
+from replica.engines.replicated_merge_tree import ReplicatedTable
+from replica.engines.views import Name
+from replica.metadata.inner_table import inner_name, is_inner
+from replica.runtime.environment import Disk
+from replica.service.catalog import Catalog
+from replica.service.ddl import with_names_in_path
+from replica.service.drop_table import Drops
+from replica.service.lifecycle import TableLifecycle
+from replica.service.registry import SYSTEM_DATABASE, TableRegistry
+from replica.service.rename_journal import Moves, commit_renames, complete_renames
+from replica.storage.file_names import table_folder
+
+log = logging.getLogger(__name__)
+
+_RETRY_SECONDS = 1.0
+
+
+class TableNames:
+    def __init__(self, disk: Disk, registry: TableRegistry, lifecycle: TableLifecycle, drops: Drops) -> None:
+        self._disk = disk
+        self._catalog = Catalog(disk)
+        self._registry = registry
+        self._views = registry.views
+        self._lifecycle = lifecycle
+        self._drops = drops
+
+    async def execute(self, command: NameCommand) -> None:
+        """Raises ClickHouseError and OSError, with nothing changed."""
+        started: list[Definition] = []
+        async with self._lifecycle.ddl_lock:
+            match command:
+                case DetachTable():
+                    await self._detach(command)
+                case AttachTable():
+                    started = await self._attach(command)
+                case RenameTable():
+                    started = await self._rename(self._moves(command))
+        for each in started:
+            if isinstance(table := self._registry.tables.get((each.database, each.table)), ReplicatedTable):
+                await table.wait_started()
+
+    async def _detach(self, command: DetachTable) -> None:
+        name = (command.database, command.table)
+        if command.if_exists and self._views.find(name) is None:
+            return
+        definition = self._own_definition(name)
+        if command.permanently:
+            await self._catalog.mark_detached(definition, detached=True)
+        self._registry.detached[name] = definition
+        await self._lifecycle.stop(name, "detached")
+
+    async def _attach(self, command: AttachTable) -> list[Definition]:
+        name = (command.database, command.table)
+        self._views.check_database(command.database)
+        if self._views.find(name) is not None:
+            if command.if_not_exists:
+                return []
+            raise TableAlreadyExists(f"Table {'.'.join(name)} already exists")
+        if (definition := self._registry.detached.get(name)) is None:
+            raise UnknownTable(f"There is no detached table {'.'.join(name)}")
+        await self._catalog.mark_detached(definition, detached=False)
+        await self._lifecycle.start_stored(definition, forced=False)
+        del self._registry.detached[name]
+        return [definition]
+
+    def _moves(self, first: RenameTable) -> Moves:
+        """Check the renames in order, and return their combined effect."""
+        origins = {name: name for name in self._views.names()}
+        step: RenameTable | None = first
+        while step is not None:
+            source, target = (step.database, step.table), (step.to_database, step.to_table)
+            if source in origins or not step.if_exists:
+                for name in (source, target) if step.exchange else (source,):
+                    self._views.check_database(name[0])
+                    if name not in origins:
+                        raise UnknownTable(f"Table {'.'.join(name)} does not exist")
+                if step.exchange:
+                    origins[source], origins[target] = origins[target], origins[source]
+                elif target in origins or target in self._registry.detached:
+                    raise TableAlreadyExists(f"Table {'.'.join(target)} already exists")
+                else:
+                    origins[target] = origins.pop(source)
+            step = step.then
+        return {old: self._renamed(old, new) for new, old in origins.items() if old != new}
+
+    def _renamed(self, old: Name, new: Name) -> Definition:
+        definition = self._own_definition(old)
+        self._views.check_database(new[0])
+        table_folder(*new)  # checks the name
+        if new[0] == SYSTEM_DATABASE:
+            raise AccessDenied(f"Database {SYSTEM_DATABASE} is read-only")
+        if inner_name(definition) and old[0] != new[0]:
+            raise NotImplementedInModel("A view with its own table cannot move to another database: create it there")
+        if isinstance(definition, CreateTable):
+            definition = with_names_in_path(definition)
+            if any(
+                macro in definition.zookeeper_path + definition.replica_name for macro in ("{table}", "{database}")
+            ):
+                raise NotImplementedInModel(f"Cannot rename {'.'.join(old)}: its path depends on its name")
+        return replace(definition, database=new[0], table=new[1])
+
+    def _own_definition(self, name: Name) -> Definition:
+        if is_inner(definition := self._views.definition(name)):
+            raise NotImplementedInModel(f"{'.'.join(name)} belongs to a materialized view: name the view instead")
+        return definition
+
+    async def _rename(self, moves: Moves) -> list[Definition]:
+        for old, new in moves.items():
+            await self._drops.wait(*old)
+            await self._drops.wait(new.database, new.table)
+            await self._catalog.unstage(self._views.definition(old))
+        await commit_renames(self._disk, moves)
+        memory = dict(self._registry.memory)
+        self._registry.names_are_stable.clear()
+        try:
+            for old in moves:
+                await self._lifecycle.stop(old, "being renamed")
+            await self._complete()
+            for old, new in moves.items():
+                await self._lifecycle.start_stored(new, forced=False)
+                if old in memory:
+                    self._registry.memory[new.database, new.table].append(memory[old].rows())
+        finally:
+            self._registry.names_are_stable.set()
+        return list(moves.values())
+
+    async def _complete(self) -> None:
+        """The rename is committed, so disk errors are retried."""
+        while True:
+            try:
+                return await complete_renames(self._disk)
+            except OSError as problem:
+                log.warning("a RENAME cannot be completed yet: %s", problem)
+            await asyncio.sleep(_RETRY_SECONDS)
