@@ -129,7 +129,8 @@ class TableNames:
             for old, new in moves.items():
                 await self._lifecycle.start_stored(new, forced=False)
                 if old in memory:
-                    self._registry.memory[new.database, new.table].append(memory[old].rows())
+                    renamed = self._registry.memory[new.database, new.table]
+                    await renamed.append(memory[old].rows(), memory[old].schema)
         finally:
             self._registry.names_are_stable.set()
         return list(moves.values())

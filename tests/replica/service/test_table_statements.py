@@ -1,0 +1,129 @@
+"""DETACH, ATTACH, RENAME, EXCHANGE and CHECK TABLE, and copying partitions between tables."""
+
+import pytest
+
+from clickhouse_sim.testing import ThrowawayCluster
+from replica.api.errors import ClickHouseError
+
+REPLICATED = "ReplicatedMergeTree('/tables/NAME', '{replica}') PARTITION BY n % 2 ORDER BY n"
+LOCAL = "MergeTree PARTITION BY n % 2 ORDER BY n"
+
+
+@pytest.fixture
+def cluster():
+    with ThrowawayCluster(replicas=2) as running:
+        yield running
+
+
+def create(cluster, name, engine, *values):
+    cluster.sql(f"CREATE TABLE {name} (n UInt32) ENGINE = {engine.replace('NAME', name)}")
+    for value in values:
+        cluster.sql(f"INSERT INTO {name} VALUES ({value})", replica="r1")
+
+
+def values(cluster, name, replica="r1"):
+    return [n for (n,) in cluster.sql(f"SELECT n FROM {name} ORDER BY n", replica=replica)]
+
+
+def error_code(cluster, statement):
+    with pytest.raises(ClickHouseError) as raised:
+        cluster.sql(statement, replica="r1")
+    return raised.value.code
+
+
+def restart(cluster):
+    cluster.kill("r1")
+    cluster.start("r1")
+
+
+@pytest.mark.parametrize("engine", [REPLICATED, LOCAL, "Memory"])
+def test_rename_and_exchange_keep_the_rows(cluster, engine):
+    create(cluster, "a", engine, 1)
+    create(cluster, "b", engine, 2)
+    assert error_code(cluster, "RENAME TABLE a TO b") == 57
+    cluster.sql("EXCHANGE TABLES a AND b; RENAME TABLE b TO c")
+    if engine != "Memory":
+        restart(cluster)
+    assert (values(cluster, "a"), values(cluster, "c")) == ([2], [1])
+    assert error_code(cluster, "SELECT * FROM b") == 60
+
+
+def test_an_attached_replica_catches_up(cluster):
+    create(cluster, "a", REPLICATED, 1)
+    cluster.sql("DETACH TABLE a", replica="r1")
+    assert error_code(cluster, "SELECT * FROM a") == 60
+    cluster.sql("INSERT INTO a VALUES (2)", replica="r2")
+    cluster.sql("ATTACH TABLE a; SYSTEM SYNC REPLICA a", replica="r1")
+    assert values(cluster, "a") == [1, 2]
+
+
+def test_only_a_permanent_detach_survives_a_restart(cluster):
+    create(cluster, "a", LOCAL, 1)
+    create(cluster, "b", LOCAL, 2)
+    cluster.sql("DETACH TABLE a; DETACH TABLE b PERMANENTLY", replica="r1")
+    restart(cluster)
+    assert cluster.sql("SHOW TABLES", replica="r1") == [("a",)]
+    assert error_code(cluster, f"CREATE TABLE b (n UInt32) ENGINE = {LOCAL}") == 57
+    cluster.sql("ATTACH TABLE b", replica="r1")
+    assert values(cluster, "b") == [2]
+
+
+@pytest.mark.parametrize(("source", "target"), [(LOCAL, REPLICATED), (REPLICATED, LOCAL), (LOCAL, LOCAL)])
+def test_partitions_are_copied_between_kinds_of_table(cluster, source, target):
+    create(cluster, "a", source, 1, 2)
+    create(cluster, "b", target, 3, 4)
+    cluster.sql("ALTER TABLE b REPLACE PARTITION 1 FROM a; ALTER TABLE b ATTACH PARTITION 0 FROM a", replica="r1")
+    restart(cluster)
+    cluster.wait_until_synced()
+    assert values(cluster, "b") == [1, 2, 4]
+    assert values(cluster, "b", "r2") == ([1, 2, 4] if target == REPLICATED else [])
+
+
+@pytest.mark.parametrize("engine", [REPLICATED, LOCAL])
+def test_replace_from_an_empty_source_can_be_refused(cluster, engine):
+    create(cluster, "a", engine)
+    create(cluster, "b", engine, 1)
+    replace = "ALTER TABLE b REPLACE PARTITION 1 FROM a"
+    assert error_code(cluster, f"SET allow_replace_partition_from_empty_source = 0; {replace}") == 36
+    assert values(cluster, "b") == [1]
+    cluster.sql(replace, replica="r1")
+    assert values(cluster, "b") == []
+
+
+def test_a_fetched_partition_can_be_attached(cluster):
+    create(cluster, "a", REPLICATED, 1, 2)
+    create(cluster, "b", REPLICATED)
+    cluster.wait_until_synced()
+    fetch = "ALTER TABLE b FETCH PARTITION 1 FROM '/tables/a'"
+    cluster.sql(fetch, replica="r1")
+    assert error_code(cluster, fetch) == 256
+    cluster.sql("ALTER TABLE b ATTACH PARTITION 1", replica="r1")
+    assert values(cluster, "b") == [1]
+
+
+def test_a_partition_fetched_from_an_altered_table_keeps_its_values(cluster):
+    cluster.sql("""
+        CREATE TABLE a (k UInt32, n UInt32) ENGINE = ReplicatedMergeTree('/tables/a', '{replica}') ORDER BY k;
+        CREATE TABLE b (k UInt32, n UInt32) ENGINE = ReplicatedMergeTree('/tables/b', '{replica}') ORDER BY k;
+        ALTER TABLE a DROP COLUMN n; ALTER TABLE a ADD COLUMN n UInt32; INSERT INTO a VALUES (1, 7)
+    """)
+    cluster.wait_until_synced()
+    cluster.sql("ALTER TABLE b FETCH PARTITION tuple() FROM '/tables/a'; ALTER TABLE b ATTACH PARTITION tuple()")
+    assert values(cluster, "b") == [7]
+
+
+def test_check_table_lists_the_parts(cluster):
+    create(cluster, "a", REPLICATED, 1)
+    assert cluster.sql("CHECK TABLE a SETTINGS check_query_single_value_result = 0") == [("1_0_0_0", 1, "")]
+
+
+def test_stopped_sends_refuse_a_fetch(cluster):
+    create(cluster, "a", REPLICATED)
+    create(cluster, "b", REPLICATED)
+    cluster.sql("SYSTEM STOP REPLICATED SENDS a; INSERT INTO a VALUES (1)", replica="r1")
+    with pytest.raises(ClickHouseError):
+        cluster.sql("ALTER TABLE b FETCH PART '1_0_0_0' FROM '/tables/a'", replica="r2")
+    assert values(cluster, "a", "r2") == []
+    cluster.sql("SYSTEM START REPLICATED SENDS a", replica="r1")
+    cluster.wait_until_synced()
+    assert values(cluster, "a", "r2") == [1]
