@@ -13,7 +13,7 @@ from benchmarks import machine
 from benchmarks.processes import NotMeasured
 from benchmarks.report import Row, show
 
-_NAMES = ("hash", "cli", "simulate", "dedupe", "broker", "insert", "http", "catch-up")
+_NAMES = ("hash", "cli", "simulate", "dedupe", "broker", "insert", "http", "verify", "catch-up")
 
 
 @click.command()
@@ -90,6 +90,10 @@ def _bench(name: str, inserts: int, absent_for: int) -> Callable[[], list[Row]]:
             from benchmarks.http_interface import http_interface
 
             return lambda: http_interface(inserts)
+        case "verify":
+            from benchmarks.verification import verification
+
+            return verification
         case _:
             from benchmarks.catch_up import catch_up
 

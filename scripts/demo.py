@@ -177,6 +177,12 @@ def tour(chsim: Chsim, folder: Path) -> None:
 
     chapter("8. Compare the replicas", "counts, sums and distinct values of the rows; the checksum of every part")
     compare(chsim)
+
+    chapter("9. A loader with unsafe retries", "chsim verify ... -- python examples/fresh_timestamp.py")
+    require(verify_example(chsim, "fresh_timestamp.py") == 1, "a lost response duplicates its rows")
+
+    chapter("10. The same loader with a token", "chsim verify ... -- python examples/fresh_timestamp_fixed.py")
+    require(verify_example(chsim, "fresh_timestamp_fixed.py") == 0, "every row is stored once")
     console.print(Panel(TRY_NEXT, title="What to try next"))
 
 
@@ -276,6 +282,14 @@ def agreement(chsim: Chsim, replica: str) -> tuple[str, ...]:
     content = chsim.run("sql", CONTENT, "--replica", replica)[0]
     parts = chsim.run("sql", PARTS, "--replica", replica)
     return (replica, f"{content['count()']:,}", checksum(content), str(len(parts)), checksum(parts))
+
+
+def verify_example(chsim: Chsim, name: str) -> int:
+    """Print the report on an example loader, and return the exit code."""
+    examples = Path(__file__).parents[1] / "examples"
+    options = ("--schema", "schema.sql", "--key", "events=id", "--faults", "lost-response", "--format", "pretty")
+    command = chsim.command("verify", *options, "--", sys.executable, name)
+    return subprocess.run(command, cwd=examples, env=chsim.environment).returncode
 
 
 # --- small things --------------------------------------------------------------------------------------------

@@ -129,9 +129,10 @@ class ThrowawayCluster:
         self.call(self.replicas.start(replica))
 
     def wait_until_synced(self, timeout: float = 60.0) -> None:
-        """Flush asynchronous inserts, and wait until the running replicas have all parts. Raises TimeoutExceeded."""
+        """Flush asynchronous inserts, and wait for parts and mutations. Raises TimeoutExceeded and Unfinished."""
         self.call(self.replicas.flush(), timeout)
         self.call(self.replicas.sync(), timeout)
+        self.call(self.replicas.finish_mutations(), timeout)
 
     def reset(self, make_server: ServerFactory = Server) -> None:
         """Discard all tables, znodes and faults, and start all replicas. The URLs stay the same."""

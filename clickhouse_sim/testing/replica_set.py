@@ -16,7 +16,7 @@ from clickhouse_sim.testing.replica_host import NO_TIMEOUT_SECONDS, ReplicaHost,
 from coordinator.api import SessionLost
 from coordinator.clients.local_service import LocalService
 from replica.api.commands import FlushAsyncInserts, ListTables, SyncMode, SyncReplica
-from replica.api.errors import BadArguments, KeeperException, TableIsReadOnly
+from replica.api.errors import BadArguments, KeeperException, TableIsReadOnly, Unfinished
 from replica.api.fault_points import ConnectionDropped
 from replica.background.attach import FORCE_FILE
 from replica.metadata.settings import ServerSettings
@@ -94,6 +94,19 @@ class ReplicaSet:
                         await host.call(host.server.execute(SyncReplica(table["database"], table["name"], mode)))
                         break
                     await asyncio.sleep(_POLL_SECONDS)
+
+    async def finish_mutations(self) -> None:
+        """Wait until the running replicas have applied all mutations. Call after `sync`. Raises Unfinished."""
+        for host in list(self.running.values()):
+            while True:
+                rows = (await host.call(host.server.scan("system", "mutations"))).to_pylist()
+                if not (pending := [row for row in rows if not row["is_done"]]):
+                    break
+                for row in pending:
+                    if reason := row["latest_fail_reason"]:
+                        text = reason.decode(errors="replace") if isinstance(reason, bytes) else reason
+                        raise Unfinished(f"A mutation fails on {host.name}: {text}")
+                await asyncio.sleep(_POLL_SECONDS)
 
     async def tables(self, host: ReplicaHost) -> list[dict[str, Any]]:
         """Return `database`, `name` and `engine` of each table and view."""

@@ -57,6 +57,7 @@ async def _settle(cluster: ThrowawayCluster, trial: Trial) -> None:
     await cluster.replicas.flush()
     await cluster.replicas.heal()
     await cluster.replicas.sync()
+    await cluster.replicas.finish_mutations()
 
 
 def _environment(cluster: ThrowawayCluster) -> dict[str, str]:

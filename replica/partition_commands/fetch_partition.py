@@ -8,7 +8,8 @@ from __future__ import annotations
 from functools import partial
 
 from replica.api.commands import FetchPartition
-from replica.api.errors import NoReplicaHasPart, error_class
+from replica.api.errors import IncompatibleColumns, NoReplicaHasPart, error_class
+from replica.keeper.column_ids import read_column_ids
 from replica.keeper.session import ServerSession
 from replica.partition_commands.meant_partition import one_partition
 from replica.protocol.part_name import PartName
@@ -25,6 +26,7 @@ async def fetch_partition(state: TableState, command: FetchPartition) -> None:
     session, table = state.writable_session(), TableZnodes(checked_table_path(command.path))
     await session.sync(state.znodes.table.root)
     source, names = await (_one_part if command.part else _whole_partition)(state, session, table, command)
+    await _check_same_history(state, session, table)
     address = Host.parse((await session.get(source.host))[0].decode(errors="replace")).interserver_address
     environment, seconds = state.environment, state.server.settings.replicated_fetches_timeout_seconds
     fetched = {}
@@ -40,6 +42,15 @@ async def fetch_partition(state: TableState, command: FetchPartition) -> None:
     finally:
         for temporary in fetched.values():
             await state.store.discard(temporary)
+
+
+async def _check_same_history(state: TableState, session: ServerSession, table: TableZnodes) -> None:
+    """A part names its metadata version and column ids, so they must mean the same in both tables."""
+    schema, version = state.structure.schema, (await session.get(table.metadata))[1].version
+    if version > schema.version or await read_column_ids(session, table, version) != schema.ids:
+        raise IncompatibleColumns(
+            f"{table.root} and {state.full_name} were altered differently: use ATTACH PARTITION FROM or INSERT SELECT"
+        )
 
 
 async def _one_part(

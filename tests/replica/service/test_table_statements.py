@@ -101,14 +101,15 @@ def test_a_fetched_partition_can_be_attached(cluster):
     assert values(cluster, "b") == [1]
 
 
-def test_a_partition_fetched_from_an_altered_table_keeps_its_values(cluster):
+def test_a_table_with_other_column_ids_can_be_copied_but_not_fetched(cluster):
     cluster.sql("""
         CREATE TABLE a (k UInt32, n UInt32) ENGINE = ReplicatedMergeTree('/tables/a', '{replica}') ORDER BY k;
         CREATE TABLE b (k UInt32, n UInt32) ENGINE = ReplicatedMergeTree('/tables/b', '{replica}') ORDER BY k;
         ALTER TABLE a DROP COLUMN n; ALTER TABLE a ADD COLUMN n UInt32; INSERT INTO a VALUES (1, 7)
     """)
     cluster.wait_until_synced()
-    cluster.sql("ALTER TABLE b FETCH PARTITION tuple() FROM '/tables/a'; ALTER TABLE b ATTACH PARTITION tuple()")
+    assert error_code(cluster, "ALTER TABLE b FETCH PARTITION tuple() FROM '/tables/a'") == 122
+    cluster.sql("ALTER TABLE b ATTACH PARTITION tuple() FROM a")
     assert values(cluster, "b") == [7]
 
 
