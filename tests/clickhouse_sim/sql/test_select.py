@@ -174,7 +174,11 @@ def test_subqueries_common_tables_unions_and_limits() -> None:
         ("SELECT 1 FROM", "SYNTAX_ERROR", "end of query"),
         ("SELECT 1 +", "SYNTAX_ERROR", "position 11"),
         ("SELECT i FROM f WHERE", "SYNTAX_ERROR", ""),
-        ("SELECT i FROM f SETTINGS select_sequential_consistency = 'x'", "CANNOT_PARSE_BOOL", "select_sequential"),
+        (
+            "SELECT i FROM f SETTINGS select_sequential_consistency = 'x'",
+            "CANNOT_PARSE_INPUT_ASSERTION_FAILED",
+            "select_sequential",
+        ),
     ],
 )
 def test_what_cannot_be_answered_is_refused_by_name(text: str, name: str, part: str) -> None:

@@ -11,7 +11,16 @@ import pytest
 from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.world.disk import SimulatedDisk
 from clickhouse_sim.simulation.world.gate import context_of
-from replica.api.commands import CreateDatabase, CreateMemoryTable, CreateView, DropDatabase, DropTable, InsertOptions
+from replica.api.commands import (
+    CreateDatabase,
+    CreateMemoryTable,
+    CreateView,
+    DetachTable,
+    DropDatabase,
+    DropTable,
+    InsertOptions,
+    RenameTable,
+)
 from replica.api.errors import NotImplementedInModel, ReplicaAlreadyExists, TooDeepRecursion
 from replica.service.catalog import Catalog
 from tests.support.cluster import rows
@@ -24,9 +33,11 @@ VIEW = CreateView("default", "v", "", "", "default", "t", "SELECT k FROM t", inn
 
 async def state(small):
     server = small.server("r1")
-    tables = await server.scan("system", "tables", ["database", "engine", "comment", "total_rows"])
+    tables = await server.scan("system", "tables", ["database", "name", "engine", "comment", "total_rows"])
+    # The names of inner tables contain a UUID, which depends on the seed.
+    listed = [{**row, "name": row["name"][:9]} for row in tables.to_pylist()]
     databases = await server.scan("system", "databases", ["name"])
-    return tables.to_pylist(), databases.to_pylist(), await (await small.session()).exists(TABLE.log) is not None
+    return listed, databases.to_pylist(), await (await small.session()).exists(TABLE.log) is not None
 
 
 @pytest.mark.slow
@@ -40,8 +51,22 @@ async def state(small):
         [VIEW, DropTable("default", "v")],
         [CreateDatabase("d")],
         [CreateDatabase("d"), DropDatabase("d")],
+        [RenameTable("default", "t", "default", "u")],
+        [replace(OTHER, table="u"), RenameTable("default", "t", "default", "u", exchange=True)],
+        [DetachTable("default", "t", permanently=True)],
     ],
-    ids=["replace", "replace by Memory", "view", "replace view", "drop view", "database", "drop database"],
+    ids=[
+        "replace",
+        "replace by Memory",
+        "view",
+        "replace view",
+        "drop view",
+        "database",
+        "drop database",
+        "rename",
+        "exchange",
+        "detach",
+    ],
 )
 def test_a_power_loss_at_any_disk_operation_leaves_the_old_or_the_new_state(commands, monkeypatch):
     perform = SimulatedDisk._perform
