@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
+from clickhouse_sim.sql.alter_partition import alter_sync
 from clickhouse_sim.sql.columns import matched_columns
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.named_partition import parse_partition
@@ -41,7 +42,12 @@ def parse_optimize(tree: Node, context: Context) -> Optimization:
     partition = parse_partition(tree["partition"]) if "partition" in tree else ("", "")
     final, deduplicate = bool(tree.get("final")), bool(tree.get("deduplicate"))
     command = OptimizeTable(
-        *context.table_of(tree), *partition, final, deduplicate, cleanup=bool(tree.get("cleanup"))
+        *context.table_of(tree),
+        *partition,
+        final,
+        deduplicate,
+        cleanup=bool(tree.get("cleanup")),
+        alter_sync=alter_sync(context),
     )
     listed = children(tree, "deduplicate_by_columns")
     nodes = [node for each in listed for node in walk(each)]

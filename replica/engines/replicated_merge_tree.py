@@ -35,6 +35,7 @@ from replica.membership.restoration import check_registered
 from replica.membership.unregistration import drop_other_replica
 from replica.metadata.table_structure import TableStructure
 from replica.partition_commands import carry_out
+from replica.partition_commands.logged import Logged, wait_until_done
 from replica.protocol.macros import expanded
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import Host, ReplicaZnodes, TableZnodes, checked_replica_name, checked_table_path
@@ -164,19 +165,23 @@ class ReplicatedTable:
             return await insert_tokens(self.state, options, tokens, block, route, is_async=True)
 
     async def optimize(self, command: OptimizeTable) -> list[dict[str, str]]:
-        """Assign the merges that OPTIMIZE asks for and wait until this replica has their results.
+        """Assign the merges that OPTIMIZE asks for and wait for their results according to `alter_sync`.
 
         Raises TableIsReadOnly, KeeperException when the coordination service fails meanwhile, TimeoutExceeded, and
         what is wrong with the command.
         """
         asked = await asked_by(command, self.state)
-        return await self.state.requests.wait_for(self._optimize(asked))
+        return await self.state.requests.wait_for(self._optimize(asked, command.alter_sync))
 
-    async def _optimize(self, asked: Optimize) -> list[dict[str, str]]:
+    async def _optimize(self, asked: Optimize, alter_sync: int) -> list[dict[str, str]]:
         with self._told_as_keeper_exception("OPTIMIZE"):
             assigned = await self.state.optimizer().optimize(asked)
             await self.state.puller().pull()  # what the queue does not know from here on was dropped
-        await self._wait_for([each.new_part for each in assigned if each.new_part is not None])
+        if alter_sync:
+            await self._wait_for([each.new_part for each in assigned if each.new_part is not None])
+        if alter_sync == 2:
+            with self._told_as_keeper_exception("OPTIMIZE"):
+                await wait_until_done(self.state, [Logged(*each.log_entry) for each in assigned if each.log_entry], 2)
         return [each.to_row() for each in assigned]
 
     async def alter_settings(self, definition: CreateTable) -> None:

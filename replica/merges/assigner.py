@@ -33,6 +33,7 @@ from replica.merges.ttl_selector import background_choices, record_assignment
 from replica.mutations.loading import load_mutations, loading_mutations
 from replica.protocol.log_entry import MERGE_TYPES, EntryType, LogEntry, MergeType
 from replica.protocol.part_name import PartName
+from replica.protocol.znodes import sequence_number
 from replica.quorum.confirm import sequential_quorum_part
 from replica.replication.log_puller import LogPuller
 from replica.runtime.environment import drawn_factor
@@ -161,13 +162,11 @@ class MergeAssigner:
                 assignment, told = await self._assign(choose, asked)
             if assignment is not Assignment.RETRY:
                 break
-        if isinstance(told, PartName):
-            return Assigned(told.partition_id, told)
-        return Assigned(partition_id, None, told)
+        return told if isinstance(told, Assigned) else Assigned(partition_id, None, told)
 
     # --- one assignment --------------------------------------------------------------------------------------
 
-    async def _assign(self, choose: Choice, asked: Optimize) -> tuple[Assignment, PartName | str]:
+    async def _assign(self, choose: Choice, asked: Optimize) -> tuple[Assignment, Assigned | str]:
         """Choose by the queue alone; if there is something, choose again by what all replicas know, and write it."""
         candidates = choose(self._local_predicate())
         if isinstance(candidates, str):
@@ -202,7 +201,7 @@ class MergeAssigner:
 
     async def _write_entry(
         self, sources: list[PartName], asked: Optimize, log_version: int
-    ) -> tuple[Assignment, PartName | str]:
+    ) -> tuple[Assignment, Assigned | str]:
         znodes = self._state.znodes
         entry = LogEntry(
             type=EntryType.MERGE_PARTS,
@@ -217,7 +216,7 @@ class MergeAssigner:
         )
         return await self._append(entry, log_version)
 
-    async def _append(self, entry: LogEntry, log_version: int) -> tuple[Assignment, PartName | str]:
+    async def _append(self, entry: LogEntry, log_version: int) -> tuple[Assignment, Assigned | str]:
         znodes, sources = self._state.znodes, entry.source_parts
         registered = await self._session.get_many([znodes.part(str(name)) for name in sources])
         if None in registered:
@@ -232,10 +231,11 @@ class MergeAssigner:
                 "run OPTIMIZE without FINAL first, or lower max_parts_to_merge_at_once"
             )
         try:
-            await self._session.multi_checked([create, Set(znodes.table.log, b"", log_version)])
+            results = await self._session.multi_checked([create, Set(znodes.table.log, b"", log_version)])
         except MultiFailed as failure:
             if isinstance(failure.error, BadVersion):
                 return Assignment.RETRY, "the log changed"
             raise failure.error from failure
         assert entry.new_part is not None
-        return Assignment.CREATED, entry.new_part
+        logged = sequence_number(str(results[0])), create.data.decode()
+        return Assignment.CREATED, Assigned(entry.new_part.partition_id, entry.new_part, log_entry=logged)

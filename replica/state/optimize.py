@@ -56,6 +56,7 @@ class Assigned:
     partition_id: str
     new_part: PartName | None
     reason: str = ""
+    log_entry: tuple[int, str] | None = None  # its number and text, in a replicated table
 
     def to_row(self) -> dict[str, str]:
         """The row that OPTIMIZE answers."""

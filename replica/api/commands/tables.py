@@ -281,6 +281,7 @@ class OptimizeTable:
     deduplicate: bool = False
     deduplicate_by: tuple[str, ...] = ()
     cleanup: bool = False
+    alter_sync: int = 1  # 0 does not wait, and 2 waits for all replicas
 
 
 @dataclass(frozen=True, slots=True)

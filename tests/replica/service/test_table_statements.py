@@ -1,5 +1,7 @@
 """DETACH, ATTACH, RENAME, EXCHANGE and CHECK TABLE, and copying partitions between tables."""
 
+import threading
+
 import pytest
 
 from clickhouse_sim.testing import ThrowawayCluster
@@ -128,3 +130,15 @@ def test_stopped_sends_refuse_a_fetch(cluster):
     cluster.sql("SYSTEM START REPLICATED SENDS a", replica="r1")
     cluster.wait_until_synced()
     assert values(cluster, "a", "r2") == [1]
+
+
+def test_optimize_waits_for_the_replicas_that_alter_sync_selects(cluster):
+    create(cluster, "a", REPLICATED, 1, 3)
+    cluster.wait_until_synced()
+    cluster.sql("SYSTEM STOP REPLICATION QUEUES a", replica="r2")
+    resume = threading.Timer(1, cluster.sql, ["SYSTEM START REPLICATION QUEUES a"], {"replica": "r2"})
+    resume.start()
+    cluster.sql("OPTIMIZE TABLE a FINAL SETTINGS alter_sync = 2", replica="r1")
+    parts = cluster.sql("SELECT uniq(_part) FROM a", replica="r2")
+    resume.join()
+    assert parts == [(1,)]
