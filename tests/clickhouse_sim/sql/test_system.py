@@ -62,7 +62,7 @@ def test_several_in_one_text() -> None:
         ("SYSTEM RELOAD CONFIG", NotImplementedInModel, "SYSTEM RELOAD CONFIG"),
         ("SYSTEM STOP", SqlSyntaxError, "MERGES, FETCHES"),
         ("SYSTEM STOP MOVES t", NotImplementedInModel, "SYSTEM STOP MOVES"),
-        ("SYSTEM START REPLICATED SENDS", NotImplementedInModel, "SYSTEM START REPLICATED SENDS"),
+        ("SYSTEM START MOVES", NotImplementedInModel, "SYSTEM START MOVES"),
         ("SYSTEM STOP MERGES t u", SqlSyntaxError, "failed at position"),
         ("SYSTEM SYNC REPLICA", SqlSyntaxError, "failed at position"),
         ("SYSTEM SYNC REPLICA t LIGHTWEIGHT FROM 'r1'", NotImplementedInModel, "LIGHTWEIGHT FROM"),
