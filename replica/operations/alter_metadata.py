@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from coordinator.api import Set
+from coordinator.api import NoNode, Set
 from replica.keeper.column_ids import read_column_ids
 from replica.keeper.session import ServerSession
 from replica.metadata.shared_metadata import SharedMetadata
@@ -27,7 +27,15 @@ async def alter_metadata(state: TableState, session: ServerSession, entry: LogEn
 async def clone_metadata(state: TableState, session: ServerSession, source: ReplicaZnodes) -> None:
     """Catch up with the ALTERs that another replica has executed. Call it after reading that replica's queue."""
     while True:
-        version, stat = await session.get(source.metadata_version)
+        try:
+            version, stat = await session.get(source.metadata_version)
+        except NoNode:
+            if (
+                await session.exists(source.columns) is None
+                and (await session.get(state.znodes.table.metadata))[1].version
+            ):
+                raise  # the source was dropped, and its ALTERs must come from another replica
+            return  # replicas of old releases have no such znode
         if not int(version):
             return
         (columns, _), (metadata, _) = await session.get(source.columns), await session.get(source.metadata)
