@@ -36,7 +36,10 @@ _KINDS: dict[str, tuple[type[Entry], tuple[str, ...]]] = {
     "CreateDatabase": (CreateDatabase, _DATABASE),
     "CreateTable": (CreateTable, (*_COMMON, *_STORAGE, *_CLAUSES, "columns", "metadata_version", "column_ids")),
     "CreateMemoryTable": (CreateMemoryTable, (*_COMMON, "columns", "discards", "constraints")),
-    "CreateView": (CreateView, (*_COMMON, *_TARGET, *_QUERY, "source_database", "source_table", "inner")),
+    "CreateView": (
+        CreateView,
+        (*_COMMON, *_TARGET, *_QUERY, "source_database", "source_table", "inner", "ignores_extra_columns"),
+    ),
     "CreatePlainView": (CreatePlainView, (*_COMMON, *_QUERY)),
     "CreateAlias": (CreateAlias, (*_COMMON, *_TARGET, "arguments")),
     "CreateDistributed": (CreateDistributed, (*_COMMON, *_TARGET, "columns", "engine_full")),

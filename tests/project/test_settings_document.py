@@ -18,5 +18,5 @@ def test_the_document_lists_every_setting_with_its_default_and_description() -> 
 
 
 def test_the_document_of_server_settings_does_too() -> None:
-    rows = re.findall(r"^\| `(\w+)` \| ([0-9.]+) \| .+ \|$", SERVER_DOCUMENT.read_text(), re.MULTILINE)
+    rows = re.findall(r"^\| `(\w+)` \| ([\w.]+) \| .+ \|$", SERVER_DOCUMENT.read_text(), re.MULTILINE)
     assert rows == [(field.name, str(field.default)) for field in fields(ServerSettings)]

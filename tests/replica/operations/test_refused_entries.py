@@ -21,6 +21,7 @@ TEXTS = {
     ),
 }
 REFUSALS = {
+    EntryType.ALTER_METADATA: "The table metadata of version 1 has no primary key line",  # the entry is malformed
     EntryType.CLEAR_COLUMN: "Unexpected log entry type: CLEAR_COLUMN (queue-0000000000)",
     EntryType.CLEAR_INDEX: "Unexpected log entry type: CLEAR_INDEX (queue-0000000000)",
 }
