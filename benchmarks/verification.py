@@ -17,7 +17,7 @@ _SCHEMA = "CREATE TABLE t (id UInt64) ENGINE = ReplicatedMergeTree ORDER BY id"
 _PROGRAM = """
 import os, urllib.request
 for number in range(10):
-    while True:
+    for attempt in range(100):
         try:
             urllib.request.urlopen(os.environ["CLICKHOUSE_URL"], b"INSERT INTO t VALUES (%d)" % number, 2).read()
             break
