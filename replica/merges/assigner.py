@@ -159,10 +159,10 @@ class MergeAssigner:
     async def _assign_one(self, partition_id: str, choose: Choice, asked: Optimize) -> Assigned:
         for _ in range(_OPTIMIZE_TRIES):
             async with self._one_at_a_time:
-                assignment, told = await self._assign(choose, asked)
+                assignment, outcome = await self._assign(choose, asked)
             if assignment is not Assignment.RETRY:
                 break
-        return told if isinstance(told, Assigned) else Assigned(partition_id, None, told)
+        return outcome if isinstance(outcome, Assigned) else Assigned(partition_id, None, outcome)
 
     # --- one assignment --------------------------------------------------------------------------------------
 
