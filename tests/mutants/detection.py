@@ -108,7 +108,9 @@ class _FirstFailure:
 
 def _run_tests(mutant: IngestMutant) -> Result:
     failure = _FirstFailure()
-    options = ["-x", "--tb=no", "-p", "no:cacheprovider", "--hypothesis-seed=0", "-m", "", "-k", mutant.keywords]
+    # pytest would load our package, which has a plug-in, through its own import hook and bypass the patch.
+    options = ["--assert=plain", "-x", "--tb=no"]
+    options += ["-p", "no:cacheprovider", "--hypothesis-seed=0", "-m", "", "-k", mutant.keywords]
     # Exit through pytest on a timeout, so that fixtures stop their servers.
     previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
     with contextlib.redirect_stdout(io.StringIO()):
