@@ -114,8 +114,8 @@ class MergeAssigner:
             )
             for merge_type, choose in background_choices(self._state, max_bytes, most - with_ttl):
                 assignment, result = await self._assign(choose, Optimize(merge_type=merge_type))
-                if isinstance(result, PartName):
-                    record_assignment(self._state, merge_type, result)
+                if isinstance(result, Assigned) and result.new_part:
+                    record_assignment(self._state, merge_type, result.new_part)
                 if assignment is not Assignment.NOTHING:
                     return assignment
             return await self._assign_mutation()

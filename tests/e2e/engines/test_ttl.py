@@ -30,7 +30,7 @@ def eventually(cluster, select, expected):
 
 
 def test_the_timeout_postpones_deleting_rows_but_not_dropping_parts(cluster, replicated):
-    create(cluster, replicated)
+    create(cluster, replicated, ", min_parts_to_merge_at_once = 9")  # a regular merge also removes expired rows
     cluster.sql(f"INSERT INTO t VALUES (1, {PAST}), (2, {FUTURE})")
     eventually(cluster, KEYS, [(2,)])
     cluster.sql(f"INSERT INTO t VALUES (3, {PAST}), (4, {FUTURE}); INSERT INTO t VALUES (5, {PAST})")
