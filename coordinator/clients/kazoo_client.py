@@ -18,6 +18,7 @@ import logging
 import queue
 import select
 import socket
+import ssl
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, cast
@@ -57,9 +58,13 @@ class KazooCoordinator:
         connect_timeout_seconds: float = 10.0,
         proxy: str = "",
         max_request_bytes: int = api.MAX_REQUEST_BYTES,
+        digest: str = "",
+        tls: ssl.SSLContext | None = None,
     ) -> None:
         """`connect_timeout_seconds` bounds the try of one address. Where an HTTP `proxy` is named, as `host:port`, it
-        is asked to connect (CONNECT), and resolves the names."""
+        is asked to connect (CONNECT), and resolves the names. `digest` is `user:password`."""
+        self._digest = digest
+        self._tls = tls
         self._servers, chroot = collect_hosts(hosts)
         self._chroot = (chroot or "").rstrip("/")
         self._session_timeout = session_timeout_seconds
@@ -103,7 +108,15 @@ class KazooCoordinator:
         host, port = server
         refusal = api.CoordinatorUnreachable(f"{host}:{port}: the name does not resolve")
         for address in [_joined(host, port)] if self._proxy else await _resolved(host, port):
-            session = KazooSession(address, self._chroot, self._session_timeout, self._proxy, self._max_request_bytes)
+            session = KazooSession(
+                address,
+                self._chroot,
+                self._session_timeout,
+                self._proxy,
+                self._max_request_bytes,
+                digest=self._digest,
+                tls=(self._tls, host.strip("[]")) if self._tls else None,
+            )
             try:
                 await session.open(patience)
             except api.CoordinatorUnreachable as error:
@@ -127,7 +140,11 @@ class KazooSession:
         session_timeout_seconds: float,
         proxy: str = "",
         max_request_bytes: int = api.MAX_REQUEST_BYTES,
+        *,
+        digest: str = "",
+        tls: tuple[ssl.SSLContext, str] | None = None,
     ) -> None:
+        """`tls` includes the host name that the server's certificate must have."""
         self.max_request_bytes = max_request_bytes
         self._address = address
         self._chroot = chroot
@@ -144,7 +161,8 @@ class KazooSession:
         self._client = KazooClient(
             proxy or address,
             timeout=session_timeout_seconds,
-            handler=_Handler(self._from_thread(self._die), tunnel_to=address if proxy else ""),
+            handler=_Handler(self._from_thread(self._die), tunnel_to=address if proxy else "", tls=tls),
+            auth_data=[("digest", digest)] if digest else None,
             connection_retry=KazooRetry(max_tries=1),
             command_retry=KazooRetry(max_tries=1),
             randomize_hosts=False,
@@ -160,7 +178,8 @@ class KazooSession:
                 await asyncio.wait([self._connected, self._dead], return_when=asyncio.FIRST_COMPLETED)
                 identity = self._client.client_id
                 if self._dead.done() or identity is None:
-                    raise api.CoordinatorUnreachable(f"{self._address}: no response, or the handshake was refused")
+                    reason = self._client.handler.tls_error or "no response, or the handshake was refused"
+                    raise api.CoordinatorUnreachable(f"{self._address}: {reason}")
                 self._session_id = identity[0]
                 self._knows_check_not_exists = await self._ask_for_check_not_exists()
                 await self._require_chroot()
@@ -396,18 +415,26 @@ class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
     with them is to hand them over to the loop.
     """
 
-    def __init__(self, on_end: Callable[[], None], tunnel_to: str = "") -> None:
+    def __init__(
+        self, on_end: Callable[[], None], tunnel_to: str = "", tls: tuple[ssl.SSLContext, str] | None = None
+    ) -> None:
         """Whom kazoo connects to is a proxy, where there is an address to `tunnel_to`."""
         super().__init__()
         self.completion_queue = _AtOnce()
         self._on_end = on_end
         self._tunnel_to = tunnel_to
         self._has_connected = False
+        self._tls = tls
+        self.tls_error = ""
 
     def select(
         self, readers: Sequence[Any], writers: Sequence[Any], _others: Sequence[Any], timeout: float | None = None
     ) -> tuple[list[Any], list[Any], list[Any]]:
         """As `select.select`, in one system call: kazoo's own makes and drops an epoll each time."""
+        if self._tls and (
+            buffered := [each for each in readers if isinstance(each, ssl.SSLSocket) and each.pending()]
+        ):
+            return buffered, [], []  # one TLS record can hold several responses
         if not hasattr(select, "poll"):  # some macOS builds of Python
             return select.select(readers, writers, [], None if timeout is None else max(0.0, timeout))
         poll = select.poll()
@@ -427,8 +454,18 @@ class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
             raise ConnectionRefusedError("a session has one connection")
         self._has_connected = True
         if self._tunnel_to:
-            return _tunnel(kwargs["address"], self._tunnel_to, kwargs["timeout"])
-        return cast(socket.socket, super().create_connection(*args, **kwargs))
+            return self._secured(_tunnel(kwargs["address"], self._tunnel_to, kwargs["timeout"]))
+        return self._secured(super().create_connection(*args, **kwargs))
+
+    def _secured(self, connection: socket.socket) -> socket.socket:
+        if self._tls is None:
+            return connection
+        context, host = self._tls
+        try:
+            return context.wrap_socket(connection, server_hostname=host)
+        except OSError as error:
+            self.tls_error = f"the TLS handshake failed: {error}"
+            raise
 
     def spawn(self, func: Callable[..., None], *args: Any, **kwargs: Any) -> threading.Thread:
         def run() -> None:
