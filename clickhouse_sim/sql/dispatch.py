@@ -53,10 +53,10 @@ from replica.api.commands import (
 from replica.api.errors import (
     CannotAssignOptimize,
     NetworkError,
+    QueryIsProhibited,
     Readonly,
     UnknownDatabase,
     UnknownTable,
-    error_class,
 )
 from replica.mutations.commands import unknown_status
 from replica.schema import TableSchema
@@ -263,4 +263,4 @@ def _check_permissions(parsed: Parsed, session: Context) -> None:
         elif not isinstance(step, Question | InsertStatement | Optimization) and not all(
             each.is_on("allow_ddl", default=True) for each in contexts
         ):
-            raise error_class(392, "QUERY_IS_PROHIBITED")("Cannot execute query. DDL queries are prohibited")
+            raise QueryIsProhibited("Cannot execute query. DDL queries are prohibited")

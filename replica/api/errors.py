@@ -39,6 +39,14 @@ class ThereIsNoColumn(ClickHouseError):
     code, name = 8, "THERE_IS_NO_COLUMN"
 
 
+class NotFoundColumnInBlock(ClickHouseError):
+    code, name = 10, "NOT_FOUND_COLUMN_IN_BLOCK"
+
+
+class ParameterOutOfBound(ClickHouseError):
+    code, name = 12, "PARAMETER_OUT_OF_BOUND"
+
+
 class DuplicateColumn(ClickHouseError):
     code, name = 15, "DUPLICATE_COLUMN"
 
@@ -49,6 +57,18 @@ class NoSuchColumnInTable(ClickHouseError):
 
 class NumberOfColumnsDoesntMatch(ClickHouseError):
     code, name = 20, "NUMBER_OF_COLUMNS_DOESNT_MATCH"
+
+
+class CannotParseEscapeSequence(ClickHouseError):
+    code, name = 25, "CANNOT_PARSE_ESCAPE_SEQUENCE"
+
+
+class CannotParseQuotedString(ClickHouseError):
+    code, name = 26, "CANNOT_PARSE_QUOTED_STRING"
+
+
+class CannotParseInputAssertionFailed(ClickHouseError):
+    code, name = 27, "CANNOT_PARSE_INPUT_ASSERTION_FAILED"
 
 
 class CannotReadAllData(ClickHouseError):
@@ -65,6 +85,10 @@ class CannotParseDate(ClickHouseError):
 
 class ChecksumDoesntMatch(ClickHouseError):
     code, name = 40, "CHECKSUM_DOESNT_MATCH"
+
+
+class CannotParseDatetime(ClickHouseError):
+    code, name = 41, "CANNOT_PARSE_DATETIME"
 
 
 class NumberOfArgumentsDoesntMatch(ClickHouseError):
@@ -131,6 +155,10 @@ class TableAlreadyExists(ClickHouseError):
     code, name = 57, "TABLE_ALREADY_EXISTS"
 
 
+class IllegalTypeOfColumnForFilter(ClickHouseError):
+    code, name = 59, "ILLEGAL_TYPE_OF_COLUMN_FOR_FILTER"
+
+
 class UnknownTable(ClickHouseError):
     code, name = 60, "UNKNOWN_TABLE"
 
@@ -145,6 +173,14 @@ class UnknownAggregateFunction(ClickHouseError):
 
 class ArgumentOutOfBound(ClickHouseError):
     code, name = 69, "ARGUMENT_OUT_OF_BOUND"
+
+
+class CannotConvertType(ClickHouseError):
+    code, name = 70, "CANNOT_CONVERT_TYPE"
+
+
+class CannotParseNumber(ClickHouseError):
+    code, name = 72, "CANNOT_PARSE_NUMBER"
 
 
 class UnknownFormat(ClickHouseError):
@@ -179,12 +215,36 @@ class IncompatibleColumns(ClickHouseError):
     code, name = 122, "INCOMPATIBLE_COLUMNS"
 
 
+class IncorrectResultOfScalarSubquery(ClickHouseError):
+    code, name = 125, "INCORRECT_RESULT_OF_SCALAR_SUBQUERY"
+
+
+class IllegalIndex(ClickHouseError):
+    code, name = 127, "ILLEGAL_INDEX"
+
+
+class NoElementsInConfig(ClickHouseError):
+    code, name = 139, "NO_ELEMENTS_IN_CONFIG"
+
+
+class SamplingNotSupported(ClickHouseError):
+    code, name = 141, "SAMPLING_NOT_SUPPORTED"
+
+
 class IllegalDivision(ClickHouseError):
     code, name = 153, "ILLEGAL_DIVISION"
 
 
+class TooManyRows(ClickHouseError):
+    code, name = 158, "TOO_MANY_ROWS"
+
+
 class TimeoutExceeded(ClickHouseError):
     code, name = 159, "TIMEOUT_EXCEEDED"
+
+
+class TooSlow(ClickHouseError):
+    code, name = 160, "TOO_SLOW"
 
 
 class Readonly(ClickHouseError):
@@ -197,6 +257,14 @@ class CyclicAliases(ClickHouseError):
 
 class MultipleExpressionsForAlias(ClickHouseError):
     code, name = 179, "MULTIPLE_EXPRESSIONS_FOR_ALIAS"
+
+
+class IllegalFinal(ClickHouseError):
+    code, name = 181, "ILLEGAL_FINAL"
+
+
+class IllegalPrewhere(ClickHouseError):
+    code, name = 182, "ILLEGAL_PREWHERE"
 
 
 class IllegalAggregation(ClickHouseError):
@@ -213,6 +281,10 @@ class RequiredPassword(ClickHouseError):
 
 class TooManySimultaneousQueries(ClickHouseError):
     code, name = 202, "TOO_MANY_SIMULTANEOUS_QUERIES"
+
+
+class AliasRequired(ClickHouseError):
+    code, name = 206, "ALIAS_REQUIRED"
 
 
 class SocketTimeout(ClickHouseError):
@@ -233,6 +305,10 @@ class QueryWithSameIdIsAlreadyRunning(ClickHouseError):
 
 class TableIsDropped(ClickHouseError):
     code, name = 218, "TABLE_IS_DROPPED"
+
+
+class DatabaseNotEmpty(ClickHouseError):
+    code, name = 219, "DATABASE_NOT_EMPTY"
 
 
 class UnexpectedAstStructure(ClickHouseError):
@@ -291,8 +367,24 @@ class ReplicaAlreadyExists(ClickHouseError):
     code, name = 253, "REPLICA_ALREADY_EXISTS"
 
 
+class NoActiveReplicas(ClickHouseError):
+    code, name = 254, "NO_ACTIVE_REPLICAS"
+
+
+class PartitionAlreadyExists(ClickHouseError):
+    code, name = 256, "PARTITION_ALREADY_EXISTS"
+
+
+class PartitionDoesntExist(ClickHouseError):
+    code, name = 257, "PARTITION_DOESNT_EXIST"
+
+
 class CannotDecompress(ClickHouseError):
     code, name = 271, "CANNOT_DECOMPRESS"
+
+
+class AllConnectionTriesFailed(ClickHouseError):
+    code, name = 279, "ALL_CONNECTION_TRIES_FAILED"
 
 
 class TooFewLiveReplicas(ClickHouseError):
@@ -367,6 +459,10 @@ class InvalidSessionTimeout(ClickHouseError):
     code, name = 374, "INVALID_SESSION_TIMEOUT"
 
 
+class CannotParseUuid(ClickHouseError):
+    code, name = 376, "CANNOT_PARSE_UUID"
+
+
 class PartIsTemporarilyLocked(ClickHouseError):
     code, name = 384, "PART_IS_TEMPORARILY_LOCKED"
 
@@ -387,8 +483,24 @@ class CannotGetCreateTableQuery(ClickHouseError):
     code, name = 390, "CANNOT_GET_CREATE_TABLE_QUERY"
 
 
+class QueryIsProhibited(ClickHouseError):
+    code, name = 392, "QUERY_IS_PROHIBITED"
+
+
 class QueryWasCancelled(ClickHouseError):
     code, name = 394, "QUERY_WAS_CANCELLED"
+
+
+class FunctionThrowIfValueIsNonZero(ClickHouseError):
+    code, name = 395, "FUNCTION_THROW_IF_VALUE_IS_NON_ZERO"
+
+
+class TooManyRowsOrBytes(ClickHouseError):
+    code, name = 396, "TOO_MANY_ROWS_OR_BYTES"
+
+
+class InvalidJoinOnExpression(ClickHouseError):
+    code, name = 403, "INVALID_JOIN_ON_EXPRESSION"
 
 
 class DecimalOverflow(ClickHouseError):
@@ -403,8 +515,28 @@ class ReplicaStatusChanged(ClickHouseError):
     code, name = 416, "REPLICA_STATUS_CHANGED"
 
 
+class IllegalSyntaxForCodecType(ClickHouseError):
+    code, name = 431, "ILLEGAL_SYNTAX_FOR_CODEC_TYPE"
+
+
+class UnknownCodec(ClickHouseError):
+    code, name = 432, "UNKNOWN_CODEC"
+
+
+class IllegalCodecParameter(ClickHouseError):
+    code, name = 433, "ILLEGAL_CODEC_PARAMETER"
+
+
+class InvalidLimitExpression(ClickHouseError):
+    code, name = 440, "INVALID_LIMIT_EXPRESSION"
+
+
 class BadTtlExpression(ClickHouseError):
     code, name = 450, "BAD_TTL_EXPRESSION"
+
+
+class SuspiciousTypeForLowCardinality(ClickHouseError):
+    code, name = 455, "SUSPICIOUS_TYPE_FOR_LOW_CARDINALITY"
 
 
 class UnknownQueryParameter(ClickHouseError):
@@ -413,6 +545,10 @@ class UnknownQueryParameter(ClickHouseError):
 
 class BadQueryParameter(ClickHouseError):
     code, name = 457, "BAD_QUERY_PARAMETER"
+
+
+class CannotParseBool(ClickHouseError):
+    code, name = 467, "CANNOT_PARSE_BOOL"
 
 
 class ViolatedConstraint(ClickHouseError):
@@ -443,16 +579,44 @@ class AlterOfColumnIsForbidden(ClickHouseError):
     code, name = 524, "ALTER_OF_COLUMN_IS_FORBIDDEN"
 
 
+class NotALeader(ClickHouseError):
+    code, name = 529, "NOT_A_LEADER"
+
+
 class DataTypeCannotBeUsedInKey(ClickHouseError):
     code, name = 549, "DATA_TYPE_CANNOT_BE_USED_IN_KEY"
+
+
+class NoSuchProjectionInTable(ClickHouseError):
+    code, name = 582, "NO_SUCH_PROJECTION_IN_TABLE"
+
+
+class IllegalProjection(ClickHouseError):
+    code, name = 583, "ILLEGAL_PROJECTION"
+
+
+class CannotParseIpv4(ClickHouseError):
+    code, name = 675, "CANNOT_PARSE_IPV4"
+
+
+class CannotParseIpv6(ClickHouseError):
+    code, name = 676, "CANNOT_PARSE_IPV6"
 
 
 class UnknownElementOfEnum(ClickHouseError):
     code, name = 691, "UNKNOWN_ELEMENT_OF_ENUM"
 
 
+class TooManyMutations(ClickHouseError):
+    code, name = 692, "TOO_MANY_MUTATIONS"
+
+
 class TableNotEmpty(ClickHouseError):
     code, name = 705, "TABLE_NOT_EMPTY"
+
+
+class IllegalStatistics(ClickHouseError):
+    code, name = 708, "ILLEGAL_STATISTICS"
 
 
 class CannotForgetPartition(ClickHouseError):

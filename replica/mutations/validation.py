@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from replica.api.commands import CreateTable, Engine, Mutate, TableDefinition
-from replica.api.errors import BadArguments, SupportIsDisabled, error_class
+from replica.api.errors import BadArguments, SupportIsDisabled, TooManyMutations
 from replica.expression.engine_evaluator import non_deterministic_functions
 from replica.metadata.shadow_table import normalised
 from replica.mutations.commands import ROW_EXISTS, VALIDATION_SETTINGS, MutationCommand, is_mutation, statement_of
@@ -68,7 +68,7 @@ def _check_backlog(table: StoredTable, settings: Mapping[str, str]) -> None:
     text = settings.get("number_of_mutations_to_throw", "")
     limit = (text.isdecimal() and int(text)) or table.structure.settings.number_of_mutations_to_throw
     if 0 < limit <= (count := len(table.mutations.unfinished())):
-        raise error_class(692, "TOO_MANY_MUTATIONS")(
+        raise TooManyMutations(
             f"Too many unfinished mutations ({count}) in table {table.full_name}: see system.mutations, or raise "
             "number_of_mutations_to_throw"
         )

@@ -8,7 +8,14 @@ from __future__ import annotations
 from functools import partial
 
 from replica.api.commands import FetchPartition
-from replica.api.errors import IncompatibleColumns, NoReplicaHasPart, error_class
+from replica.api.errors import (
+    DuplicateDataPart,
+    IncompatibleColumns,
+    NoActiveReplicas,
+    NoReplicaHasPart,
+    PartitionAlreadyExists,
+    PartitionDoesntExist,
+)
 from replica.keeper.column_ids import read_column_ids
 from replica.keeper.session import ServerSession
 from replica.partition_commands.meant_partition import one_partition
@@ -58,7 +65,7 @@ async def _one_part(
 ) -> tuple[ReplicaZnodes, list[PartName]]:
     name = PartName.parse(command.part)
     if name in await _detached(state):
-        raise error_class(235, "DUPLICATE_DATA_PART")(f"Detached part {name} already exists: attach or drop it")
+        raise DuplicateDataPart(f"Detached part {name} already exists: attach or drop it")
     for replica in await _active_replicas(session, table):
         if await session.exists(replica.part(str(name))):
             return replica, [name]
@@ -70,14 +77,12 @@ async def _whole_partition(
 ) -> tuple[ReplicaZnodes, list[PartName]]:
     partition = await one_partition(state, command.partition, command.partition_id)
     if any(each.partition_id == partition for each in await _detached(state)):
-        raise error_class(256, "PARTITION_ALREADY_EXISTS")(
-            f"Detached partition {partition} already exists: attach or drop it"
-        )
+        raise PartitionAlreadyExists(f"Detached partition {partition} already exists: attach or drop it")
     if not (replicas := await _active_replicas(session, table)):
-        raise error_class(254, "NO_ACTIVE_REPLICAS")(f"No active replicas for shard {table.root}")
+        raise NoActiveReplicas(f"No active replicas for shard {table.root}")
     parts = PartSet(map(PartName.parse, await session.children(replicas[0].parts)))
     if not (names := [each for each in parts if each.partition_id == partition]):
-        raise error_class(257, "PARTITION_DOESNT_EXIST")(f"Partition {partition} on {replicas[0].root} doesn't exist")
+        raise PartitionDoesntExist(f"Partition {partition} on {replicas[0].root} doesn't exist")
     return replicas[0], names
 
 

@@ -20,10 +20,10 @@ from replica.api.errors import (
     AccessDenied,
     BadArguments,
     DatabaseAlreadyExists,
+    DatabaseNotEmpty,
     IncorrectQuery,
     TableAlreadyExists,
     TableNotEmpty,
-    error_class,
 )
 from replica.background.attach import take_force_flag
 from replica.engines.view_checks import checked
@@ -97,7 +97,7 @@ class Ddl:
                 return
             self._views.check_database(command.database)
             if detached := [table for database, table in self._registry.detached if database == command.database]:
-                raise error_class(219, "DATABASE_NOT_EMPTY")(f"Table {detached[0]} is detached: attach it first")
+                raise DatabaseNotEmpty(f"Table {detached[0]} is detached: attach it first")
             names = [name for name in self._views.names() if name[0] == command.database]
             for name in sorted(names, key=lambda each: self._views.get(each) is None):  # views before their targets
                 await self._remove(self._views.definition(name))

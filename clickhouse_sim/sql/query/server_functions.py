@@ -8,7 +8,7 @@ from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.sources import SYSTEM, Source
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.servers import Member
-from replica.api.errors import error_class
+from replica.api.errors import NoElementsInConfig
 from replica.sql_engine.syntax import Node, children, string_of, subtrees, to_sql, walk
 
 _HOST = ("hostname", "fqdn", "fullhostname", "displayname")
@@ -59,7 +59,7 @@ def value_of(call: Node, context: Context, source: Source, member: Member | None
     for row in source.scan(_MACROS, source.describe(_MACROS).schema, (), member).to_pylist():
         if row["macro"].decode() == macro:
             return str(row["substitution"].decode())
-    raise error_class(139, "NO_ELEMENTS_IN_CONFIG")(f"No macro {macro!r} in config: see system.macros")
+    raise NoElementsInConfig(f"No macro {macro!r} in config: see system.macros")
 
 
 def replace_call(call: Node, replacement: Node) -> None:

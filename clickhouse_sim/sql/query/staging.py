@@ -28,7 +28,13 @@ from clickhouse_sim.sql.references import Reference, TableName, identifier, refe
 from clickhouse_sim.sql.servers import Member
 from clickhouse_sim.sql.session import parse_change
 from clickhouse_sim.sql.znode_paths import ZOOKEEPER, path_expressions
-from replica.api.errors import NotImplementedInModel, TooDeepRecursion, UnknownDatabase, UnknownTable, error_class
+from replica.api.errors import (
+    AllConnectionTriesFailed,
+    NotImplementedInModel,
+    TooDeepRecursion,
+    UnknownDatabase,
+    UnknownTable,
+)
 from replica.protocol.quoting import backquote
 from replica.schema import Column, TableSchema, parse_type
 from replica.sql_engine.guard import check_access
@@ -202,7 +208,7 @@ class _Staging:
         members = self._source.servers.members()
         stopped = [each.name for each in members if not each.address]
         if stopped and not self._context.is_on("skip_unavailable_shards"):
-            raise error_class(279, "ALL_CONNECTION_TRIES_FAILED")(
+            raise AllConnectionTriesFailed(
                 f"Cannot read from {', '.join(stopped)}: not running. Start it, or set skip_unavailable_shards = 1"
             )
         return [each for each in members if each.address]
