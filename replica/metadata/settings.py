@@ -217,6 +217,9 @@ class MergeTreeSettings:
     )
     max_number_of_merges_with_ttl_in_pool: int = _setting(2, "No TTL merge is assigned while the table has this many")
     materialize_ttl_recalculate_only: int = _switch(0, "If 1, MATERIALIZE TTL leaves expired data to later merges")
+    replicated_can_become_leader: int = _switch(
+        1, "If 0, the replica assigns no merges or mutations and refuses OPTIMIZE, TRUNCATE and DROP PARTITION"
+    )
 
     @staticmethod
     def from_text(texts: Mapping[str, str]) -> MergeTreeSettings:
@@ -283,6 +286,7 @@ class ServerSettings:
     sql_engine_max_seconds: int = 600
     sql_engine_max_memory_mib: int = 4096
     clickhouse_version: str = CURRENT
+    database_atomic_delay_before_drop_table_sec: int = 480
 
     @property
     def merges_mutations_at_once(self) -> int:

@@ -3,6 +3,7 @@
     .database.json    the database, unless it is built in
     <table>.json      a table or view
     <table>.dropped   a dropped table whose data or znodes are still to be removed
+    <hash>.delayed    a dropped table whose znodes are removed after a delay; its name is free
     <table>.detached  marks a table that is detached permanently
     <table>.new.json  the replacement of a table; it takes effect once `<table>.json` is gone
 
@@ -11,7 +12,9 @@ Dots in names are escaped. Older releases read every `.json` file, so they refus
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass, field
+from hashlib import sha256
 
 from replica.api.commands import CreateDatabase, CreateTable, Definition
 from replica.runtime.environment import Disk
@@ -21,6 +24,7 @@ from replica.storage.file_names import escape_for_file_name, make_durable_folder
 _FOLDER = "metadata"
 _SUFFIX = ".json"
 _DROPPED_SUFFIX = ".dropped"
+_DELAYED_SUFFIX = ".delayed"
 _STAGED_SUFFIX = ".new.json"
 _DETACHED_SUFFIX = ".detached"
 RENAME_JOURNALS = (f"{_FOLDER}/default/.rename.1", f"{_FOLDER}/default/.rename.2")  # see rename_journal.py
@@ -36,6 +40,7 @@ class Contents:
     dropped: list[CreateTable] = field(default_factory=list)
     detached: list[Definition] = field(default_factory=list)
     is_renaming: bool = False
+    delayed: list[CreateTable] = field(default_factory=list)
 
 
 class Catalog:
@@ -59,7 +64,7 @@ class Catalog:
         for database in await self._disk.list(_FOLDER):
             for file_name in (files := await self._disk.list(f"{_FOLDER}/{database}")):
                 found.is_renaming |= f"{_FOLDER}/{database}/{file_name}" in RENAME_JOURNALS
-                if not file_name.endswith((_SUFFIX, _DROPPED_SUFFIX)):
+                if not file_name.endswith((_SUFFIX, _DROPPED_SUFFIX, _DELAYED_SUFFIX)):
                     continue
                 entry = await self._read(f"{_FOLDER}/{database}/{file_name}")
                 if isinstance(entry, CreateDatabase):
@@ -69,7 +74,7 @@ class Catalog:
                 elif file_name.endswith(_SUFFIX):
                     (found.staged if file_name.endswith(_STAGED_SUFFIX) else found.definitions).append(entry)
                 elif isinstance(entry, CreateTable):
-                    found.dropped.append(entry)
+                    (found.delayed if file_name.endswith(_DELAYED_SUFFIX) else found.dropped).append(entry)
         return found
 
     async def add(self, definition: Entry) -> None:
@@ -117,6 +122,14 @@ class Catalog:
         await self._disk.remove(f"{_stem(definition)}{_DROPPED_SUFFIX}")
         await self._disk.fsync_folder(_folder(definition))
 
+    async def mark_delayed(self, dropped: CreateTable) -> None:
+        await self._disk.rename(f"{_stem(dropped)}{_DROPPED_SUFFIX}", _delayed_path(dropped), fsync=True)
+
+    async def forget_delayed(self, dropped: CreateTable) -> None:
+        with suppress(FileNotFoundError):
+            await self._disk.remove(_delayed_path(dropped))
+        await self._disk.fsync_folder(_folder(dropped))
+
     async def _read(self, path: str) -> Entry:
         return decode_definition(await self._disk.read(path), path)
 
@@ -128,3 +141,8 @@ def _folder(definition: Entry) -> str:
 def _stem(definition: Entry) -> str:
     name = ".database" if isinstance(definition, CreateDatabase) else escape_for_file_name(definition.table)
     return f"{_folder(definition)}/{name}"
+
+
+def _delayed_path(table: CreateTable) -> str:
+    replica = f"{table.uuid} {table.zookeeper_path} {table.replica_name}"  # a user can reuse a UUID
+    return f"{_folder(table)}/{sha256(replica.encode()).hexdigest()}{_DELAYED_SUFFIX}"

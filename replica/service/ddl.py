@@ -70,6 +70,8 @@ class Ddl:
                 stored[_name(staged)] = staged
         for table in contents.dropped:
             self._drops.begin(table, replaced=_name(table) in stored)
+        for table in contents.delayed:
+            self._drops.begin_delayed(table)
         forced = await take_force_flag(self._environment.disk)
         # Views come first, so that no insert bypasses one.
         for definition in sorted(stored.values(), key=lambda each: not isinstance(each, Dependent)):
@@ -100,7 +102,7 @@ class Ddl:
                 raise DatabaseNotEmpty(f"Table {detached[0]} is detached: attach it first")
             names = [name for name in self._views.names() if name[0] == command.database]
             for name in sorted(names, key=lambda each: self._views.get(each) is None):  # views before their targets
-                await self._remove(self._views.definition(name))
+                await self._remove(self._views.definition(name), sync=command.sync)
             await self._catalog.remove(self._registry.databases[command.database])
             del self._registry.databases[command.database]
         await self._wait(names)
@@ -136,7 +138,7 @@ class Ddl:
                 raise IncorrectQuery(f"Table {'.'.join(name)} is not a View: use DROP TABLE")
             if command.if_empty and self._has_rows(self._registry.owned(*name)):
                 raise TableNotEmpty(f"Table {'.'.join(name)} is not empty")
-            await self._remove(definition)
+            await self._remove(definition, sync=command.sync)
             orphans = await self._drop_orphans()
         await self._wait([name, *orphans])
 
@@ -170,6 +172,8 @@ class Ddl:
         if isinstance(definition, CreateTable):
             definition = with_names_in_path(definition)
         await self._drops.wait(*_name(definition))  # a drop may have begun while this waited for the lock
+        if isinstance(definition, CreateTable):
+            await self._drops.claim_path(definition)
         instance = await self._lifecycle.prepare(definition)
         if isinstance(instance, Table):
             definition = instance.definition  # a joining replica has learned the metadata version
@@ -195,13 +199,13 @@ class Ddl:
                 log.warning("%s.%s cannot be replaced yet: %s", *_name(staged), problem)
             await asyncio.sleep(_RETRY_SECONDS)
 
-    async def _remove(self, definition: Definition) -> None:
+    async def _remove(self, definition: Definition, *, sync: bool = True) -> None:
         await self._drops.wait(*_name(definition))  # for a table that this one replaced
         await self._catalog.unstage(definition)  # or a failed REPLACE would take effect at the next start
         if isinstance(definition, CreateTable):
             await self._catalog.mark_dropped(definition)
             await self._lifecycle.stop(_name(definition))
-            self._drops.begin(definition)
+            self._drops.begin(definition, sync=sync)
         else:
             await self._catalog.remove(definition)
             await self._lifecycle.stop(_name(definition))

@@ -1,6 +1,6 @@
-"""What is left to do of tables that were dropped: local data, then znodes, then the mark in the catalog.
+"""Clean up after DROP TABLE: remove the local data, then the znodes, then the mark in the catalog.
 
-The mark is what a later start finds, so a drop that was interrupted anywhere is finished then.
+Startup finishes every drop that still has its mark.
 """
 
 from __future__ import annotations
@@ -8,10 +8,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+from collections.abc import Awaitable, Callable
 
 from coordinator.api import CoordinationError, NoNode
 from replica.api.commands import CreateTable, Engine
-from replica.api.errors import ClickHouseError, TableIsDropped
+from replica.api.errors import ClickHouseError, ReplicaAlreadyExists, TableIsDropped
 from replica.engines.replicated_merge_tree import replica_znodes
 from replica.keeper.session import ServerSession
 from replica.membership.unregistration import remove_left_overs, unregister_replica
@@ -27,7 +28,7 @@ PATIENCE_SECONDS = 30.0
 
 
 class Drops:
-    """The unfinished drops of one server; they go on in its task group until they succeed."""
+    """The unfinished drops of one server; they run in its task group until they succeed."""
 
     def __init__(
         self, server: ServerShare, catalog: Catalog, macros: dict[str, str], tasks: asyncio.TaskGroup
@@ -37,18 +38,20 @@ class Drops:
         self._macros = macros
         self._tasks = tasks
         self._unfinished: dict[tuple[str, str], asyncio.Task[None]] = {}
+        self._delayed: dict[str, CreateTable] = {}  # by replica path
+        self._removing = asyncio.Lock()
         self._problem = "the coordinator is not responding"
 
-    def begin(self, definition: CreateTable, *, replaced: bool = False) -> None:
+    def begin(self, definition: CreateTable, *, replaced: bool = False, sync: bool = True) -> None:
         """Finish a marked drop in the background. If `replaced`, the folder is a new table's."""
         name = (definition.database, definition.table)
-        self._unfinished[name] = finishing = self._tasks.create_task(self._finish(definition, replaced))
+        self._unfinished[name] = finishing = self._tasks.create_task(self._finish(definition, replaced, sync))
         finishing.add_done_callback(lambda _: self._unfinished.pop(name))
 
     async def wait(self, database: str, table: str) -> None:
         """Return when no dropped table of that name is left.
 
-        Raises TableIsDropped when that takes too long; the removal goes on nevertheless.
+        Raises TableIsDropped when that takes too long; the removal continues.
         """
         finishing = self._unfinished.get((database, table))
         if finishing is None:
@@ -60,14 +63,58 @@ class Drops:
                 "retried in the background"
             )
 
-    async def _finish(self, definition: CreateTable, replaced: bool) -> None:
+    def begin_delayed(self, definition: CreateTable) -> None:
+        """Remove the znodes after the delay. ClickHouse: DatabaseCatalog.cpp, `enqueueDroppedTableCleanup`."""
+        self._delayed[replica_znodes(definition, self._macros).root] = definition
+        self._tasks.create_task(self._finish_delayed(definition))
+
+    async def claim_path(self, new: CreateTable) -> None:
+        """Raise ReplicaAlreadyExists while a dropped table holds the new one's znodes."""
+        if not self._delayed or new.engine is not Engine.REPLICATED_MERGE_TREE:
+            return
+        path = replica_znodes(new, self._macros).root
+        if (old := self._delayed.get(path)) is None:
+            return
+        if self._removing.locked() or not await self._is_absent(path):
+            raise ReplicaAlreadyExists(
+                f"Replica {path} already exists: {old.database}.{old.table} was dropped without SYNC. Its znodes are "
+                f"removed {self._server.settings.database_atomic_delay_before_drop_table_sec} s later. Wait, or use "
+                "another path"
+            )
+        async with self._removing:  # SYSTEM DROP REPLICA came first; the delayed drop must not hit the new table
+            await self._catalog.forget_delayed(old)
+            self._delayed.pop(path, None)
+
+    async def _is_absent(self, path: str) -> bool:
+        """Return False if the coordinator cannot be asked."""
+        session = self._server.sessions.current
+        with contextlib.suppress(CoordinationError):
+            return session is not None and await session.exists(path) is None
+        return False
+
+    async def _finish_delayed(self, definition: CreateTable) -> None:
+        path = replica_znodes(definition, self._macros).root
+        await asyncio.sleep(self._server.settings.database_atomic_delay_before_drop_table_sec)
+        async with self._removing:
+            if self._delayed.get(path) is definition:
+                await self._retry(self._unregister, definition)
+                await self._retry(self._catalog.forget_delayed, definition)
+                del self._delayed[path]
+
+    async def _finish(self, definition: CreateTable, replaced: bool, sync: bool) -> None:
+        if not replaced:
+            await self._retry(lambda each: self.remove_data(each.database, each.table), definition)
+        if sync or definition.engine is not Engine.REPLICATED_MERGE_TREE:
+            await self._retry(self._remove, definition)
+        else:
+            await self._retry(self._catalog.mark_delayed, definition)
+            self.begin_delayed(definition)
+
+    async def _retry(self, step: Callable[[CreateTable], Awaitable[None]], definition: CreateTable) -> None:
         seconds = 0.5
         while True:
             try:
-                if not replaced:
-                    await self.remove_data(definition.database, definition.table)
-                await self._remove(definition)
-                return
+                return await step(definition)
             except (ClickHouseError, CoordinationError, OSError) as problem:
                 self._problem = str(problem)
                 log.warning("%s.%s cannot be removed yet: %s", definition.database, definition.table, problem)

@@ -7,16 +7,19 @@ from replica.api.commands import DropDatabase, DropTable
 from replica.api.errors import NotImplementedInModel
 from replica.sql_engine.syntax import Node
 
+_SYNCHRONOUS = "database_atomic_wait_for_drop_and_detach_synchronously"
+
 
 def parse_drop(tree: Node, context: Context) -> DropTable | DropDatabase:
-    """Return the command for one table or database. Every drop is synchronous. Raises NotImplementedInModel."""
+    """Return the command for one table or database. Raises NotImplementedInModel."""
     for key, what in (("is_dictionary", "DICTIONARY"), ("is_temporary", "TEMPORARY TABLE")):
         if tree.get(key):
             raise NotImplementedInModel(f"DROP {what}: only databases, tables and views are supported")
     database, table = context.table_of(tree)
     if_exists, if_empty = bool(tree.get("if_exists")), bool(tree.get("if_empty"))
+    sync = bool(tree.get("sync")) or context.is_on(_SYNCHRONOUS, default=True)
     if table:
-        return DropTable(database, table, if_exists, bool(tree.get("is_view")), if_empty)
+        return DropTable(database, table, if_exists, bool(tree.get("is_view")), if_empty, sync)
     if if_empty:
         raise NotImplementedInModel("DROP DATABASE IF EMPTY is not supported: check it with SHOW TABLES")
-    return DropDatabase(database, if_exists)
+    return DropDatabase(database, if_exists, sync)

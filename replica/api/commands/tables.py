@@ -220,6 +220,7 @@ class DropDatabase:
 
     database: str
     if_exists: bool = False
+    sync: bool = True
 
 
 DatabaseCommand = CreateDatabase | DropDatabase
@@ -286,9 +287,9 @@ class OptimizeTable:
 
 @dataclass(frozen=True, slots=True)
 class DropTable:
-    """DROP TABLE: answers no rows, when the table has left this server and its replica's znodes are gone.
+    """DROP TABLE, which also drops views and aliases; with `only_view`, DROP VIEW.
 
-    It drops views and aliases, too; DROP VIEW, with `only_view`, nothing else than views.
+    With `sync`, it returns after the replica's znodes are removed. Otherwise they are removed after a delay.
     """
 
     database: str
@@ -296,6 +297,7 @@ class DropTable:
     if_exists: bool = False
     only_view: bool = False
     if_empty: bool = False
+    sync: bool = True
 
 
 @dataclass(frozen=True, slots=True)
