@@ -17,7 +17,6 @@ from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.insert import InsertSelect, InsertStatement, parse_insert
 from clickhouse_sim.sql.mutations import KILL_COLUMNS, KillMutations
 from clickhouse_sim.sql.optimize import Optimization
-from clickhouse_sim.sql.profiles import CLI
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import SYSTEM, GivenSource
 from clickhouse_sim.sql.query.system_views import constant_select
@@ -148,7 +147,7 @@ class Dispatcher:
                 case DescribeQuery():
                     columns = select_columns(step.select, parsed.context, replica)
                     return Answer(_DESCRIBE_COLUMNS, tuple((each.name, each.type, *[""] * 5) for each in columns))
-                case DescribeTable() if parsed.format or parsed.context.profile is not CLI:
+                case DescribeTable():
                     return run.describe(replace(step, full=True), replica)
             return run.describe(step, replica)
 

@@ -21,7 +21,8 @@ def altered(definition: CreateTable, command: AlterSettings) -> CreateTable:
     and ReadonlySetting for a setting that a table has for good, unless it is given the value that it has.
     """
     before = MergeTreeSettings.from_text(definition.settings)
-    settings = {**definition.settings, **command.modified}
+    # ClickHouse writes index_granularity at CREATE, so later settings follow it.
+    settings = {**definition.settings, "index_granularity": str(before.index_granularity), **command.modified}
     after = MergeTreeSettings.from_text(settings)
     for name in command.modified:
         if name in READONLY and settings[name] != definition.settings.get(name, clickhouse_defaults()[name]):
@@ -35,6 +36,8 @@ def altered(definition: CreateTable, command: AlterSettings) -> CreateTable:
             raise _readonly(name)
         settings.pop(name, None)
     MergeTreeSettings.from_text(settings)
+    if list(settings.items())[-1] == ("index_granularity", str(MergeTreeSettings().index_granularity)):
+        settings.popitem()  # it is implied there
     return replace(definition, settings=settings)
 
 

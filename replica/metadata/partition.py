@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import numpy as np
 import pyarrow as pa
@@ -49,6 +49,7 @@ class PartitionKey:
     """The PARTITION BY of a table. `key` comes from `compile_partition_key`."""
 
     key: Key
+    known_values: dict[str, str] = field(default_factory=dict, compare=False, repr=False)  # a cache, by id
 
     @classmethod
     def compile(
@@ -86,14 +87,14 @@ class PartitionKey:
         return [(partition_id([column.element(int(rows[0])) for column in columns]), rows) for rows in groups]
 
     def value_of(self, partition_id: str) -> str:
-        """The value as `id_of` takes it, as far as the id tells it: no key, or one whole number or Date; else ""."""
+        """Return the value as text. Only an integer or a Date follows from its id; others are "" until known."""
         kinds = [expression.type.kind for expression in self.key.expressions]
         if not kinds:
             return "tuple()"
         if kinds == [Kind.DATE] and _DAY.fullmatch(partition_id):
             return f"{partition_id[:4]}-{partition_id[4:6]}-{partition_id[6:]}"
         is_number = kinds in ([Kind.UNSIGNED], [Kind.SIGNED]) and _NUMBER.fullmatch(partition_id)
-        return partition_id if is_number else ""
+        return partition_id if is_number else self.known_values.get(partition_id, "")
 
     def id_of(self, text: str) -> str:
         """The id of the partition that a PARTITION clause names by value: `202401`, `(202401, 'a')`, `tuple()`.

@@ -88,7 +88,8 @@ from replica.service.registry import DEFAULT_DATABASE, SYSTEM_DATABASE, TableReg
 from replica.service.rename_journal import complete_renames
 from replica.service.table_names import TableNames
 from replica.state.stored_table import ServerShare
-from replica.system_tables import Asked, scan_system_table
+from replica.system_tables import Asked, scan_system_table, system_table
+from replica.system_tables.partition_values import load_partition_values
 from replica.telemetry.zookeeper_log import ZooKeeperLog
 
 __all__ = ["DEFAULT_DATABASE", "SERVER_UUID_FILE", "SYSTEM_DATABASE", "Server", "ServerConfig"]
@@ -336,6 +337,9 @@ class Server:
         await self._registry.names_are_stable.wait()
         if database == SYSTEM_DATABASE:
             await self.started.wait()
+            if "partition" in (columns or [each.name for each in system_table(table).columns.columns]):
+                for _, each in sorted(self._tables.items()):
+                    await load_partition_values(each.state)
             rows = await scan_system_table(table, self._asked(paths))
             return rows if columns is None else rows.select(columns)
         return await self._reads.scan((database, table), columns, sequential=sequential_consistency)

@@ -23,6 +23,8 @@ from tests.support.cluster import Cluster, definition, eventually, rows
 
 CALM = {"merge_selecting_sleep_ms": "3600000", "max_merge_selecting_sleep_ms": "3600000"}
 
+IMPLIED = {"index_granularity": "8192"}  # stored once another setting follows it
+
 
 def modify(**settings: str) -> AlterSettings:
     return AlterSettings("default", "t", modified=settings)
@@ -38,13 +40,13 @@ def reset(*names: str) -> AlterSettings:
 @pytest.mark.parametrize(
     ("before", "command", "after"),
     [
-        ({}, modify(old_parts_lifetime="7"), {"old_parts_lifetime": "7"}),
+        ({}, modify(old_parts_lifetime="7"), {**IMPLIED, "old_parts_lifetime": "7"}),
         ({"old_parts_lifetime": "5"}, modify(old_parts_lifetime="7"), {"old_parts_lifetime": "7"}),
-        ({}, modify(old_parts_lifetime="480"), {"old_parts_lifetime": "480"}),
-        ({}, modify(always_fetch_merged_part="true"), {"always_fetch_merged_part": "true"}),
+        ({}, modify(old_parts_lifetime="480"), {**IMPLIED, "old_parts_lifetime": "480"}),
+        ({}, modify(always_fetch_merged_part="true"), {**IMPLIED, "always_fetch_merged_part": "true"}),
         ({"old_parts_lifetime": "5"}, reset("old_parts_lifetime"), {}),
         ({"old_parts_lifetime": "5"}, reset("merge_selector_base"), {"old_parts_lifetime": "5"}),
-        ({}, modify(index_granularity="8192"), {"index_granularity": "8192"}),
+        ({}, modify(index_granularity="8192"), {}),
         ({"max_cleanup_delay_period": "9", "cleanup_delay_period": "8"}, reset("cleanup_delay_period"), None),
     ],
 )
@@ -97,7 +99,7 @@ async def test_it_is_kept_over_restarts_and_of_one_replica_only(cluster: Cluster
     await cluster.stop("r1")
     r1 = await cluster.start("r1")
     await cluster.writable()
-    assert r1.table().definition.settings == {"old_parts_lifetime": "7"}
+    assert r1.table().definition.settings == {"index_granularity": "8192", "old_parts_lifetime": "7"}
     assert r1.table().state.structure.settings == MergeTreeSettings(old_parts_lifetime=7)
 
 

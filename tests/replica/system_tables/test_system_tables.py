@@ -446,7 +446,7 @@ async def test_settings_tell_their_limits_and_a_table_what_it_has_altered(cluste
     assert shown == {"value": "480", "default": "480", "changed": 0, "type": "Seconds", "min": None}
     await r1.server.execute(AlterSettings("default", "t", {"old_parts_lifetime": "7"}))
     (row,) = await table_of(r1, "tables")
-    assert row["engine_full"].endswith(", old_parts_lifetime = 7, index_granularity = 8192")
+    assert row["engine_full"].endswith(", index_granularity = 8192, old_parts_lifetime = 7")
     assert row["create_table_query"].startswith("CREATE TABLE default.t (`k` UInt64, `v` String) ENGINE = Repl")
     (shown,) = await r1.server.execute(ShowCreateTable("default", "t"))
     assert "old_parts_lifetime = 7" in shown["statement"]
