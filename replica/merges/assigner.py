@@ -1,6 +1,6 @@
 """Decides which parts become one, and writes that into the log for all replicas.
 
-Every replica is a leader. What keeps two of them from assigning overlapping merges is the version of the log znode:
+Leaders are not elected. What keeps two of them from assigning overlapping merges is the version of the log znode:
 it is read by the pull that the decision rests on, and checked by the multi that writes the entry. ClickHouse:
 StorageReplicatedMergeTree.cpp, `mergeSelectingTask`, `createLogEntryToMergeParts`.
 """
@@ -101,7 +101,7 @@ class MergeAssigner:
 
     async def _look_for_merge(self) -> Assignment:
         settings = self._state.structure.settings
-        if self._state.blockers.is_stopped(Action.MERGES):
+        if self._state.blockers.is_stopped(Action.MERGES) or not settings.replicated_can_become_leader:
             return Assignment.NOTHING
         async with self._one_at_a_time:
             queued = sum(each.entry.type in MERGE_TYPES for each in self._state.queue)
@@ -151,6 +151,7 @@ class MergeAssigner:
 
         Raises Aborted while merges or the pulling of the log are stopped, and CoordinationError.
         """
+        self._state.check_leader("OPTIMIZE")
         self._state.blockers.check(Action.MERGES)
         await self._session.sync(self._state.znodes.table.log)  # include inserts just acknowledged on other replicas
         await self._puller.pull()

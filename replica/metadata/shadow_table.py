@@ -28,6 +28,7 @@ _LENIENT = {
 _LENIENT_TABLE = {"allow_dimensions_outside_sorting_key": "1"}  # published schemas predate this check
 # An existing table may have been created with these, whatever the session that alters it has set.
 _WAIVERS = ("allow_suspicious_ttl_expressions", "allow_suspicious_primary_key", "allow_suspicious_codecs")
+_SAMPLE_CHECK = "check_sample_column_is_correct"
 _MUTATION = (
     "SELECT groupArray(command) FROM system.mutations "
     "WHERE table = (SELECT '_tmp_' || toString(uuid) FROM system.tables WHERE database = '' AND is_temporary)"
@@ -47,12 +48,17 @@ def normalised(definition: _T, statement: str = "", settings: Mapping[str, str] 
 def run_on_shadow(definition: _T, statement: str, settings: Mapping[str, str]) -> tuple[_T, tuple[str, ...]]:
     """As `normalised`, and also return the commands of the mutation that the statement starts."""
     local = _local(definition)
+    statements = [statement] if statement else []
+    if statement and isinstance(local, CreateTable) and local.sample_by and _SAMPLE_CHECK not in local.settings:
+        # ClickHouse does not check the key of an existing table, or an invalid one could not be removed.
+        local = replace(local, settings={**local.settings, _SAMPLE_CHECK: "0"})
+        statements.insert(0, f"ALTER TABLE {SHADOW} RESET SETTING {_SAMPLE_CHECK}")
     trees = [
         parse(
             f"CREATE TEMPORARY TABLE {SHADOW} {elements_text(local)} ENGINE = {engine_full(local)} "
             + comment_clause(local.comment)
         ),
-        *([parse(statement)] if statement else []),
+        *map(parse, statements),
     ]
     with connect() as connection:
         for tree in trees:

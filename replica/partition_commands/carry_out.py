@@ -31,8 +31,10 @@ async def carry_out(state: TableState, command: PartitionCommand) -> None:
         await state.writable_session().sync(state.znodes.table.root)
     match command:
         case DropPartition():
+            state.check_leader("DROP PARTITION")
             await drop_partition(state, command)
         case DropPart():
+            state.check_leader("DROP PART")
             await drop_part(state, command)
         case AttachPartition():
             await attach_partition(state, command)

@@ -13,7 +13,14 @@ from typing import Protocol
 
 from coordinator.api import Operation, Set
 from replica.api.commands import Action, CreateTable, InsertOptions
-from replica.api.errors import ChecksumDoesntMatch, CorruptedData, KeeperException, NoSuchDataPart, TableIsReadOnly
+from replica.api.errors import (
+    ChecksumDoesntMatch,
+    CorruptedData,
+    KeeperException,
+    NoSuchDataPart,
+    NotALeader,
+    TableIsReadOnly,
+)
 from replica.dedup.block_id import attached_part_id
 from replica.dedup.hashes import DeduplicationVersion
 from replica.dedup.mode import Deduplication, deduplication_of
@@ -165,6 +172,19 @@ class TableState(StoredTable):
         return self._puller
 
     # --- what is asked of it -----------------------------------------------------------------------------------
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this replica may assign merges, mutations and drops. Any number of replicas may."""
+        return not self.is_readonly and bool(self.structure.settings.replicated_can_become_leader)
+
+    def check_leader(self, statement: str) -> None:
+        """Raises NotALeader."""
+        if not self.structure.settings.replicated_can_become_leader:
+            raise NotALeader(
+                f"{statement} cannot be done on this replica because it is not a leader: use another replica, "
+                "or set replicated_can_become_leader = 1"
+            )
 
     def check_alterable(self) -> None:
         self.writable_session()

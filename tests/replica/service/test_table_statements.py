@@ -142,3 +142,40 @@ def test_optimize_waits_for_the_replicas_that_alter_sync_selects(cluster):
     parts = cluster.sql("SELECT uniq(_part) FROM a", replica="r2")
     resume.join()
     assert parts == [(1,)]
+
+
+def test_a_replica_that_is_not_a_leader_follows_merges_but_assigns_none(cluster):
+    create(cluster, "a", REPLICATED, 1, 3)
+    cluster.sql("ALTER TABLE a MODIFY SETTING replicated_can_become_leader = 0", replica="r1")
+    assert cluster.sql("SELECT is_leader, can_become_leader FROM system.replicas", replica="r1") == [(0, 0)]
+    for statement in ("OPTIMIZE TABLE a", "TRUNCATE TABLE a", "ALTER TABLE a DROP PART '1_0_0_0'"):
+        assert error_code(cluster, statement) == 529
+    cluster.sql("ALTER TABLE a DELETE WHERE n = 1 SETTINGS mutations_sync = 2", replica="r1")
+    assert values(cluster, "a") == [3]
+    sources = "SELECT DISTINCT extract(value, 'replica: (r.)') FROM system.zookeeper WHERE path = '/tables/a/log'"
+    assert cluster.sql(f"{sources} AND value LIKE '%mutate%'") == [("r2",)]
+
+
+@pytest.mark.parametrize(
+    ("key", "shown"),
+    [
+        ("(n, 'it''s' || toString(n))", r"(7,'it\'s7')"),
+        ("toString(n)", "7"),
+        ("toDateTime(n, 'UTC')", "1970-01-01 00:00:07"),
+    ],
+)
+def test_system_parts_shows_the_value_of_any_partition(cluster, key, shown):
+    create(cluster, "a", f"MergeTree PARTITION BY {key} ORDER BY n", 7)
+    restart(cluster)
+    assert cluster.sql("SELECT partition FROM system.parts", replica="r1") == [(shown,)]
+
+
+def test_describe_has_the_columns_of_clickhouse(cluster):
+    cluster.sql("CREATE TABLE a (n UInt8 DEFAULT 1 COMMENT 'c' CODEC(NONE)) ORDER BY n")
+    assert cluster.sql("DESCRIBE a") == [("n", "UInt8", "DEFAULT", "1", "c", "NONE", "")]
+
+
+def test_an_invalid_sampling_key_can_be_removed(cluster):
+    cluster.sql("CREATE TABLE a (s String) ORDER BY s SAMPLE BY s SETTINGS check_sample_column_is_correct = 0")
+    cluster.sql("ALTER TABLE a RESET SETTING check_sample_column_is_correct; ALTER TABLE a REMOVE SAMPLE BY")
+    assert error_code(cluster, "ALTER TABLE a MODIFY SAMPLE BY s") == 59
