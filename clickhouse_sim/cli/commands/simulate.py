@@ -33,6 +33,7 @@ PLAN_NAMES = (
     "mutating-plain",
     "altering",
     "engines",
+    "table-statements",
     "dedupe",
     "partition-log",
 )

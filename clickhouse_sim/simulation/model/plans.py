@@ -225,6 +225,7 @@ class MutationPlan:
     always: tuple[str, ...] = ("late commit", "one lost reply")
     table_settings: Mapping[str, str] = field(default_factory=lambda: MappingProxyType(_QUICK_CLEANUP))
     merging: MergingMode | None = None  # if set, the table has this engine and a TTL
+    table_statements: int = 0
 
 
 MUTATING = (
@@ -245,6 +246,7 @@ ENGINES = tuple(
     for mode in (MergingMode.ORDINARY, MergingMode.REPLACING, MergingMode.SUMMING, MergingMode.COLLAPSING)
     for ttl in ({"merge_with_ttl_timeout": "20"}, {"ttl_only_drop_parts": "1"})
 )
+TABLE_STATEMENTS = tuple(replace(each, mutations=3, table_statements=12) for each in (*MUTATING[:2], ENGINES[0]))
 MUTATING_PLAIN = MutationPlan(
     replicated=False,
     blocks_per_client=10,

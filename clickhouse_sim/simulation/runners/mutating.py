@@ -38,6 +38,7 @@ from clickhouse_sim.simulation.workloads.inserts import ALL_QUORUMS, NO_QUORUM, 
 from clickhouse_sim.simulation.workloads.mutations import MutationWorkload
 from clickhouse_sim.simulation.workloads.operator import intervene_now_and_again, let_everything_go
 from clickhouse_sim.simulation.workloads.partitions import SOURCE_TABLE, fill_source
+from clickhouse_sim.simulation.workloads.table_statements import RENAMED, TableStatementWorkload
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import Session
@@ -45,6 +46,7 @@ from coordinator.core.processor import Transaction
 from replica.api.commands import Engine
 from replica.api.errors import ChecksumDoesntMatch, CorruptedData, UnknownTable
 from replica.service.server import DEFAULT_DATABASE
+from replica.storage.file_names import table_folder
 
 LONGEST_CONVERGENCE_SECONDS = 900
 _LONGEST_WORK_SECONDS = 3600
@@ -148,7 +150,8 @@ class _Run:
         return report
 
     def _is_safe(self, name: str, path: str) -> bool:
-        return self._plan.destruction or self._cluster.is_safe(name, path)
+        renamed = path.replace(FOLDER, table_folder(DEFAULT_DATABASE, RENAMED), 1)
+        return self._plan.destruction or any(self._cluster.is_safe(name, each) for each in (path, renamed))
 
     def _follow(self, transaction: Transaction) -> None:
         self._followed.follow(transaction)
@@ -201,6 +204,9 @@ class _Run:
             group.create_task(self._workload.mutate())
             if plan.alters:
                 group.create_task(self._alters.alter(plan.alters, pause))
+            if plan.table_statements:
+                tables = TableStatementWorkload(self._cluster.client("tables"), tape, names, self._model.sometimes)
+                group.create_task(tables.run(plan.table_statements, pause))
             group.create_task(self._workload.run_other_statements())
             await intervene_now_and_again(operator, tape, names, plan.interventions, 2 * pause)
             await asyncio.sleep(LONGEST_WAY_SECONDS)

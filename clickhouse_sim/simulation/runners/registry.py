@@ -23,6 +23,7 @@ from clickhouse_sim.simulation.model.plans import (
     MUTATING_PLAIN,
     PLAIN,
     PLANS,
+    TABLE_STATEMENTS,
     MutationPlan,
     PlainPlan,
     Plan,
@@ -53,6 +54,7 @@ ALL_PLANS: Mapping[str, AnyPlan] = MappingProxyType(
         "mutating-plain": MUTATING_PLAIN,
         "altering": OneOf(ALTERING),
         "engines": OneOf(ENGINES),
+        "table-statements": OneOf(TABLE_STATEMENTS),
         "dedupe": OneOf((dedupe.IN_MEMORY, dedupe.DURABLE, dedupe.FULL)),
         "partition-log": OneOf((partition_log.WITHOUT_CACHE, partition_log.STANDARD, partition_log.CROWDED)),
     }

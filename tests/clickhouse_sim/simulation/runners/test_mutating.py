@@ -13,3 +13,14 @@ def test_parts_are_mutated_as_in_the_model(name):
     busiest = max(reports, key=lambda report: report.sometimes[PART_MUTATED])
     assert busiest.sometimes[PART_MUTATED]
     assert play(busiest.seed, ALL_PLANS[name]) == busiest
+
+
+@pytest.mark.slow
+def test_rows_survive_table_statements():
+    events = {
+        event
+        for seed in (1, 2, 3)
+        for event, times in play(seed, ALL_PLANS["table-statements"]).sometimes.items()
+        if times
+    }
+    assert {"a table was detached", "a table was renamed"} <= events
