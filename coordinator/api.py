@@ -237,7 +237,7 @@ class Session(Protocol):
         ...
 
     async def get_many(self, paths: Sequence[str]) -> list[tuple[bytes, Stat] | None]:
-        """The same for many znodes, pipelined; None where there is none. Not a snapshot."""
+        """The same for many znodes, read in order and sent together; None where there is none. Not a snapshot."""
         ...
 
     async def exists(self, path: str, watch: Watch | None = None) -> Stat | None:

@@ -186,6 +186,7 @@ def _environment(options: ReplicaOptions, workers: ThreadWorkers, transfer: Flig
             session_timeout_seconds=options.session_timeout,
             proxy=options.proxy,
             max_request_bytes=options.settings.keeper_max_request_size,
+            multi_read=True,
         ),
         disk=LocalDisk(options.folder / "data"),
         transfer=transfer,

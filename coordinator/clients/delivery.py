@@ -15,8 +15,7 @@ class Message(NamedTuple):
     """One message, for whoever delivers it: whose session, what it is, and what it is about.
 
     `kind` is `connect`, `welcome`, `request`, `reply`, `event`, `goodbye` or `heartbeat`; before there is a session
-    its number is 0. `about` is the request, of a reply the one that it answers, or the event. Of requests that travel
-    together it is the first.
+    its number is 0. `about` is the request, of a reply the one that it answers, or the event.
 
     As text `r1 s3 request 7 Create /a`, `r1 s3 reply 7 Create`, `r1 - connect`.
     """
@@ -49,6 +48,8 @@ class Message(NamedTuple):
                 return []
             case ask.Event(kind, path):
                 return [kind.name, path]
+            case ask.MultiRead(reads) if self.kind != "reply":
+                return [str(self.xid), "MultiRead", *(read.path for read in reads)]
         what = "" if self.kind == "reply" else self.multi or getattr(self.about, "path", "")
         return [str(self.xid), type(self.about).__name__, *([what] if what else [])]
 

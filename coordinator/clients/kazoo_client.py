@@ -13,27 +13,28 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import http.client
 import logging
-import queue
-import select
 import socket
 import ssl
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, cast
+from functools import partial
+from typing import Any
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import ZookeeperError
-from kazoo.handlers.threading import SequentialThreadingHandler
 from kazoo.hosts import collect_hosts
+from kazoo.protocol import serialization as records
 from kazoo.protocol.states import EventType, KazooState, WatchedEvent
 from kazoo.retry import KazooRetry
+from kazoo.security import OPEN_ACL_UNSAFE
 
 from coordinator import api
 from coordinator.api import ANY_VERSION, Operation, Result, SessionLost, Stat, Watch, WatchOutcome
+from coordinator.clients.kazoo_handler import Handler
 from coordinator.clients.kazoo_multi import MultiFailure, MultiRecord, as_sent
-from coordinator.core.requests import client_error
+from coordinator.clients.kazoo_reads import MultiReadRecord, SharedReads
+from coordinator.core.requests import CreateFlag, client_error
 from coordinator.primitives.features import CHECK_NOT_EXISTS, FEATURE_FLAGS_PATH, announces
 from coordinator.primitives.paths import is_valid_new_path, is_valid_path
 from coordinator.primitives.shielded import shielded
@@ -60,9 +61,12 @@ class KazooCoordinator:
         max_request_bytes: int = api.MAX_REQUEST_BYTES,
         digest: str = "",
         tls: ssl.SSLContext | None = None,
+        multi_read: bool = False,
     ) -> None:
         """`connect_timeout_seconds` bounds the try of one address. Where an HTTP `proxy` is named, as `host:port`, it
-        is asked to connect (CONNECT), and resolves the names. `digest` is `user:password`."""
+        is asked to connect (CONNECT), and resolves the names. `digest` is `user:password`. `multi_read` makes
+        `get_many` use multi-reads on servers that have them; older servers then cost a second connection."""
+        self._multi_read = multi_read
         self._digest = digest
         self._tls = tls
         self._servers, chroot = collect_hosts(hosts)
@@ -85,7 +89,7 @@ class KazooCoordinator:
             slow: list[tuple[str, int]] = []
             for server in servers:
                 try:
-                    session = await self._connect_to(server, patience)
+                    session = await self._connect_to(server, patience, self._multi_read)
                 except _NoAnswerInTime as error:
                     slow.append(server)
                     refusals[server] = str(error)
@@ -103,7 +107,7 @@ class KazooCoordinator:
             return (self._connect_timeout,)
         return (_IMPATIENT_SECONDS, self._connect_timeout)
 
-    async def _connect_to(self, server: tuple[str, int], patience: float) -> KazooSession:
+    async def _connect_to(self, server: tuple[str, int], patience: float, multi_read: bool) -> KazooSession:
         """A session with the first of the server's addresses that gives one. Raises CoordinatorUnreachable."""
         host, port = server
         refusal = api.CoordinatorUnreachable(f"{host}:{port}: the name does not resolve")
@@ -118,7 +122,9 @@ class KazooCoordinator:
                 tls=(self._tls, host.strip("[]")) if self._tls else None,
             )
             try:
-                await session.open(patience)
+                await session.open(patience, multi_read=multi_read)
+            except _NoMultiRead:
+                return await self._connect_to(server, patience, multi_read=False)
             except api.CoordinatorUnreachable as error:
                 refusal = error
             else:
@@ -128,6 +134,23 @@ class KazooCoordinator:
 
 class _NoAnswerInTime(api.CoordinatorUnreachable):
     """Somebody may be there, and slow."""
+
+
+class _NoMultiRead(Exception):
+    """The server refused a multi-read, and the session has ended."""
+
+
+class _Response:
+    """The part of kazoo's `AsyncResult` that its connection thread calls."""
+
+    def __init__(self, deliver: Callable[[Any, Exception | None], None]) -> None:
+        self._deliver = deliver
+
+    def set(self, value: Any = None) -> None:
+        self._deliver(value, None)
+
+    def set_exception(self, error: Exception) -> None:
+        self._deliver(None, error)
 
 
 class KazooSession:
@@ -158,10 +181,12 @@ class KazooSession:
         self._pending: dict[int, asyncio.Future[Any]] = {}
         self._watches: dict[int, Watch] = {}
         self._last_number = 0
+        self._hand_over_answer = self._from_thread(self._answered)
+        self._reads = SharedReads(self._send, self._full, max_request_bytes)
         self._client = KazooClient(
             proxy or address,
             timeout=session_timeout_seconds,
-            handler=_Handler(self._from_thread(self._die), tunnel_to=address if proxy else "", tls=tls),
+            handler=Handler(self._from_thread(self._die), tunnel_to=address if proxy else "", tls=tls),
             auth_data=[("digest", digest)] if digest else None,
             connection_retry=KazooRetry(max_tries=1),
             command_retry=KazooRetry(max_tries=1),
@@ -170,7 +195,7 @@ class KazooSession:
         )
         self._client.add_listener(self._listen)
 
-    async def open(self, timeout_seconds: float) -> None:
+    async def open(self, timeout_seconds: float, *, multi_read: bool = False) -> None:
         """Connect and learn what the service offers. Raises CoordinatorUnreachable."""
         self._client.start_async()
         try:
@@ -183,6 +208,8 @@ class KazooSession:
                 self._session_id = identity[0]
                 self._knows_check_not_exists = await self._ask_for_check_not_exists()
                 await self._require_chroot()
+                if multi_read:
+                    await self._enable_multi_read()
         except TimeoutError:
             self._die()
             raise _NoAnswerInTime(f"{self._address}: no answer in {timeout_seconds} s") from None
@@ -207,6 +234,8 @@ class KazooSession:
         return self._timeout_seconds
 
     def encoded_size(self, operation: Operation) -> int:
+        if not isinstance(operation, api.CheckNotExists):
+            return operation_size(operation) + len(self._chroot.encode())
         sent, _ = as_sent([operation], self._knows_check_not_exists)
         return sum(operation_size(each) + len(self._chroot.encode()) for each in sent)
 
@@ -216,46 +245,35 @@ class KazooSession:
     async def create(self, path: str, data: bytes = b"", *, ephemeral: bool = False, sequential: bool = False) -> str:
         if not is_valid_new_path(path, sequential):
             raise api.BadArguments(path)
-        created = await self._send(
-            path, self._client.create_async, self._full(path), data, ephemeral=ephemeral, sequence=sequential
-        )
+        flags = CreateFlag.EPHEMERAL * ephemeral | CreateFlag.SEQUENTIAL * sequential
+        full_path = self._chroot + path if sequential else self._full(path)
+        created = await self._send(path, records.Create(full_path, data, OPEN_ACL_UNSAFE, flags))
         return self._own(created)
 
     async def delete(self, path: str, version: int = ANY_VERSION) -> None:
-        await self._send(path, self._client.delete_async, self._checked(path), version)
+        await self._send(path, records.Delete(self._checked(path), version))
 
     async def set(self, path: str, data: bytes, version: int = ANY_VERSION) -> Stat:
-        return Stat(*await self._send(path, self._client.set_async, self._checked(path), data, version))
+        return Stat(*await self._send(path, records.SetData(self._checked(path), data, version)))
 
     async def get(self, path: str, watch: Watch | None = None) -> tuple[bytes, Stat]:
         with self._watching(watch) as watcher:
-            data, stat = await self._send(path, self._client.get_async, self._checked(path), watcher)
+            data, stat = await self._send(path, records.GetData(self._checked(path), watcher))
         return data or b"", Stat(*stat)
 
     async def get_many(self, paths: Sequence[str]) -> list[tuple[bytes, Stat] | None]:
-        full_paths = [self._checked(path) for path in paths]
-        requests = [
-            self._send(path, self._client.get_async, full) for path, full in zip(paths, full_paths, strict=True)
-        ]
-        answers = await asyncio.gather(*requests, return_exceptions=True)
-        found: list[tuple[bytes, Stat] | None] = []
-        for answer in answers:
-            if isinstance(answer, api.NoNode):
-                found.append(None)
-            elif isinstance(answer, BaseException):
-                raise answer
-            else:
-                found.append((answer[0] or b"", Stat(*answer[1])))
-        return found
+        for path in paths:
+            self._checked(path)
+        return await self._reads.get_many(paths)
 
     async def exists(self, path: str, watch: Watch | None = None) -> Stat | None:
         with self._watching(watch) as watcher:
-            stat = await self._send(path, self._client.exists_async, self._checked(path), watcher)
+            stat = await self._send(path, records.Exists(self._checked(path), watcher))
         return None if stat is None else Stat(*stat)
 
     async def children(self, path: str, watch: Watch | None = None) -> list[str]:
         with self._watching(watch) as watcher:
-            names = await self._send(path, self._client.get_children_async, self._checked(path), watcher)
+            names = await self._send(path, records.GetChildren(self._checked(path), watcher))
         return sorted(names)
 
     async def multi(self, operations: Sequence[Operation]) -> list[Result]:
@@ -264,7 +282,7 @@ class KazooSession:
             if not is_valid_new_path(operation.path, sequential):
                 raise api.MultiFailed(index, api.BadArguments(operation.path))
         sent, origins = as_sent(operations, self._knows_check_not_exists)
-        (outcome,) = await self._send("", self._send_multi, MultiRecord(sent, self._full))
+        (outcome,) = await self._send("", MultiRecord(sent, self._full))
         if isinstance(outcome, MultiFailure):
             index = origins[outcome.position]
             raise api.MultiFailed(index, client_error(outcome.code, operations[index].path))
@@ -275,7 +293,7 @@ class KazooSession:
         return results
 
     async def sync(self, path: str) -> None:
-        await self._send(path, self._client.sync_async, self._checked(path))
+        await self._send(path, records.Sync(self._checked(path)))
 
     async def close(self) -> None:
         self._die()
@@ -284,39 +302,39 @@ class KazooSession:
 
     # --- requests -----------------------------------------------------------------------------------------------
 
-    def _send(self, path: str, method: Callable[..., Any], *arguments: Any, **options: Any) -> asyncio.Future[Any]:
-        """Call one of kazoo's asynchronous methods; the future gets its result as the port defines it."""
+    def _send(self, path: str, record: Any) -> asyncio.Future[Any]:
+        """Queue a record in kazoo. The future gets its result, or the port's error for `path`."""
         if self._dead.done():
             raise SessionLost(f"session {self._session_id:#x} is over")
         self._last_number += 1
-        number = self._last_number
-        answer: asyncio.Future[Any] = self._loop.create_future()
-        self._pending[number] = answer
-        arrived = self._from_thread(lambda result: self._answered(number, path, result))
-        method(*arguments, **options).rawlink(arrived)
+        answer = self._pending[self._last_number] = self._loop.create_future()
+        # kazoo's public methods lack multi-reads and CheckNotExists, and create a lock for every result.
+        self._client._call(record, _Response(partial(self._hand_over_answer, self._last_number, path)))
         return answer
 
-    def _answered(self, number: int, path: str, result: Any) -> None:
+    def _answered(self, number: int, path: str, value: Any, error: Exception | None) -> None:
         answer = self._pending.pop(number, None)
         if answer is None or answer.done():
             return
-        if result.successful():
-            answer.set_result(result.value)
-        elif isinstance(result.exception, ZookeeperError) and result.exception.code not in _LOST_CODES:
-            answer.set_exception(client_error(result.exception.code, path))
+        if error is None:
+            answer.set_result(value)
+        elif isinstance(error, ZookeeperError) and error.code not in _LOST_CODES:
+            answer.set_exception(client_error(error.code, path))
         else:
-            answer.set_exception(SessionLost(f"session {self._session_id:#x}: {result.exception!r}"))
+            answer.set_exception(SessionLost(f"session {self._session_id:#x}: {error!r}"))
             self._die()
 
-    def _send_multi(self, multi: MultiRecord) -> Any:
-        # kazoo's own transaction misreads results that it has no record for, hence this door into its queue.
-        result = self._client.handler.async_result()
-        self._client._call(multi, result)
-        return result
+    async def _enable_multi_read(self) -> None:
+        """Try a multi-read. ZooKeeper does not announce it, and before 3.6 closes the connection on receiving one."""
+        try:
+            await self._send("/", MultiReadRecord(["/"], self._full))
+        except api.CoordinationError as error:
+            raise _NoMultiRead from error
+        self._reads.multi_read = True
 
     async def _ask_for_check_not_exists(self) -> bool:
         try:
-            flags, _ = await self._send(FEATURE_FLAGS_PATH, self._client.get_async, FEATURE_FLAGS_PATH)
+            flags, _ = await self._send(FEATURE_FLAGS_PATH, records.GetData(FEATURE_FLAGS_PATH, None))
         except api.RequestRefused:
             return False
         return announces(flags or b"", CHECK_NOT_EXISTS)
@@ -406,97 +424,6 @@ class KazooSession:
     def _gone(self) -> None:
         if self._retired is not None and not self._retired.done():
             self._retired.set_result(None)
-
-
-class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
-    """kazoo's threads and its only socket, with a word when one of the threads ends.
-
-    kazoo itself tells nobody of a failed connect. Answers need no thread of their own here, as all that is done
-    with them is to hand them over to the loop.
-    """
-
-    def __init__(
-        self, on_end: Callable[[], None], tunnel_to: str = "", tls: tuple[ssl.SSLContext, str] | None = None
-    ) -> None:
-        """Whom kazoo connects to is a proxy, where there is an address to `tunnel_to`."""
-        super().__init__()
-        self.completion_queue = _AtOnce()
-        self._on_end = on_end
-        self._tunnel_to = tunnel_to
-        self._has_connected = False
-        self._tls = tls
-        self.tls_error = ""
-
-    def select(
-        self, readers: Sequence[Any], writers: Sequence[Any], _others: Sequence[Any], timeout: float | None = None
-    ) -> tuple[list[Any], list[Any], list[Any]]:
-        """As `select.select`, in one system call: kazoo's own makes and drops an epoll each time."""
-        if self._tls and (
-            buffered := [each for each in readers if isinstance(each, ssl.SSLSocket) and each.pending()]
-        ):
-            return buffered, [], []  # one TLS record can hold several responses
-        if not hasattr(select, "poll"):  # some macOS builds of Python
-            return select.select(readers, writers, [], None if timeout is None else max(0.0, timeout))
-        poll = select.poll()
-        for each in readers:
-            poll.register(each, select.POLLIN)
-        for each in writers:
-            poll.register(each, select.POLLOUT)
-        ready = dict(poll.poll(None if timeout is None else max(0.0, timeout * 1000)))
-        return (
-            [each for each in readers if each.fileno() in ready],
-            [each for each in writers if each.fileno() in ready],
-            [],
-        )
-
-    def create_connection(self, *args: Any, **kwargs: Any) -> socket.socket:
-        if self._has_connected:
-            raise ConnectionRefusedError("a session has one connection")
-        self._has_connected = True
-        if self._tunnel_to:
-            return self._secured(_tunnel(kwargs["address"], self._tunnel_to, kwargs["timeout"]))
-        return self._secured(super().create_connection(*args, **kwargs))
-
-    def _secured(self, connection: socket.socket) -> socket.socket:
-        if self._tls is None:
-            return connection
-        context, host = self._tls
-        try:
-            return context.wrap_socket(connection, server_hostname=host)
-        except OSError as error:
-            self.tls_error = f"the TLS handshake failed: {error}"
-            raise
-
-    def spawn(self, func: Callable[..., None], *args: Any, **kwargs: Any) -> threading.Thread:
-        def run() -> None:
-            try:
-                with contextlib.suppress(Exception):
-                    func(*args, **kwargs)
-            finally:
-                self._on_end()
-
-        return cast(threading.Thread, super().spawn(run))
-
-
-class _AtOnce(queue.SimpleQueue[Any]):
-    """Work put here is done at once, by whoever puts it; what is no work arrives, as the end of kazoo's thread."""
-
-    def put(self, item: Any, block: bool = True, timeout: float | None = None) -> None:
-        if callable(item):
-            item()
-        else:
-            super().put(item, block, timeout)
-
-    def task_done(self) -> None:
-        """Nobody joins this queue."""
-
-
-def _tunnel(proxy: tuple[str, int], address: str, seconds: float) -> socket.socket:
-    """A connection to the address by way of the proxy. Raises OSError."""
-    connection = http.client.HTTPConnection(*proxy, timeout=seconds)
-    connection.set_tunnel(address)
-    connection.connect()
-    return cast(socket.socket, connection.sock)
 
 
 async def _resolved(host: str, port: int) -> list[str]:

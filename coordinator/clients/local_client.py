@@ -7,7 +7,7 @@ run again.
 What the network does, as one TCP connection per session would:
 
 * Requests of a session arrive in order, and so do its replies; events overtake replies freely. Reads that are sent
-  together travel as one message or two, and so do their replies.
+  together travel as one multi-read or two.
 * After a lost message nothing more arrives in that direction. The client notices when an answer (to a request or
   to a heartbeat) stays out for the operation timeout, and is then dead for ever. The service keeps the session
   until its timeout, and a request that is still on its way may be applied meanwhile.
@@ -20,6 +20,7 @@ import asyncio
 from collections.abc import Sequence
 from contextvars import copy_context
 from dataclasses import dataclass
+from functools import partial
 from typing import TypeVar
 
 from coordinator import api
@@ -38,11 +39,11 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class _Pending:
-    """Requests that were sent together and have no answer; the session ends if none has come at the deadline."""
+    """A request that has no reply yet; the session ends if none has come at the deadline."""
 
-    requests: Sequence[ask.Request]
+    request: ask.Request
     watch: Watch | None
-    answer: asyncio.Future[Sequence[Reply]]
+    answer: asyncio.Future[Reply]
     deadline: float
 
 
@@ -53,6 +54,7 @@ class _Connection:
         self.session_id = 0
         self.timeout_seconds = 0.0
         self.dead: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._loop = asyncio.get_running_loop()
         self.service = service
         self.client = client
         self._operation_timeout = operation_timeout
@@ -93,27 +95,23 @@ class _Connection:
             raise api.CoordinatorUnreachable(f"{self.client} lost its session in the handshake")
         self._schedule_heartbeat(attached.session.timeout_ms / 3000)
 
-    def send(self, *requests: ask.Request, watch: Watch | None = None) -> asyncio.Future[Sequence[Reply]]:
-        """Send requests as one message; the future gets their replies, or SessionLost. Raises SessionLost.
-
-        Several may be reads only, and a watch goes with one.
-        """
+    def send(self, request: ask.Request, watch: Watch | None = None) -> asyncio.Future[Reply]:
+        """Send a request; the future gets its reply, or SessionLost. Raises SessionLost."""
         if self.dead.done() or self._peer is None:
             raise SessionLost(f"session {self.session_id} is over")
-        loop = asyncio.get_running_loop()
-        peer, xid = self._peer, self._last_xid + 1
-        self._last_xid += len(requests)
-        answer: asyncio.Future[Sequence[Reply]] = loop.create_future()
-        self._pending[xid] = _Pending(requests, watch, answer, loop.time() + self._operation_timeout)
+        self._last_xid += 1
+        peer, xid = self._peer, self._last_xid
+        answer: asyncio.Future[Reply] = self._loop.create_future()
+        self._pending[xid] = _Pending(request, watch, answer, self._loop.time() + self._operation_timeout)
         if self._patience is None:
             self._wait_for_oldest()
-        is_ping = isinstance(requests[0], ask.Ping)
-        message = self._message("heartbeat") if is_ping else self._message("request", xid, requests[0])
-        self._to_service.send(message, lambda: self.service.receive(peer, xid, requests))
+        is_ping = isinstance(request, ask.Ping)
+        message = self._message("heartbeat") if is_ping else self._message("request", xid, request)
+        self._to_service.send(message, partial(self.service.receive, peer, xid, (request,)))
         return answer
 
-    def cut(self, requests: Sequence[ask.Request]) -> list[Sequence[ask.Request]]:
-        """The messages as which these requests travel that are sent together."""
+    def cut(self, requests: Sequence[T]) -> list[Sequence[T]]:
+        """Split reads that are sent together into the messages that carry them."""
         first = self._delivery.together(len(requests)) if len(requests) > 1 else len(requests)
         return [some for some in (requests[:first], requests[first:]) if some]
 
@@ -166,9 +164,9 @@ class _Connection:
             return
         pending = self._pending[xid]
         if pending.watch is not None:  # an event may overtake the reply, so it is armed at both ends at once
-            self._arm(pending.watch, pending.requests[0], replies[0])
-        message = self._message("reply", xid, pending.requests[0])
-        self._to_client.send(message, lambda: self._answered(xid, replies))
+            self._arm(pending.watch, pending.request, replies[0])
+        message = self._message("reply", xid, pending.request)
+        self._to_client.send(message, partial(self._answered, xid, replies[0]))
 
     def send_event(self, event: Event) -> None:
         if self.dead.done():
@@ -202,10 +200,10 @@ class _Connection:
             case ask.GetChildren(path) if reply.error == ErrorCode.OK:
                 self._child_watches.setdefault(path, []).append(watch)
 
-    def _answered(self, xid: int, replies: Sequence[Reply]) -> None:
+    def _answered(self, xid: int, reply: Reply) -> None:
         pending = self._pending.pop(xid, None)
         if pending is not None:
-            _resolve(pending.answer, replies)
+            _resolve(pending.answer, reply)
 
 
 class LocalSession:
@@ -255,14 +253,11 @@ class LocalSession:
 
     async def get_many(self, paths: Sequence[str]) -> list[tuple[bytes, Stat] | None]:
         answers = [
-            self._connection.send(*some)
+            self._connection.send(some[0] if len(some) == 1 else ask.MultiRead(tuple(some)))
             for some in self._connection.cut([ask.GetData(path, False) for path in paths])
         ]
-        replies = [reply for answer in answers for reply in await answer]
-        for path, reply in zip(paths, replies, strict=True):
-            if reply.error not in (ErrorCode.OK, ErrorCode.NO_NODE):
-                raise client_error(reply.error, path)
-        return [_data(reply) if reply.error == ErrorCode.OK else None for reply in replies]
+        results = [result for answer in answers for result in _read_results(await answer)]
+        return list(map(_found, paths, results))
 
     async def exists(self, path: str, watch: Watch | None = None) -> Stat | None:
         try:
@@ -281,7 +276,7 @@ class LocalSession:
         for index, operation in enumerate(operations):
             if not _well_formed(operation):
                 raise api.MultiFailed(index, api.BadArguments(operation.path))
-        [reply] = await self._connection.send(ask.Multi(tuple(map(_request, operations))))
+        reply = await self._connection.send(ask.Multi(tuple(map(_request, operations))))
         match reply.body:
             case ask.MultiRefused(_, index, code):
                 raise api.MultiFailed(index, client_error(code, operations[index].path))
@@ -304,7 +299,7 @@ class LocalSession:
     async def _ask(self, request: ask.Request, path: str, watch: Watch | None = None) -> Reply:
         if not _well_formed(request):
             raise api.BadArguments(path)
-        [reply] = await self._connection.send(request, watch=watch)
+        reply = await self._connection.send(request, watch=watch)
         if reply.error != ErrorCode.OK:
             raise client_error(reply.error, path)
         return reply
@@ -387,6 +382,19 @@ def _result(result: ask.WriteResult) -> Result:
 def _data(reply: Reply) -> tuple[bytes, Stat]:
     assert isinstance(reply.body, ask.Data)
     return reply.body.data or b"", reply.body.stat
+
+
+def _read_results(reply: Reply) -> Sequence[ask.Body | ErrorCode]:
+    return reply.body.results if isinstance(reply.body, ask.ReadResults) else [reply.body or reply.error]
+
+
+def _found(path: str, result: ask.Body | ErrorCode) -> tuple[bytes, Stat] | None:
+    if isinstance(result, ask.Data):
+        return result.data or b"", result.stat
+    assert isinstance(result, ErrorCode)
+    if result != ErrorCode.NO_NODE:
+        raise client_error(result, path)
+    return None
 
 
 def _resolve(future: asyncio.Future[T], value: T) -> None:

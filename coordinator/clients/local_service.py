@@ -21,6 +21,7 @@ from coordinator.wire.sizes import write_size
 
 WallClock = Callable[[], float]
 
+_SERVED_BY_FOLLOWERS = (ask.GetData, ask.MultiRead, ask.GetChildren, ask.Exists, ask.Ping)
 _PASSWORD = bytes(16)  # nobody re-attaches in process
 
 
@@ -69,6 +70,8 @@ def _in_words(message: ask.Request | Reply | Event | int) -> str:
             return f"{type(message).__name__} {path}"
         case Reply():
             return f"{message.error} {type(message.body).__name__}"
+        case ask.MultiRead(reads):
+            return f"MultiRead {' '.join([read.path for read in reads])}"
         case ask.Multi(operations):
             return f"Multi {' '.join(map(_in_words, operations))}"
         case ask.Create() | ask.SetData():
@@ -165,7 +168,7 @@ class LocalService:
     def _reply(self, connection: Connection, peer: Peer, xid: int, request: ask.Request) -> Reply:
         self._observe(Exchange(connection.client, peer.session_id, "request", xid, request))
         follower = self._followers.get(connection.client)
-        if follower is not None and isinstance(request, ask.GetData | ask.GetChildren | ask.Exists | ask.Ping):
+        if follower is not None and isinstance(request, _SERVED_BY_FOLLOWERS):
             step = follower.processor.handle(peer, request, self._now_ms(), self._time_ms())
         else:
             step = self.processor.handle(peer, request, self._now_ms(), self._time_ms())

@@ -14,10 +14,19 @@ async def shielded(work: asyncio.Future[T]) -> T:
     A later failure is discarded. `asyncio.shield` logs it and schedules differently since Python 3.14, which would
     make simulations depend on the Python version.
     """
+    if work.done():
+        return work.result()
+    waiter: asyncio.Future[None] = work.get_loop().create_future()
+
+    def wake(_: object) -> None:
+        if not waiter.done():
+            waiter.set_result(None)
+
+    work.add_done_callback(wake)
     try:
-        if not work.done():
-            await asyncio.wait([work])
+        await waiter
     except asyncio.CancelledError:
+        work.remove_done_callback(wake)
         work.add_done_callback(_heard)
         raise
     return work.result()

@@ -7,6 +7,7 @@ is the 64-bit digest. It differs from the reference 128-bit variant.
 from __future__ import annotations
 
 import functools
+import itertools
 from collections.abc import Callable
 from typing import cast
 
@@ -18,8 +19,10 @@ _INITIAL: State = (0x736F6D6570736575, 0x646F72616E646F6D, 0x6C7967656E657261, 0
 _MASK = 2**64 - 1
 _WORD = 8
 
-# Up to here plain Python is done sooner than numba is imported.
+# Importing numba pays off only for a large input, or after many small ones.
 _LARGE_BYTES = 4096
+_MANY_INPUTS = 10_000
+_small_inputs = itertools.count()
 
 # So many rows that were put together are still in the cache when they are hashed.
 _ROWS_GATHERED = 4096
@@ -107,7 +110,7 @@ def _gather_kernel() -> Callable[[State, bytes, Piece], tuple[State, bytes, int]
 
 
 def _compress(state: State, words: np.ndarray) -> State:
-    if words.nbytes < _LARGE_BYTES and not _kernel.cache_info().currsize:
+    if words.nbytes < _LARGE_BYTES and not _kernel.cache_info().currsize and next(_small_inputs) < _MANY_INPUTS:
         return _compress_in_python(state, words.tolist())
     v0, v1, v2, v3 = state
     return _kernel()(v0, v1, v2, v3, words)

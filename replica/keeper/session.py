@@ -12,7 +12,6 @@ import contextlib
 import logging
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import ExitStack
 
 from coordinator.api import (
     ANY_VERSION,
@@ -124,12 +123,10 @@ class ServerSession:
 
     async def get_many(self, paths: Sequence[str]) -> list[tuple[bytes, Stat] | None]:
         self.round_trips["get_many"] += 1
-        with ExitStack() as stack:
-            calls = [stack.enter_context(self._log.call(self.session_id, Get(path, False))) for path in paths]
-            answers = await self._session.get_many(paths)
-            for call, answer in zip(calls, answers, strict=True):
-                call.result = Failure(NoNode) if answer is None else answer[1]
-            return answers
+        with self._log.reads(self.session_id, paths) as reads:
+            found = await self._session.get_many(paths)
+            reads.result = [znode and znode[1] for znode in found]
+            return found
 
     async def exists(self, path: str, watch: Watch | None = None) -> Stat | None:
         with self._asking("exists", Exists(path, watch is not None)) as call:

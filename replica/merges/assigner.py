@@ -27,7 +27,7 @@ from replica.api.commands import Action
 from replica.api.errors import ClickHouseError, LogicalError
 from replica.keeper.entry_znode import entry_bytes
 from replica.keeper.session import ServerSession
-from replica.merges.candidates import Choice, choices, parts_to_mutate
+from replica.merges.candidates import Choice, choices, pace_selection, parts_to_mutate
 from replica.merges.predicate import KeeperMergePredicate, LocalMergePredicate, parse_block_number_locks
 from replica.merges.ttl_selector import background_choices, record_assignment
 from replica.mutations.loading import load_mutations, loading_mutations
@@ -95,6 +95,7 @@ class MergeAssigner:
     async def _sleep(self, seconds: float) -> None:
         try:
             async with asyncio.timeout(seconds):
+                await pace_selection(self._state, len(self._state.queue))
                 await self._state.parts_changed.wait()
         except TimeoutError:
             pass

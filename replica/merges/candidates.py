@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
@@ -15,6 +16,19 @@ from replica.storage.part_store import StoredPart
 
 Choice = Callable[[MergePredicate], "Sequence[PartToMerge] | str"]
 """Parts that may become one by the predicate, in order, or the reason why there are none."""
+
+_FEW_PARTS = 50
+_PAUSE_SECONDS_PER_PART = 0.002
+
+
+async def pace_selection(table: StoredTable, queue_length: int = 0) -> None:
+    """Pause after a selection that assigned nothing, in proportion to its cost.
+
+    Selection examines every part, so running it after each insert or fetch would make their cost quadratic.
+    """
+    examined = table.store.active_count() + queue_length
+    if examined > _FEW_PARTS and not table.mutations.unfinished():
+        await asyncio.sleep(examined * _PAUSE_SECONDS_PER_PART)
 
 
 def parts_to_merge(table: StoredTable) -> list[PartToMerge]:

@@ -12,7 +12,7 @@ from functools import partial
 
 from replica.api.commands import Action
 from replica.api.errors import Aborted, ClickHouseError
-from replica.merges.candidates import Choice, choices, parts_to_mutate
+from replica.merges.candidates import Choice, choices, pace_selection, parts_to_mutate
 from replica.merges.predicate import LocalMergePredicate
 from replica.merges.ttl_selector import background_choices, record_assignment
 from replica.mutations.non_replicated import MutationBackoff, finish_local_mutations
@@ -93,6 +93,7 @@ class PlainMerges:
     async def _sleep_until_changed(self) -> None:
         try:
             async with asyncio.timeout(self._sleep_seconds):
+                await pace_selection(self._state)
                 await self._state.parts_changed.wait()
         except TimeoutError:
             pass

@@ -83,7 +83,10 @@ class PartitionKey:
         if not self.key:
             return [(UNPARTITIONED, np.arange(block.num_rows))]
         columns = [_KeyColumn(expression, block) for expression in self.key.expressions]
-        groups = _groups([column.codes() for column in columns], max_partitions)
+        if all(column.is_constant() for column in columns):
+            groups = [np.arange(block.num_rows)]
+        else:
+            groups = _groups([column.codes() for column in columns], max_partitions)
         return [(partition_id([column.element(int(rows[0])) for column in columns]), rows) for rows in groups]
 
     def value_of(self, partition_id: str) -> str:
@@ -158,6 +161,15 @@ class _KeyColumn:
         self._type = expression.type
         self._full_type = expression.full_type
         self._values = expression.evaluate(block)
+
+    def is_constant(self) -> bool:
+        """Return True if it is cheap to see that all rows are equal in every bit."""
+        if len(self._values) == 1:
+            return True
+        if not is_numeric(self._type) or self._values.null_count:
+            return False
+        bits = stored_values(self._values, self._type).view(f"u{self._type.width}")
+        return bool((bits == bits[0]).all())
 
     def codes(self) -> np.ndarray:
         """A number for each row, equal for values that are equal in every bit."""

@@ -15,7 +15,6 @@ from coordinator.api import (
     Delete,
     MultiFailed,
     NodeExists,
-    NoNode,
     Operation,
     SessionLost,
 )
@@ -135,13 +134,10 @@ async def _registration(
     state: TableState, session: ServerSession, name: PartName, header: PartHeader
 ) -> list[Operation]:
     """The operations that register the part; none when an earlier try has already done it."""
-    table = state.znodes.table
-    replicas = shuffled(state.environment.chance, "compare part", await session.children(table.replicas))
-    for replica in replicas:
-        try:
-            value, _ = await session.get(table.replica(replica).part(str(name)))
-        except NoNode:
-            continue
+    found = await state.replicas.read(session, lambda replica: [replica.part(str(name))])
+    replicas = list(found)
+    holders = [(replica, znode[0]) for replica, (znode,) in found.items() if znode is not None]
+    for replica, value in shuffled(state.environment.chance, "compare part", holders):
         compare(header, PartHeader.parse(value))
         if replica == state.znodes.name:
             return []

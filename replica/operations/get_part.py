@@ -81,20 +81,24 @@ async def download(
 
 async def exact_source(state: TableState, session: ServerSession, wanted: PartName) -> ReplicaZnodes | None:
     """Another active replica with exactly this part."""
-    for replica in await _others(state, session):
-        if await session.exists(replica.part(str(wanted))) and await session.exists(replica.is_active):
-            return replica
-    return None
+    return next((replica for replica, has_it in await _active_others(state, session, wanted) if has_it), None)
 
 
 async def find_source(
     state: TableState, session: ServerSession, queued: QueuedEntry, wanted: PartName
 ) -> tuple[ReplicaZnodes, PartName] | None:
-    """An active replica with the part, or the largest part there that covers it and that the queue allows."""
-    for replica in await _others(state, session):
-        if await session.exists(replica.is_active) is None:
-            continue
-        found = await _largest_covering(session, replica, wanted)
+    """Return an active replica, and its largest part that covers `wanted` and that the queue allows.
+
+    The queue allows nothing larger than its virtual part. A replica's parts are therefore listed only if it lacks
+    that part and may have a smaller one, or if pulling is stopped: as in ClickHouse, the entry then waits when the
+    source has a covering part that the queue does not know.
+    """
+    largest = state.queue.virtual_parts.containing(wanted) or wanted
+    is_behind = state.blockers.is_stopped(Action.PULLING_REPLICATION_LOG)
+    for replica, has_largest in await _active_others(state, session, largest):
+        found = largest if has_largest else None
+        if is_behind or (found is None and largest != wanted):
+            found = await _largest_covering(session, replica, wanted)
         if found is None:
             continue
         if found != wanted and not await _may_take(state, queued, found):
@@ -103,10 +107,21 @@ async def find_source(
     return None
 
 
-async def _others(state: TableState, session: ServerSession) -> list[ReplicaZnodes]:
-    table = state.znodes.table
-    names = [name for name in await session.children(table.replicas) if name != state.znodes.name]
-    return [table.replica(name) for name in shuffled(state.environment.chance, "fetch source", names)]
+async def _active_others(
+    state: TableState, session: ServerSession, part: PartName
+) -> list[tuple[ReplicaZnodes, bool]]:
+    """Return the other active replicas in random order, each with whether it has registered exactly this part."""
+    own, name = state.znodes.name, str(part)
+    found = await state.replicas.read(
+        session, lambda replica: () if replica.name == own else (replica.is_active, replica.part(name))
+    )
+    found.pop(own, None)
+    active = [
+        (state.znodes.table.replica(replica), registered is not None)
+        for replica, (is_active, registered) in found.items()
+        if is_active is not None
+    ]
+    return shuffled(state.environment.chance, "fetch source", active)
 
 
 async def _may_take(state: TableState, queued: QueuedEntry, covering: PartName) -> bool:
@@ -136,9 +151,11 @@ async def _address(state: TableState, session: ServerSession, replica: ReplicaZn
     """Where the replica is reached, if the part may be fetched now at all."""
     _check_free(state, name)
     state.blockers.check(Action.FETCHES)
-    value, _ = await session.get(replica.host)
+    (host,) = await session.get_many([replica.host])  # shares a request with concurrent fetches
+    if host is None:
+        raise NoNode(replica.host)
     try:
-        return Host.parse(value.decode("utf-8", "replace"))
+        return Host.parse(host[0].decode("utf-8", "replace"))
     except BadArguments as problem:
         raise NoReplicaHasPart(f"Replica {replica.name} has part {name} but no address: {problem}") from problem
 

@@ -13,4 +13,5 @@ async def has_part(state: TableState, session: ServerSession, name: PartName) ->
     This is how the inserting replica finishes its own entry, also while its insert has not ended yet.
     """
     part = state.store.pre_active(name) or state.store.active_containing(name)
-    return part is not None and await session.exists(state.znodes.part(str(part.name))) is not None
+    # Unlike `exists`, `get_many` can share a request with the other entries of a batch.
+    return part is not None and None not in await session.get_many([state.znodes.part(str(part.name))])

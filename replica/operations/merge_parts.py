@@ -14,7 +14,7 @@ from replica.api.commands import Action
 from replica.api.errors import Aborted, ChecksumDoesntMatch, LogicalError
 from replica.keeper.session import ServerSession
 from replica.operations.commit_part import commit_part
-from replica.operations.get_part import get_part
+from replica.operations.get_part import exact_source, get_part
 from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.scheduling.queue import QueuedEntry
@@ -111,17 +111,7 @@ async def _prefers_fetch(
     settings = state.structure.settings
     is_old = entry.create_time + settings.prefer_fetch_merged_part_time_threshold <= state.now()
     is_large = sum(part.bytes_on_disk for part in sources) >= settings.prefer_fetch_merged_part_size_threshold
-    return is_old and is_large and await _somebody_has(state, session, result_of(entry))
-
-
-async def _somebody_has(state: TableState, session: ServerSession, name: PartName) -> bool:
-    """Whether another active replica has exactly this part."""
-    table = state.znodes.table
-    others = [table.replica(each) for each in await session.children(table.replicas) if each != state.znodes.name]
-    for replica in others:
-        if await session.exists(replica.part(str(name))) and await session.exists(replica.is_active):
-            return True
-    return False
+    return is_old and is_large and await exact_source(state, session, result_of(entry)) is not None
 
 
 async def _merge(state: TableState, session: ServerSession, queued: QueuedEntry, sources: list[StoredPart]) -> None:

@@ -59,7 +59,9 @@ class Executor:
                 await self._wait_for_change(looked_at)
 
     def _select(self) -> QueuedEntry | None:
-        if not self._state.queue or self._state.blockers.is_stopped(Action.REPLICATION_QUEUES):
+        if self._state.blockers.is_stopped(Action.REPLICATION_QUEUES):
+            return None
+        if all(each.currently_executing for each in self._state.queue):
             return None
         return select(self._state.queue, self._state.now(), self._limits())
 
@@ -113,9 +115,11 @@ class Executor:
 
         Counted from before the selection: a pause that has ended since may have been too long for that.
         """
+        if self._state.blockers.is_stopped(Action.REPLICATION_QUEUES):
+            return None
         waiting = [
             each
-            for each in self._state.queue
+            for each in self._state.queue.order.not_held()
             if (each.last_exception_time or each.paused_until) and not each.currently_executing
         ]
         if not waiting:

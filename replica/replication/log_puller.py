@@ -1,13 +1,17 @@
 """Copies the shared log into the replica's own queue, pointer and entries in one multi.
 
 ClickHouse: ReplicatedMergeTreeQueue.cpp, `pullLogsToQueue`, and StorageReplicatedMergeTree.cpp,
-`queueUpdatingTask`. One pull at a time; between pulls it waits for a watch on the log, not for a timer.
+`queueUpdatingTask`. One pull runs at a time, and a watch on the log starts the next.
+
+Setting that watch lists the whole log. During a stream of inserts the puller therefore reads the next entries by
+number, every `STREAM_SECONDS`, and returns to the watch when the stream ends.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+from bisect import bisect_left
 from collections.abc import Iterator
 
 from coordinator.api import (
@@ -34,6 +38,8 @@ from replica.state.replicated import TableState, insert_time_operations
 log = logging.getLogger(__name__)
 
 RETRY_SECONDS = 1.0
+STREAM_SECONDS = 0.05
+_PULLS_BEFORE_STREAM = 3
 _COUNTER_DIGITS = 20
 
 
@@ -46,6 +52,7 @@ class LogPuller:
         self._znodes = state.znodes
         self._one_at_a_time = asyncio.Lock()
         self._batch_size = 1
+        self._quick_pulls = 0  # consecutive pulls that the log changed right after
         znodes = state.znodes
         counters = (znodes.log_pointer, znodes.min_unprocessed_insert_time, znodes.max_processed_insert_time)
         self._counters = [Set(path, bytes(_COUNTER_DIGITS)) for path in counters]  # each batch leaves room for these
@@ -59,6 +66,7 @@ class LogPuller:
             await self._state.blockers.wait_until_going(Action.PULLING_REPLICATION_LOG)
             watch = Watch()
             try:
+                await self._follow_stream()
                 await self.pull(watch)
             except SessionLost:
                 return
@@ -73,7 +81,34 @@ class LogPuller:
                     return
                 await asyncio.sleep(RETRY_SECONDS)
                 continue
-            await watch.wait()
+            await self._wait_for_change(watch)
+
+    async def _wait_for_change(self, watch: Watch) -> None:
+        loop = asyncio.get_running_loop()
+        pulled = loop.time()
+        await watch.wait()
+        self._quick_pulls = self._quick_pulls + 1 if loop.time() - pulled < STREAM_SECONDS else 0
+
+    async def _follow_stream(self) -> None:
+        while self._quick_pulls >= _PULLS_BEFORE_STREAM:
+            await asyncio.sleep(STREAM_SECONDS)
+            if not await self._copy_by_number():
+                return
+
+    async def _copy_by_number(self) -> bool:
+        """Copy the entries that directly follow the pointer. Return False if there are none, or one is missing."""
+        async with self._one_at_a_time:
+            pointer, log_stat = await self._begin_pull()
+            if not pointer.isdigit():
+                return False
+            # The child version counts creates and deletes. A wrong estimate only leaves the work to `pull`.
+            created = (log_stat.cversion + log_stat.num_children) // 2
+            numbers = range(int(pointer), created)[: log_stat.num_children]
+            try:
+                await self._copy_all([f"log-{number:010d}" for number in numbers])
+            except NoNode:
+                return False
+            return bool(numbers)
 
     async def _is_gone(self) -> bool:
         try:
@@ -89,18 +124,23 @@ class LogPuller:
         and CoordinationError.
         """
         async with self._one_at_a_time:
-            self._state.blockers.check(Action.PULLING_REPLICATION_LOG)
-            self._state.queue_update_started = self._state.now()
-            session, table = self._session, self._znodes.table
-            pointer_text, _ = await session.get(self._znodes.log_pointer)
-            _, log_stat = await session.get(table.log)
-            names = await session.children(table.log, watch)
+            pointer_text, log_stat = await self._begin_pull()
+            names = await self._session.children(self._znodes.table.log, watch)
             pointer = await self._pointer(pointer_text, names)
-            new = [name for name in names if name >= f"log-{pointer:010d}"]
-            for batch in self._batches(new):
-                await to_the_end(self._copy(batch))  # what the pointer passes must reach the queue in memory
-            self._state.last_queue_update = self._state.now()
+            await self._copy_all(names[bisect_left(names, f"log-{pointer:010d}") :])
             return log_stat.version
+
+    async def _begin_pull(self) -> tuple[bytes, Stat]:
+        """Return the log pointer and the log's stat."""
+        self._state.blockers.check(Action.PULLING_REPLICATION_LOG)
+        self._state.queue_update_started = self._state.now()
+        (pointer, _), (_, log_stat) = await self._get_all([self._znodes.log_pointer, self._znodes.table.log])
+        return pointer, log_stat
+
+    async def _copy_all(self, names: list[str]) -> None:
+        for batch in self._batches(names):
+            await to_the_end(self._copy(batch))  # what the pointer passes must reach the queue in memory
+        self._state.last_queue_update = self._state.now()
 
     async def _pointer(self, text: bytes, names: list[str]) -> int:
         """The number of the next entry to copy; a replica's first pull starts at the oldest entry there is."""
@@ -158,13 +198,22 @@ class LogPuller:
             assert isinstance(path, str)
             state.queue.insert(path.rsplit("/", 1)[1], entry)
         state.queue_changed.set()
+        if any(map(_is_urgent, entries)):
+            self._quick_pulls = 0
 
     async def _read(self, names: list[str]) -> list[tuple[bytes, Stat]]:
         """Data and stat of entries. Raises NoNode if one vanished since the listing."""
-        paths = [self._znodes.table.log_entry(name) for name in names]
+        return await self._get_all([self._znodes.table.log_entry(name) for name in names])
+
+    async def _get_all(self, paths: list[str]) -> list[tuple[bytes, Stat]]:
         read = []
         for path, found in zip(paths, await self._session.get_many(paths), strict=True):
             if found is None:
                 raise NoNode(path)
             read.append(found)
         return read
+
+
+def _is_urgent(entry: LogEntry) -> bool:
+    """Return whether a client usually waits for other replicas to execute such an entry."""
+    return entry.quorum > 0 or entry.type not in (EntryType.GET_PART, EntryType.MERGE_PARTS)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 
 from replica.api.commands import SyncMode
 from replica.api.errors import TimeoutExceeded
@@ -33,7 +34,8 @@ async def sync_replica(state: TableState, mode: SyncMode) -> None:
     remaining = everything(queue) if mode is SyncMode.STRICT else those_of_now(queue, mode)
     try:
         async with asyncio.timeout(seconds):
-            await state.wait_for_progress(lambda: not remaining())
+            while names := remaining():
+                await state.wait_for_progress(partial(_have_left, queue, names))
     except TimeoutError:
         names = remaining()
         shown = ", ".join(names[:_NAMED_IN_ERRORS]) + (", …" if len(names) > _NAMED_IN_ERRORS else "")
@@ -41,6 +43,13 @@ async def sync_replica(state: TableState, mode: SyncMode) -> None:
             f"SYNC REPLICA {state.full_name}: {shown} not done after {seconds:g} s (receive_timeout); see "
             "system.replication_queue"
         ) from None
+
+
+def _have_left(queue: ReplicationQueue, names: list[str]) -> bool:
+    """Return whether all these entries have left the queue. Shortens `names`, so that each is checked about once."""
+    while names and names[-1] not in queue:
+        names.pop()
+    return not names
 
 
 def everything(queue: ReplicationQueue) -> Callable[[], list[str]]:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
+
+from replica.runtime.thread_pool import ThreadPool
 
 T = TypeVar("T")
 
@@ -18,11 +18,11 @@ class ThreadWorkers:
     """
 
     def __init__(self, threads: int) -> None:
-        self._threads = ThreadPoolExecutor(threads, thread_name_prefix="worker")
+        self._threads = ThreadPool(threads, "worker")
 
     async def run(self, label: str, job: Callable[[], T]) -> T:
-        return await asyncio.get_running_loop().run_in_executor(self._threads, job)
+        return await self._threads.run(job)
 
     def close(self) -> None:
         """Drop the jobs that wait; those that run end by themselves."""
-        self._threads.shutdown(wait=False, cancel_futures=True)
+        self._threads.close(wait=False)

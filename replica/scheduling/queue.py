@@ -8,7 +8,6 @@ plain code that never waits.
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
@@ -17,6 +16,7 @@ from replica.api.errors import LogicalError
 from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, PART_PRODUCING_TYPES, EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet, ReadablePartSet
+from replica.scheduling.execution_order import ExecutionOrder
 from replica.scheduling.insert_times import InsertTimeChanges, InsertTimes
 from replica.scheduling.pools import Slot
 
@@ -68,7 +68,8 @@ class ReplicationQueue:
 
     def initialize(self, parts: Iterable[PartName]) -> None:
         """Forget everything and begin with the parts that the replica's znodes name."""
-        self._entries: OrderedDict[str, QueuedEntry] = OrderedDict()
+        self._entries: dict[str, QueuedEntry] = {}
+        self.order: ExecutionOrder[QueuedEntry] = ExecutionOrder()
         self._current_parts = PartSet(parts)
         self._virtual_parts = self._current_parts.copy()
         self._future_parts: dict[PartName, QueuedEntry] = {}
@@ -80,7 +81,7 @@ class ReplicationQueue:
     # --- what is there ---
 
     def __iter__(self) -> Iterator[QueuedEntry]:
-        return iter(self._entries.values())
+        return self.order.items()
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -161,8 +162,7 @@ class ReplicationQueue:
         if entry.type is EntryType.DROP_PART:
             self._pending_drop_parts[znode_name] = _drop_range(entry)
         self._entries[znode_name] = queued
-        if entry.drop_range is not None:
-            self._entries.move_to_end(znode_name, last=False)
+        self.order.add(queued, first=entry.drop_range is not None)
         if entry.type in INSERT_TYPES:
             self._insert_times.add(znode_name, entry.create_time)
         return queued
@@ -269,7 +269,8 @@ class ReplicationQueue:
         queued.last_postpone_time = now
 
     def move_to_tail(self, queued: QueuedEntry) -> None:
-        self._entries.move_to_end(queued.znode_name)
+        self.order.remove(queued)
+        self.order.add(queued)
 
     def move_siblings_to_tail(self, part: PartName) -> tuple[PartName, ...]:
         """After a failed fetch: put off what makes the sources of the merge that `part` goes into.
@@ -309,6 +310,7 @@ class ReplicationQueue:
         if self._entries.get(queued.znode_name) is not queued:
             raise LogicalError(f"Can't find {queued.znode_name} in the memory queue. It is a bug.")
         del self._entries[queued.znode_name]
+        self.order.remove(queued)
         self._pending_drop_parts.pop(queued.znode_name, None)
         if queued.entry.type in INSERT_TYPES:
             self._insert_times.remove(queued.znode_name, queued.entry.create_time)

@@ -6,16 +6,18 @@ shouldExecuteLogEntry).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
 
 from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType, MergeType
 from replica.protocol.part_name import PartName
 from replica.protocol.quoting import readable_size
+from replica.scheduling.execution_order import NOT_HELD
 from replica.scheduling.queue import QueuedEntry, ReplicationQueue
 
 _MAX_DOUBLINGS = 63
+_MERGES_STOPPED = "merges and mutations are cancelled now."
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,20 +73,44 @@ class Limits:
 def select(queue: ReplicationQueue, now: float, limits: Limits) -> QueuedEntry | None:
     """The first entry that may run, moved to the tail; the caller is to `start` it before anything else happens.
 
-    Every entry that was refused on the way is told why; not again when it waits for a fetch and still may not.
+    Each entry passed over gets its postpone reason. A fetch that has no slot, and a fetch or merge that is stopped,
+    is not examined again while that cause lasts, so that the cost does not grow with the length of the queue.
     """
-    no_fetches = _why_no_fetches(limits)
-    for queued in queue:
-        if queued.currently_executing or queued.pause_left(now) > 0:
-            continue
-        if no_fetches and queued.entry.type in INSERT_TYPES and queued.postpone_reason.endswith(no_fetches):
-            continue  # a long queue is looked through whenever a slot is freed
-        reason = why_postponed(queue, queued, now, limits)
-        if reason is None:
-            queue.move_to_tail(queued)
-            return queued
-        queue.postpone(queued, reason, now)
-    return None
+    causes = _lasting_causes(limits)
+    selected = None
+    passed: list[tuple[QueuedEntry, str]] = []
+    for queued in queue.order.items(causes):
+        cause = NOT_HELD
+        if not queued.currently_executing and queued.pause_left(now) <= 0:
+            reason = why_postponed(queue, queued, now, limits)
+            if reason is None:
+                selected = queued
+                break
+            queue.postpone(queued, reason, now)
+            cause = _cause_of(queued, causes)
+        passed.append((queued, cause))
+    for queued, cause in passed:
+        queue.order.hold(queued, cause)
+    if selected is not None:
+        queue.move_to_tail(selected)
+    return selected
+
+
+def _lasting_causes(limits: Limits) -> dict[str, Container[EntryType]]:
+    """Return the endings of the reasons that now postpone every entry of some types, with those types."""
+    causes: dict[str, Container[EntryType]] = {}
+    if no_fetches := _why_no_fetches(limits):
+        causes[no_fetches] = INSERT_TYPES
+    if limits.merges_blocked:
+        causes[_MERGES_STOPPED] = MERGE_TYPES
+    return causes
+
+
+def _cause_of(queued: QueuedEntry, causes: Mapping[str, Container[EntryType]]) -> str:
+    for cause, types in causes.items():
+        if queued.entry.type in types and queued.postpone_reason.endswith(cause):
+            return cause
+    return NOT_HELD
 
 
 def why_postponed(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> str | None:
@@ -186,7 +212,7 @@ def _why_no_fetches(limits: Limits) -> str:
 
 def _merges_blocked(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> str | None:
     if queued.entry.type in MERGE_TYPES and limits.merges_blocked:
-        return f"{_not_executing(queued)} because merges and mutations are cancelled now."
+        return f"{_not_executing(queued)} because {_MERGES_STOPPED}"
     if queued.entry.merge_type is not MergeType.REGULAR and limits.ttl_merges_blocked:
         return (
             f"Not executing log entry {queued.znode_name} for part {queued.new_part_name} "

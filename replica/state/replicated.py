@@ -26,6 +26,7 @@ from replica.dedup.hashes import DeduplicationVersion
 from replica.dedup.mode import Deduplication, deduplication_of
 from replica.dedup.recent_ids import RecentIds
 from replica.keeper.block_number import BlockNumbers
+from replica.keeper.replica_list import ReplicaList
 from replica.keeper.session import ServerSession
 from replica.metadata.table_structure import TableStructure
 from replica.protocol.part_name import PartName
@@ -63,6 +64,7 @@ class TableState(StoredTable):
         self.znodes = znodes
         self.queue = ReplicationQueue()
         self.block_numbers = BlockNumbers(znodes)
+        self.replicas = ReplicaList(znodes.table)
         self.recent_ids = RecentIds()
         self.queue_changed = asyncio.Event()
         self.queue_progress = asyncio.Condition()

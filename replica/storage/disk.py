@@ -6,7 +6,6 @@ for a file. An operation that has begun is carried through even when the one who
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import itertools
 import os
@@ -14,13 +13,13 @@ import shutil
 import stat
 import threading
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from functools import lru_cache
 from pathlib import Path
 from typing import TypeVar
 
 from coordinator.primitives.durability import sync_directory, sync_file
 from replica.api.errors import BadArguments
+from replica.runtime.thread_pool import ThreadPool
 
 T = TypeVar("T")
 
@@ -71,14 +70,14 @@ class LocalDisk:
         self._scratch.mkdir()
         self._scratch_names = itertools.count()
         self._renaming = threading.Lock()
-        self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="disk")
+        self._threads = ThreadPool(_THREADS, "disk")
 
     def close(self) -> None:
         """Finish what has begun and let the threads go."""
-        self._threads.shutdown()
+        self._threads.close(wait=True)
 
     async def make_folder(self, path: str) -> None:
-        await self._run(lambda: self._locate(path).mkdir(parents=True, exist_ok=True))
+        await self._run(lambda: Path(self._locate(path)).mkdir(parents=True, exist_ok=True))
 
     async def write(self, path: str, data: bytes) -> None:
         await self._run(lambda: self._write(self._locate_entry(path), data))
@@ -91,7 +90,7 @@ class LocalDisk:
         await self._run(lambda: _append(self._locate_entry(path), data))
 
     async def read(self, path: str) -> bytes:
-        return await self._run(lambda: self._locate(path).read_bytes())
+        return await self._run(lambda: _read_file(self._locate(path)))
 
     async def read_folder(self, path: str) -> dict[str, bytes]:
         return await self._run(lambda: _read_folder(self._locate_entry(path)))
@@ -101,14 +100,15 @@ class LocalDisk:
         return sorted(name for name in names if path or name != _SCRATCH)
 
     async def exists(self, path: str) -> bool:
-        return await self._run(lambda: self._locate(path).exists())
+        return await self._run(lambda: Path(self._locate(path)).exists())
 
     async def rename(self, source: str, target: str, fsync: bool = False) -> None:
         def rename() -> None:
-            old, new = self._locate_entry(source), self._locate_entry(target)
+            old = self._locate_entry(source)
+            new = self._locate_entry(target, checked=old)
             self._rename(old, new)
             if fsync:
-                sync_directory(new.parent)
+                sync_directory(os.path.dirname(new))
 
         await self._run(rename)
 
@@ -125,54 +125,55 @@ class LocalDisk:
         await self._run(lambda: sync_directory(self._locate(path)))
 
     async def _run(self, operation: Callable[[], T]) -> T:
-        return await asyncio.get_running_loop().run_in_executor(self._threads, operation)
+        return await self._threads.run(operation)
 
-    def _locate(self, path: str) -> Path:
-        """The place of a path in the operating system; the path "" is the root."""
-        place = self._root
-        for step in path_steps(path):
-            place = place / step
-            if place == self._scratch or place.is_symlink():
+    def _locate(self, path: str, checked: str = "") -> str:
+        """Return the absolute path; "" is the root. The ancestors of `checked` are known not to be symbolic links."""
+        place = str(self._root)
+        for depth, step in enumerate(path_steps(path)):
+            place = f"{place}/{step}"
+            if (depth, step) == (0, _SCRATCH) or (not checked.startswith(f"{place}/") and os.path.islink(place)):
                 raise _not_plain(place)
         return place
 
-    def _locate_entry(self, path: str) -> Path:
+    def _locate_entry(self, path: str, checked: str = "") -> str:
         """As `_locate`, for operations that would make no sense on the root."""
         if path == "":
             raise BadArguments("this operation is not allowed on a server's root directory: specify a path inside it")
-        return self._locate(path)
+        return self._locate(path, checked)
 
-    def _write(self, place: Path, data: bytes) -> None:
+    def _write(self, place: str, data: bytes) -> None:
         fresh = self._scratch / str(next(self._scratch_names))
         try:
             fresh.write_bytes(data)
             fresh.rename(place)
         except OSError as problem:
             fresh.unlink(missing_ok=True)
-            raise type(problem)(problem.errno, problem.strerror, str(place)) from problem
+            raise type(problem)(problem.errno, problem.strerror, place) from problem
 
-    def _rename(self, source: Path, target: Path) -> None:
+    def _rename(self, source: str, target: str) -> None:
         with self._renaming:
-            folder = stat.S_ISDIR(source.lstat().st_mode)
-            if folder and target.exists():  # POSIX would replace an empty folder
-                raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(target))
-            same_file = not folder and source != target and target.exists() and source.samefile(target)
-            source.rename(target)
+            folder = stat.S_ISDIR(os.lstat(source).st_mode)
+            if folder and os.path.exists(target):  # POSIX would replace an empty folder
+                raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), target)
+            same_file = (
+                not folder and source != target and os.path.exists(target) and os.path.samefile(source, target)
+            )
+            os.rename(source, target)
             if same_file:  # of two names of one file, POSIX would keep both
-                source.unlink()
+                os.unlink(source)
 
 
-def _write_folder(place: Path, files: Sequence[tuple[str, bytes]], fsync: bool) -> None:
+def _write_folder(place: str, files: Sequence[tuple[str, bytes]], fsync: bool) -> None:
     try:
-        place.mkdir()
+        os.mkdir(place)
     except FileExistsError:
         _remove(place)
-        place.mkdir()
+        os.mkdir(place)
     paths = [f"{place}/{name}" for name, _ in files]
     try:
         for path, (_, content) in zip(paths, files, strict=True):
-            with open(path, "xb") as file:
-                file.write(content)
+            _create_file(path, content)
         if fsync:  # not before all are written: what the first one waits for then serves the others, too
             for path in paths:
                 _fsync(path)
@@ -182,20 +183,34 @@ def _write_folder(place: Path, files: Sequence[tuple[str, bytes]], fsync: bool) 
         raise
 
 
-def _read_folder(place: Path) -> dict[str, bytes]:
+def _create_file(place: str, content: bytes) -> None:
+    descriptor = os.open(place, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666)  # `open` makes three more system calls
+    try:
+        left = memoryview(content)
+        while left:
+            left = left[os.write(descriptor, left) :]
+    finally:
+        os.close(descriptor)
+
+
+def _read_file(place: str) -> bytes:
+    with open(place, "rb", buffering=0) as file:
+        return file.readall()
+
+
+def _read_folder(place: str) -> dict[str, bytes]:
     with os.scandir(place) as entries:
         found = sorted(entries, key=lambda entry: entry.name)
     contents = {}
     for entry in found:
         if entry.is_symlink():
             raise _not_plain(entry.path)
-        with open(entry.path, "rb") as file:
-            contents[entry.name] = file.read()
+        contents[entry.name] = _read_file(entry.path)
     return contents
 
 
-def _append(place: Path, data: bytes) -> None:
-    with place.open("r+b", buffering=0) as file:
+def _append(place: str, data: bytes) -> None:
+    with open(place, "r+b", buffering=0) as file:
         size = file.seek(0, os.SEEK_END)
         try:
             left = memoryview(data)
@@ -203,17 +218,17 @@ def _append(place: Path, data: bytes) -> None:
                 left = left[file.write(left) :]
         except OSError as problem:
             file.truncate(size)
-            raise type(problem)(problem.errno, problem.strerror, str(place)) from problem
+            raise type(problem)(problem.errno, problem.strerror, place) from problem
 
 
-def _remove(place: Path) -> None:
-    if stat.S_ISDIR(place.lstat().st_mode):
+def _remove(place: str) -> None:
+    if stat.S_ISDIR(os.lstat(place).st_mode):
         shutil.rmtree(place)
     else:
-        place.unlink()
+        os.unlink(place)
 
 
-def _fsync(place: Path | str) -> None:
+def _fsync(place: str) -> None:
     descriptor = os.open(place, os.O_RDONLY)
     try:
         sync_file(descriptor)
@@ -221,5 +236,5 @@ def _fsync(place: Path | str) -> None:
         os.close(descriptor)
 
 
-def _not_plain(place: Path | str) -> BadArguments:
-    return BadArguments(f"{str(place)!r} is not a regular file or directory of this server")
+def _not_plain(place: str) -> BadArguments:
+    return BadArguments(f"{place!r} is not a regular file or directory of this server")

@@ -121,6 +121,9 @@ class PartStore:
     def active_parts(self) -> list[StoredPart]:
         return [self._parts[name] for name in self._active]
 
+    def active_count(self) -> int:
+        return len(self._active)
+
     def most_active_parts(self) -> tuple[int, str]:
         """How many active parts the partition with the most of them has, and its id; (0, "") without parts."""
         return self._active.largest_partition()

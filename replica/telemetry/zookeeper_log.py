@@ -13,7 +13,7 @@ from enum import StrEnum
 from types import TracebackType
 from typing import NamedTuple
 
-from coordinator.api import CoordinationError, MultiFailed, Operation, Result, SessionLost
+from coordinator.api import CoordinationError, MultiFailed, NoNode, Operation, Result, SessionLost
 from replica.runtime.environment import Clock
 
 MOST_ROWS = 10_000
@@ -49,6 +49,7 @@ class Multi:
 
 
 Request = Operation | Get | Exists | Children | Sync | Multi
+_ANY_GET = Get("", False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,7 +131,13 @@ class Call:
         else:
             return
         self._answered = self._log.now()
-        self._log.add(self.rows, self.response)
+        self._log.add(self.rows, self.responses)
+
+    def requests(self) -> list[Message]:
+        return [self.request()]
+
+    def responses(self) -> list[Message]:
+        return [self.response()]
 
     def request(self) -> Message:
         return Message(MessageType.REQUEST, self._sent, self._session_id, self._xid, self._request)
@@ -140,26 +147,57 @@ class Call:
         return Message(self._end, self._answered, self._session_id, self._xid, self._request, duration, self.result)
 
 
+class Reads(Call):
+    """Gets that are sent together, logged as one message each. `result` lists their stats, None for no znode."""
+
+    __slots__ = ("_paths",)
+
+    def __init__(self, log: ZooKeeperLog, session_id: int, xid: int, paths: Sequence[str], sent: float) -> None:
+        super().__init__(log, session_id, xid, _ANY_GET, sent)
+        self._paths = tuple(paths)
+        self.rows = len(paths)
+
+    def requests(self) -> list[Message]:
+        return self._for_each_path(self.request(), [None] * self.rows)
+
+    def responses(self) -> list[Message]:
+        results = self.result if isinstance(self.result, list) else [self.result] * self.rows
+        return self._for_each_path(self.response(), [result or Failure(NoNode) for result in results])
+
+    def _for_each_path(self, message: Message, outcomes: Sequence[Outcome]) -> list[Message]:
+        return [
+            message._replace(xid=xid, request=Get(path, False), outcome=outcome)
+            for xid, (path, outcome) in enumerate(zip(self._paths, outcomes, strict=True), self._xid)
+        ]
+
+
 class ZooKeeperLog:
     """The last messages, oldest first, as many as show in `MOST_ROWS` rows."""
 
     def __init__(self, clock: Clock) -> None:
         self.now = clock.now
-        self._messages: deque[tuple[int, Callable[[], Message]]] = deque()
+        self._messages: deque[tuple[int, Callable[[], list[Message]]]] = deque()
         self._rows = 0
         self._requests = 0
 
     def __iter__(self) -> Iterator[Message]:
-        return iter([message() for _, message in self._messages])
+        return iter([message for _, messages in self._messages for message in messages()])
 
     def call(self, session_id: int, request: Request) -> Call:
         """Logs the request, and at the end of the `with` block the response."""
         self._requests += 1
         call = Call(self, session_id, self._requests, request, self.now())
-        self.add(call.rows, call.request)
+        self.add(call.rows, call.requests)
         return call
 
-    def add(self, rows: int, message: Callable[[], Message]) -> None:
+    def reads(self, session_id: int, paths: Sequence[str]) -> Reads:
+        """As `call`, for a get of each path."""
+        reads = Reads(self, session_id, self._requests + 1, paths, self.now())
+        self._requests += len(paths)
+        self.add(reads.rows, reads.requests)
+        return reads
+
+    def add(self, rows: int, message: Callable[[], list[Message]]) -> None:
         """The newest message, which shows in so many rows; the oldest ones make room for it."""
         self._messages.append((rows, message))
         self._rows += rows

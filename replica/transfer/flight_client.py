@@ -50,7 +50,12 @@ class PartClients:
 
     def fetch(self, address: str, request: PartRequest, seconds: float, abandoned: Event) -> PartFiles:
         """The part, whole, or the errors of `PartTransfer.fetch`. Ends early once `abandoned` is set."""
-        ticket = {"replica_path": request.replica_path, "part_name": request.part_name, "seconds": seconds}
+        ticket = {
+            "replica_path": request.replica_path,
+            "part_name": request.part_name,
+            "seconds": seconds,
+            "packed": True,
+        }
         client = self._kept.get(address) or self._kept.setdefault(address, connect(address, self._proxy))
         try:
             with received_as_clickhouse_errors(address):

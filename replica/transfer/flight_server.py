@@ -1,4 +1,4 @@
-"""The sending side of part transfer: answers tickets `{"replica_path", "part_name", "seconds"}` with a part."""
+"""The sending side of part transfer: answers tickets `{"replica_path", "part_name", "seconds", "packed"}`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from replica.api.errors import BadArguments
 from replica.runtime.environment import PartRequest, PartSource
 from replica.transfer.flight_errors import sent_as_flight_errors
 from replica.transfer.flight_host import HostedFlightServer, request_record, text_of
-from replica.transfer.part_stream import SCHEMA, cut
+from replica.transfer.part_stream import SCHEMA, cut, packed
 
 _LONGEST_PATH = 4096
 _LONGEST_PART_NAME = 1024
@@ -35,4 +35,6 @@ class PartServer(HostedFlightServer):
             if not isinstance(seconds, int | float) or not 0 < seconds <= _LONGEST_WAIT_SECONDS:
                 raise BadArguments(f"a request must include a timeout of at most {_LONGEST_WAIT_SECONDS:g} seconds")
             part = self.answer(self._source.send_part(request), seconds + _GRACE_SECONDS)
+            if record.get("packed") and (message := packed(part)) is not None:
+                return flight.RecordBatchStream(message)
             return flight.RecordBatchStream(pa.RecordBatchReader.from_batches(SCHEMA, cut(part)))

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from threading import Event
 
 from replica.api.errors import NetworkError
 from replica.runtime.environment import PartFiles, PartRequest, PartSource
+from replica.runtime.thread_pool import ThreadPool
 from replica.transfer.flight_client import PartClients
 from replica.transfer.flight_server import PartServer
 
@@ -34,7 +35,7 @@ class FlightTransfer:
         self._clients = PartClients(proxy, secret)
         self._secret = secret
         self._server: PartServer | None = None
-        self._threads = ThreadPoolExecutor(fetches_at_once, thread_name_prefix="fetch")
+        self._threads = ThreadPool(fetches_at_once, "fetch")
 
     async def serve(self, source: PartSource) -> str:
         """Raises OSError when the address cannot be listened on."""
@@ -44,11 +45,10 @@ class FlightTransfer:
     async def fetch(self, address: str, request: PartRequest, deadline_seconds: float) -> PartFiles:
         abandoned = Event()
         # The call's own deadline only frees the thread, and comes later: this one says what was missed.
-        fetching = asyncio.get_running_loop().run_in_executor(
-            self._threads, self._clients.fetch, address, request, deadline_seconds + 1, abandoned
-        )
+        fetch = partial(self._clients.fetch, address, request, deadline_seconds + 1, abandoned)
         try:
-            return await asyncio.wait_for(fetching, deadline_seconds)
+            async with asyncio.timeout(deadline_seconds):
+                return await self._threads.run(fetch)
         except TimeoutError:
             raise NetworkError(
                 f"{address} did not deliver part {request.part_name} within {deadline_seconds:g} s"
@@ -57,7 +57,7 @@ class FlightTransfer:
             abandoned.set()
 
     async def stop(self) -> None:
-        self._threads.shutdown(wait=False, cancel_futures=True)
+        self._threads.close(wait=False)
         self._clients.hang_up()
         if self._server is not None:
             await self._server.stop()

@@ -1,12 +1,14 @@
 """A part on the wire: a stream of record batches of one row, each a piece of a file.
 
 Columns: `file` (its name), `size` (of the whole file, bytes) and `piece`. Files come one after the other in the
-order of `PartFiles`, pieces in order, an empty file as one empty piece. No message grows with the part.
+order of `PartFiles`, pieces in order, an empty file as one empty piece. No message grows with the part. If the
+receiver allows it, a small part is packed into one batch with a row for each file.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from typing import Any
 
 import pyarrow as pa
 
@@ -29,6 +31,15 @@ def cut(part: PartFiles) -> Iterator[pa.RecordBatch]:
             yield pa.record_batch([[name], pa.array([len(content)], pa.uint64()), [piece]], schema=SCHEMA)
 
 
+def packed(part: PartFiles) -> pa.Table | None:
+    """Return the part as one message, or None if it is too large for that."""
+    sizes = [len(content) for _, content in part.files]
+    if not 0 < sum(sizes) <= _PIECE_BYTES:
+        return None
+    names, contents = zip(*part.files, strict=True)
+    return pa.Table.from_arrays(list(map(pa.array, (names, sizes, contents), SCHEMA.types)), schema=SCHEMA)
+
+
 def join(batches: Iterable[pa.RecordBatch]) -> PartFiles:
     """The part that the batches carry.
 
@@ -36,12 +47,7 @@ def join(batches: Iterable[pa.RecordBatch]) -> PartFiles:
     """
     files: dict[str, bytes] = {}
     name, size, content = "", 0, bytearray()
-    for batch in batches:
-        if batch.num_rows != 1 or not batch.schema.equals(SCHEMA):
-            raise CorruptedData(
-                f"invalid chunk of a part file: {counted(batch.num_rows, 'row')} of {batch.schema.names}"
-            )
-        row = batch.to_pylist()[0]
+    for row in _rows(batches):
         if not name:
             name, size = _announced(row["file"], row["size"], files)
         if (row["file"], row["size"]) != (name, size) or len(content) + len(row["piece"] or b"") > size:
@@ -56,6 +62,15 @@ def join(batches: Iterable[pa.RecordBatch]) -> PartFiles:
     if name:
         raise NetworkError(f"the part was truncated at byte {len(content)} of {size} of {name!r}")
     return PartFiles(tuple(files.items()))
+
+
+def _rows(batches: Iterable[pa.RecordBatch]) -> Iterator[dict[str, Any]]:
+    for batch in batches:
+        if not batch.num_rows or not batch.schema.equals(SCHEMA):
+            raise CorruptedData(
+                f"invalid chunk of a part file: {counted(batch.num_rows, 'row')} of {batch.schema.names}"
+            )
+        yield from batch.to_pylist()
 
 
 def _announced(name: str | None, size: int | None, files: dict[str, bytes]) -> tuple[str, int]:

@@ -24,6 +24,7 @@ PURE_CORE = [
     "replica/protocol/part_name.py",
     "replica/protocol/part_set.py",
     "replica/protocol/log_entry.py",
+    "replica/scheduling/execution_order.py",
     "replica/scheduling/queue.py",
     "replica/scheduling/selection.py",
     "replica/metadata/partition.py",
@@ -70,11 +71,11 @@ ADAPTERS = {
     "replica/sql_engine/json_arguments.py": {"secrets"},
     "replica/sql_engine/landlock.py": {"os"},
     "replica/sql_engine/process.py": {"os", "socket", "subprocess", "threading"},
-    "replica/storage/disk.py": {"concurrent", "os", "threading"},
+    "replica/storage/disk.py": {"os", "threading"},
     "replica/transfer/flight_client.py": {"threading"},
     "replica/transfer/flight_host.py": {"concurrent", "os", "socket", "threading"},
-    "replica/transfer/flight_transfer.py": {"concurrent", "threading"},
-    "replica/runtime/workers.py": {"concurrent"},
+    "replica/transfer/flight_transfer.py": {"threading"},
+    "replica/runtime/thread_pool.py": {"concurrent", "threading"},
 }
 PORTS = {"time", "random", "secrets", "socket", "os", "threading", "subprocess", "uuid", "concurrent"}
 

@@ -19,12 +19,11 @@ BROAD = {"Exception", "BaseException", "ExceptionGroup", "BaseExceptionGroup", "
 # File, then one entry per handler: its function, and where the error goes.
 REVIEWED: dict[str, list[tuple[str, str]]] = {
     "coordinator/clients/kazoo_client.py": [
-        ("get_many", "raises every result that is an error other than NoNode"),
         ("_die", "marks the SessionLost that it has just set"),
         ("_retire", "kazoo's stop() on a dead session"),
         ("_retire", "kazoo's close() on a dead session"),
-        ("run", "kazoo's own thread; its end ends the session"),
     ],
+    "coordinator/clients/kazoo_handler.py": [("run", "kazoo's own thread; its end ends the session")],
     "coordinator/clients/local_client.py": [("die", "marks the SessionLost that it has just set")],
     "coordinator/primitives/shielded.py": [("_heard", "the caller is gone; the simulator checks the task itself")],
     "coordinator/service/server.py": [("_fail", "logged, and raised by wait_failed")],
@@ -32,6 +31,7 @@ REVIEWED: dict[str, list[tuple[str, str]]] = {
         ("_outcome_of", "reports everything but ClickHouseError to the loop"),
         ("_heard", "marks the ClickHouseError from _outcome_of"),
     ],
+    "replica/runtime/thread_pool.py": [("_execute", "raised in the task that awaits the job")],
     "replica/transfer/flight_host.py": [("answer", "returned to the client; not used in the simulator")],
     "clickhouse_sim/cli/output/failures.py": [("invoke", "raises unknown errors")],
     "clickhouse_sim/cli/output/watch.py": [("_looks", "raises unknown errors")],

@@ -120,7 +120,7 @@ class TcpWorld:
     async def connect(self) -> Session:
         relay = Relay(self._address)
         coordinator = KazooCoordinator(
-            await relay.start() + self._chroot, session_timeout_seconds=SESSION_TIMEOUT_SECONDS
+            await relay.start() + self._chroot, session_timeout_seconds=SESSION_TIMEOUT_SECONDS, multi_read=True
         )
         session = await coordinator.connect()
         self._relays[session.session_id] = relay

@@ -40,6 +40,9 @@ class NothingIsAskedTwice:
                     self._learn(exchange.session_id, answered)
             case ask.GetData(path):
                 self._check_read(exchange.session_id, path)
+            case ask.MultiRead(reads):
+                for read in reads:
+                    self._check_read(exchange.session_id, read.path)
             case ask.Multi() | ask.Delete() as request:
                 self._asked[exchange.session_id, exchange.xid] = request
                 for path in self._deleted(request):

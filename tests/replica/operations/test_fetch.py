@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from coordinator.api import SessionLost
+from replica.api.commands import Action
 from replica.api.errors import (
     ChecksumDoesntMatch,
     ClickHouseError,
@@ -178,6 +179,7 @@ async def test_a_covering_part_that_the_log_has_not_told_of_is_refused(fetching:
 async def test_a_refused_covering_part_ends_the_search(fetching: Fetching) -> None:
     for name in ("r2", "r3"):
         await fetching.source(name, "0_0_1_1")
+    fetching.r1.state.blockers.stop(Action.PULLING_REPLICATION_LOG)
     searched: list[str] = []
     children = fetching.r1.session.children
 

@@ -126,7 +126,7 @@ async def test_the_first_pull_starts_at_the_oldest_entry(r1: IdleReplica) -> Non
     for number in range(3):
         await r1.session.delete(f"{ROOT}/log/log-000000000{number}")
     r1.after("children", lambda: _pointer_is(r1, b""))
-    r1.before("get_many", lambda: _pointer_is(r1, b"3"))
+    r1.before("multi", lambda: _pointer_is(r1, b"3"))
     await puller.pull()
     assert parts(r1) == ["0_3_3_0"]
     assert (await r1.session.get(POINTER))[0] == b"4"
@@ -146,7 +146,7 @@ async def test_an_entry_that_vanishes_in_between_fails_the_pull_whole(r1: IdleRe
     puller = LogPuller(r1.state, r1.session)
     await puller.pull()
     await log(r1, 2, first=1)
-    r1.before("get_many", lambda: r1.session.delete(f"{ROOT}/log/log-0000000001"))
+    r1.after("children", lambda: r1.session.delete(f"{ROOT}/log/log-0000000001"))
     with pytest.raises(NoNode):
         await puller.pull()
     await _pointer_is(r1, b"1")

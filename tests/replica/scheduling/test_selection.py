@@ -277,7 +277,7 @@ def test_an_entry_is_told_once_that_there_are_too_many_fetches() -> None:
         for number in range(2)
     ]
     assert select(queue, NOW, replace(full, fetches_blocked=True)) is None
-    assert [each.num_postponed for each in queue] == [2, 2, 4]
+    assert [each.num_postponed for each in queue] == [2, 2, 1]
     chosen = select(queue, NOW, replace(full, fetches_executing=7))
     assert chosen is not None
     assert chosen.new_part_name == "all_0_0_0"
