@@ -62,9 +62,9 @@ class _Conversion:
 
     def _missing(self, column: Column) -> pa.ChunkedArray:
         siblings = next((names for names in self._new.nested_siblings if column.name in names), ())
-        present = [self._sources[name] for name in siblings if name in self._sources]
-        if column.default is None and present:  # the arrays of a Nested have equal sizes
-            return self._computed(column, "arrayResize(filler, length(old))", present[0], self._default(column))
+        present = [name for name in siblings if name in self._sources]
+        if column.default is None and present:
+            self.add(present[0])  # the arrays of a Nested have equal sizes
         return self._default(column)
 
     def _default(self, column: Column) -> pa.ChunkedArray:

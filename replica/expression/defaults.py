@@ -56,7 +56,9 @@ def with_columns(block: pa.Table, schema: TableSchema, names: tuple[str, ...]) -
         return block
     for stage in _stages(schema, present, names):
         for each in stage:
-            if not each.uses_engine:
+            if each.expression is None and (sibling := _nested_sibling(each.column, schema, present)):
+                block = block.append_column(each.column.name, _arrays_like(block[sibling], each.column.type))
+            elif not each.uses_engine:
                 block = block.append_column(each.column.name, _default_values(block, each.column, each.expression))
         if batch := [each for each in stage if each.uses_engine]:
             for each, values in zip(batch, _engine_values(block, schema, batch), strict=True):
@@ -132,6 +134,18 @@ def _default_values(block: pa.Table, column: Column, expression: Expression | No
         return pa.chunked_array(repeated, column.type.arrow)
     values = _converted(expression.compute(block), column, block.num_rows)
     return conform(pa.table({column.name: values}), TableSchema((column,))).column(0)
+
+
+def _nested_sibling(column: Column, schema: TableSchema, present: frozenset[str]) -> str:
+    siblings = (name for names in schema.nested_siblings if column.name in names for name in names)
+    return next((name for name in siblings if name in present), "")
+
+
+def _arrays_like(sibling: pa.ChunkedArray, array_type: DataType) -> pa.Array:
+    """Return arrays of default elements with the sibling's lengths. ClickHouse: addMissingDefaults.cpp."""
+    offsets = np.concatenate(([0], np.cumsum(pc.list_value_length(sibling).to_numpy(), dtype=np.int64)))
+    elements = pa.repeat(array_type.nested[0].default, max(1, offsets[-1]))
+    return pa.LargeListArray.from_arrays(offsets, elements).cast(array_type.arrow)
 
 
 def _converted(vector: Vector, column: Column, rows: int) -> pa.Array:

@@ -8,8 +8,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+import pyarrow as pa
+
 from replica.api.commands import Action
 from replica.api.errors import Aborted, ClickHouseError
+from replica.expression.conversion import converted
 from replica.mutations.commands import MutationCommand, parse_commands
 from replica.mutations.rows import RowMutator
 from replica.protocol.part_name import PartName
@@ -18,7 +21,7 @@ from replica.state.mutations import Failure, Mutation
 from replica.state.stored_table import ServerShare, StoredTable
 from replica.storage.current_rows import read_as_current
 from replica.storage.expiry import changes_expiry, part_with_ttl
-from replica.storage.part_files import PartImage, build_part
+from replica.storage.part_files import PartImage, build_part, part_schema
 from replica.storage.ttl_file import stored_ttl
 
 
@@ -77,18 +80,37 @@ async def _rewrite(table: StoredTable, source: PartName, mutations: Sequence[Mut
     mutator = RowMutator(structure.schema, source, environment.query_engine, others)
 
     def job() -> PartImage:
-        rows = read_as_current(files, structure.schema, environment.codec)
+        schema, written = structure.schema, part_schema(files)
+        rows = read_as_current(files, schema, environment.codec)
+        held = set(map(written.column_id, written.names))
+        absent = {name for name in rows.column_names if schema.column_id(name) not in held}
         recalculates = False
         for command in commands:
             partitions = command.partition_ids(structure.partition_key)
             if rows.num_rows and (not partitions or source.partition_id in partitions):
                 before, rows = rows, mutator.apply(command, rows)
+                absent -= _columns_written(command, before, rows)
+                if absent and rows is not before:  # their defaults may read a changed column
+                    rows = converted(rows.drop_columns(list(absent)), schema, schema, rows.column_names)
                 recalculates |= command.kind == "MATERIALIZE_TTL" or (
                     rows is not before and len(rows) == len(before) and changes_expiry(structure, before, rows)
                 )
         if recalculates:
             ttl_time = None if structure.settings.materialize_ttl_recalculate_only else time
             return part_with_ttl(rows, structure, environment.codec, ttl_time)
-        return build_part(rows, structure.schema, environment.codec, stored_ttl(files) if rows.num_rows else ())
+        kept = tuple(each for each in schema.stored.columns if each.name not in absent)
+        schema = replace(schema, columns=kept or schema.stored.columns)
+        return build_part(
+            rows.select(schema.names), schema, environment.codec, stored_ttl(files) if rows.num_rows else ()
+        )
 
     return await (environment.merge_workers or environment.workers).run(f"mutate {source}", job)
+
+
+def _columns_written(command: MutationCommand, before: pa.Table, after: pa.Table) -> set[str]:
+    """Any other column that the part lacks stays absent, and keeps following its default."""
+    if command.kind == "MATERIALIZE_COLUMN":
+        return {command.column}
+    if command.kind == "REWRITE_PARTS" or (command.kind == "DELETE" and len(after) < len(before)):
+        return set(after.column_names)
+    return set() if after is before else set(dict(command.assignments))
