@@ -33,7 +33,13 @@ _VALID_MOMENT = (
 )
 _YEAR_FIRST = re.compile(r"(\d{4})\D(\d\d?)\D(\d\d?)|(\d{4})(\d\d)(\d\d)$")
 _YEAR_LAST = re.compile(r"(\d\d?)[-/.](\d\d?)[-/.]\d{4}")
+_RANDOM_CALL = re.compile(r"'(?:[^'\\]|\\.)*'|\b(rand\w*)\s*\(", re.I | re.S)
 _BAD_TIME = re.compile(r"(?<=[ T])(2[4-9]|[3-9]\d):|:[6-9]\d")
+
+
+def is_random(expression: str) -> bool:
+    """Such a value is left to ClickHouse's cast: a check would draw another one, and refuse statements by chance."""
+    return any(found[1] for found in _RANDOM_CALL.finditer(expression))
 
 
 def is_checked(data_type: DataType) -> bool:

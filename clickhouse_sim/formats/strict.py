@@ -16,7 +16,15 @@ from clickhouse_sim.formats.blocks import cut
 from clickhouse_sim.formats.column_names import Target
 from clickhouse_sim.formats.columnar import Columns
 from clickhouse_sim.formats.json_rows import JsonRows
-from clickhouse_sim.formats.ranges import INTEGERS, MOMENTS, check_values, checked_years, is_checked, unconverted
+from clickhouse_sim.formats.ranges import (
+    INTEGERS,
+    MOMENTS,
+    check_values,
+    checked_years,
+    is_checked,
+    is_random,
+    unconverted,
+)
 from clickhouse_sim.formats.row_errors import is_about_data, row_error, value_error
 from clickhouse_sim.formats.staging import TABLE, Staging
 from clickhouse_sim.formats.values import ValueRows
@@ -140,6 +148,9 @@ class _Parser:
         return checked_years(conform(pa.table({name: exact[name] for name in listed.names}), listed), listed)
 
     def _as_written(self, batch: Batch, data: bytes | memoryview, listed: TableSchema) -> pa.Table:
+        if isinstance(batch, ValueRows) and is_random(str(data, "latin-1")):
+            batch = batch.without_random_values()
+            data = batch.data()
         if isinstance(batch, ValueRows) and any(t.kind is Kind.WIDE for c in listed.columns for t in c.type.walk()):
             data = batch.with_long_integers_quoted().data()
         # The engine cannot skip a Tuple that takes several fields, or a NaN in JSON.

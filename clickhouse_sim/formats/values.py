@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.formats.batch import Batch
+from clickhouse_sim.formats.ranges import is_random
 from replica.api.errors import AccessDenied, SqlSyntaxError
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
@@ -46,6 +47,10 @@ class ValueRows(Batch):
             return _LONG_INTEGER.sub(lambda found: b"'%b'" % found[1] if found[1] else found[0], value)
 
         return replace(self, rows=[list(map(quoted, row)) for row in self.rows])
+
+    def without_random_values(self) -> ValueRows:
+        rows = [[b"NULL" if is_random(value.decode("latin-1")) else value for value in row] for row in self.rows]
+        return replace(self, rows=rows)
 
     def cells(self) -> Iterator[tuple[str, str, Batch]]:
         row, names = self.rows[0], self.names

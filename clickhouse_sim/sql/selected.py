@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE, cut
 from clickhouse_sim.formats.insert_data import listed_columns
+from clickhouse_sim.formats.ranges import is_random
 from clickhouse_sim.formats.squashing import clickhouse_blocks
 from clickhouse_sim.formats.staging import Staging
 from replica.api.errors import NumberOfColumnsDoesntMatch
@@ -17,6 +18,7 @@ from replica.protocol.plurals import counted
 from replica.schema import Column, TableSchema, conform, parse_type
 from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import describe
+from replica.sql_engine.syntax import children, parse, to_sql
 
 _NUMBER = re.compile(r"(?:(?:Nullable|LowCardinality)\()*(U?Int(?:8|16|32|64)|Float\d+|Decimal\(\d+, \d+\))\)*")
 
@@ -64,6 +66,8 @@ def _refuse_wrapping(staging: Staging, select: str, listed: TableSchema, types: 
         for column, text in zip(listed.columns, types, strict=True)
         if column.type.is_integer and (number := _NUMBER.fullmatch(text)) and number[1] != column.type.base
     }
+    for name in _random_columns(select, listed.names):
+        uncast.pop(name, None)
     if not uncast:
         return
     schema = TableSchema(tuple(Column(each.name, uncast.get(each.name, each.type)) for each in listed.columns))
@@ -72,3 +76,10 @@ def _refuse_wrapping(staging: Staging, select: str, listed: TableSchema, types: 
     for name, source in uncast.items():
         whole = rows[name] if source.is_integer else pc.trunc(rows[name])
         conform(pa.table({name: whole.fill_null(source.zero)}), listed)
+
+
+def _random_columns(select: str, names: Sequence[str]) -> list[str]:
+    items = children(children(parse(select), "list_of_selects")[0], "select") if is_random(select) else []
+    if len(items) != len(names):
+        return []
+    return [name for name, item in zip(names, items, strict=True) if is_random(to_sql(item))]
