@@ -32,7 +32,7 @@ def parse_partition_action(action: Node, name: tuple[str, str], context: Context
         case "DROP_DETACHED_PARTITION":
             return DropDetached(*name, *_target(action), context.is_on("allow_drop_detached"))
         case "FETCH_PARTITION":
-            return FetchPartition(*name, action.get("from", ""), *_target(action))
+            return FetchPartition(*name, action.get("from", ""), *_target(action, may_be_all=False))
         case "FORGET_PARTITION":
             return ForgetPartition(*name, *parse_partition(action["partition"]))
         case "REPLACE_PARTITION":
@@ -56,10 +56,10 @@ def alter_sync(context: Context) -> int:
     return int(text)
 
 
-def _target(action: Node) -> tuple[str, str, str]:
+def _target(action: Node, *, may_be_all: bool = True) -> tuple[str, str, str]:
     """Return the partition value, partition id and part name, of which at most one is set."""
     if not action.get("part"):
-        return *parse_partition(action["partition"], may_be_all=True), ""
+        return *parse_partition(action["partition"], may_be_all=may_be_all), ""
     if not (part := string_of(action["partition"])):
         raise BadArguments("a part name cannot be empty")
     return "", "", part

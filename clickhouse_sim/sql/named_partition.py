@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from clickhouse_sim.sql.script import tokens
-from replica.api.errors import BadArguments, NotImplementedInModel
+from replica.api.errors import BadArguments, SupportIsDisabled
 from replica.sql_engine.syntax import Node, string_of, to_sql
 
 
@@ -11,7 +11,7 @@ def parse_partition(node: Node, *, may_be_all: bool = False) -> tuple[str, str]:
     """Return the partition's value as SQL, and its id. One is empty; for PARTITION ALL both are."""
     if node.get("all"):
         if not may_be_all:
-            raise NotImplementedInModel("PARTITION ALL is not supported here: specify one partition")
+            raise SupportIsDisabled("PARTITION ALL is not supported here: specify one partition")
         return "", ""
     if "id" not in node:
         return to_sql(node["value"]), ""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.context import Context, name_at
 from replica.api.commands import (
     Action,
     DropReplica,
@@ -16,7 +16,7 @@ from replica.api.commands import (
     SyncReplica,
     SystemCommand,
 )
-from replica.api.errors import NotImplementedInModel, SqlSyntaxError
+from replica.api.errors import BadArguments, NotImplementedInModel, SqlSyntaxError
 from replica.sql_engine.syntax import Node
 
 # There are no caches, and logs and inserts through Distributed tables are not buffered.
@@ -38,9 +38,14 @@ def _command(kind: str, tree: Node, context: Context) -> SystemCommand:
                 raise NotImplementedInModel(f"SYSTEM {kind}: supported actions are {', '.join(Action)}, for tables")
             return SwitchAction(Action(action), verb == "STOP", database if table else "", table)
         case ["DROP", "REPLICA"]:
-            if not table:
-                raise NotImplementedInModel("SYSTEM DROP REPLICA needs FROM TABLE and a table name")
-            return DropReplica(database, table, tree.get("replica", ""))
+            if tree.get("zk_name", "default") != "default":
+                raise NotImplementedInModel("Auxiliary ZooKeepers are not supported: remove the name from ZKPATH")
+            if not (table or any(map(tree.get, ("database", "replica_zk_path", "is_drop_whole_replica")))):
+                raise BadArguments("ZKPATH needs the path of a table")
+            database = database if table else name_at(tree, "database")
+            return DropReplica(database, table, tree.get("replica", ""), tree.get("replica_zk_path", ""))
+        case ["RESTART", "REPLICAS"]:
+            return RestartReplica("", "")
         case ["SYNC" | "RESTART" | "RESTORE", "REPLICA"] if not table:
             raise SqlSyntaxError(f"SYSTEM {kind} needs the name of a table")
         case ["SYNC", "REPLICA"]:

@@ -54,6 +54,11 @@ async def drop_other_replica(state: TableState, name: str) -> None:
     session, table = state.writable_session(), state.znodes.table
     if name == state.znodes.name:
         raise BadArguments(f"Cannot drop the local replica {name}: use DROP TABLE {state.full_name}")
+    await drop_inactive_replica(session, table, name, state.full_name)
+
+
+async def drop_inactive_replica(session: ServerSession, table: TableZnodes, name: str, table_name: str) -> None:
+    """Raises as `drop_other_replica`."""
     await session.sync(table.root)  # a lagging follower may not show that the replica is active
     names = await session.children(table.replicas)
     if name not in names:
@@ -61,7 +66,7 @@ async def drop_other_replica(state: TableState, name: str) -> None:
     replica = table.replica(name)
     if await session.exists(replica.is_active) is not None:
         raise TableWasNotDropped(
-            f"Cannot drop replica {name} of {state.full_name} because it is active: drop the table on that server "
+            f"Cannot drop replica {name} of {table_name} because it is active: drop the table on that server "
             "instead. If the server has crashed, retry after the session timeout"
         )
     await unregister_replica(session, replica)

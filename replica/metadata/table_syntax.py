@@ -51,6 +51,8 @@ def table_definition(tree: Node, database: str, table: str) -> TableDefinition:
         raise NotImplementedInModel("UNIQUE KEY is not supported: remove it")
     arguments = children(storage["engine"], "arguments")
     path, replica, arguments = _replication(name, arguments) if family[1] else ("", "", arguments)
+    if len(arguments) >= 3 and not storage.keys() & {*KEYS, "settings"}:
+        raise BadArguments(f"This syntax for {name} is deprecated: use PARTITION BY and ORDER BY for the keys")
     mode = MergingMode(family[2])
     return CreateTable(
         database,
@@ -125,7 +127,7 @@ def _replication(engine: str, arguments: list[Node]) -> tuple[str, str, list[Nod
     if path is None:
         return DEFAULT_ZOOKEEPER_PATH, DEFAULT_REPLICA_NAME, arguments
     if replica is None:
-        raise NumberOfArgumentsDoesntMatch(f"{engine} takes two strings, a path and a replica name, or neither")
+        raise BadArguments(f"{engine} takes two strings, a path and a replica name, or neither")
     return path, replica, arguments[2:]
 
 

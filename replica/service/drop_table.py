@@ -78,8 +78,8 @@ class Drops:
         if self._removing.locked() or not await self._is_absent(path):
             raise ReplicaAlreadyExists(
                 f"Replica {path} already exists: {old.database}.{old.table} was dropped without SYNC. Its znodes are "
-                f"removed {self._server.settings.database_atomic_delay_before_drop_table_sec} s later. Wait, or use "
-                "another path"
+                f"removed {self._server.settings.database_atomic_delay_before_drop_table_sec} s later. Wait, or run "
+                "SYSTEM DROP REPLICA … FROM ZKPATH"
             )
         async with self._removing:  # SYSTEM DROP REPLICA came first; the delayed drop must not hit the new table
             await self._catalog.forget_delayed(old)

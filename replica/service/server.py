@@ -77,6 +77,7 @@ from replica.schema import conform
 from replica.service.alter_table import Alters
 from replica.service.catalog import Catalog
 from replica.service.ddl import Ddl
+from replica.service.drop_replica import drop_replicas
 from replica.service.drop_table import Drops
 from replica.service.identity import (
     SERVER_UUID_FILE,
@@ -165,6 +166,10 @@ class Server:
         A command that creates, drops, alters or restarts a table completes even if it is cancelled.
         """
         await self._registry.names_are_stable.wait()
+        if isinstance(command, RestartReplica) and not command.table:
+            for name in sorted(name for name, each in self._tables.items() if isinstance(each, ReplicatedTable)):
+                await self.execute(RestartReplica(*name))
+            return []
         if isinstance(command, NameCommand):
             await self.started.wait()
             await self._async_inserts.flush()  # they are queued by name
@@ -214,6 +219,12 @@ class Server:
                 return []
             case SyncReplica():
                 await self.replicated_table(command.database, command.table).sync(command.mode)
+                return []
+            case DropReplica(table=""):
+                await self.started.wait()
+                assert self._share is not None
+                self._views.check_database(command.database or DEFAULT_DATABASE)
+                await drop_replicas(self._share, command)
                 return []
             case DropReplica():
                 await self.replicated_table(command.database, command.table).drop_replica(command.replica)

@@ -8,11 +8,15 @@ from enum import StrEnum
 
 @dataclass(frozen=True, slots=True)
 class DropReplica:
-    """SYSTEM DROP REPLICA: takes the znodes of `replica`, another one of the table that is not active; no rows."""
+    """SYSTEM DROP REPLICA: remove the znodes of an inactive replica of another server.
+
+    Without `table`, it applies to the table at `zookeeper_path`, or to all tables of `database` or of the server.
+    """
 
     database: str
     table: str
     replica: str
+    zookeeper_path: str = ""
 
 
 class Action(StrEnum):

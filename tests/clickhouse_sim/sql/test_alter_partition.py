@@ -17,7 +17,7 @@ from replica.api.commands import (
     from_json,
     to_json,
 )
-from replica.api.errors import BadArguments, NotImplementedInModel, SqlSyntaxError, UnknownSetting
+from replica.api.errors import BadArguments, NotImplementedInModel, SqlSyntaxError, SupportIsDisabled, UnknownSetting
 
 D = "default"
 
@@ -70,7 +70,7 @@ def test_statements(text: str, command: PartitionCommand) -> None:
         ("ALTER TABLE t DROP PARTITION 1 SETTINGS alter_sync = 3", BadArguments),
         ("ALTER TABLE t DROP PARTITION 1 SETTINGS alter_sinc = 3", UnknownSetting),
         ("ALTER TABLE t REPLACE PARTITION 1", SqlSyntaxError),
-        ("ALTER TABLE t REPLACE PARTITION ALL FROM s", NotImplementedInModel),
+        ("ALTER TABLE t REPLACE PARTITION ALL FROM s", SupportIsDisabled),
         ("ALTER TABLE t MOVE PARTITION 1 TO DISK 'd'", NotImplementedInModel),
         ("ALTER TABLE t FREEZE PARTITION 1", NotImplementedInModel),
         ("ALTER TABLE t DROP PARTITION 1 FROM s", SqlSyntaxError),

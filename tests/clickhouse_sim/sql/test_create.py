@@ -103,7 +103,7 @@ _BODY = "(a Int8) ENGINE = ReplicatedMergeTree('/t', 'r') ORDER BY a"
     [
         ("CREATE TABLE t (a Int8) ENGINE = Log ORDER BY a", "UNKNOWN_STORAGE", "Log"),
         ("CREATE TABLE t (a Int8) ENGINE = MergeTree(a) ORDER BY a", "NUMBER_OF_ARGUMENTS", "no arguments"),
-        ("CREATE TABLE t (a Int8) ENGINE = ReplicatedMergeTree('/t') ORDER BY a", "NUMBER_OF_ARGUMENTS", "two"),
+        ("CREATE TABLE t (a Int8) ENGINE = ReplicatedMergeTree('/t') ORDER BY a", "BAD_ARGUMENTS", "two"),
         (
             "CREATE TABLE t (a Int8) ENGINE = ReplicatedMergeTree('/t', 'r', x) ORDER BY a",
             "NUMBER_OF_ARGUMENTS",

@@ -74,7 +74,7 @@ def test_a_star_that_leaves_nothing_and_one_without_an_unknown_column() -> None:
         ("OPTIMIZE TABLE t PARTITION ID 5", "SYNTAX_ERROR", "failed at position"),
         ("OPTIMIZE TABLE t PARTITION ID ''", "BAD_ARGUMENTS", "empty"),
         ("OPTIMIZE TABLE t PARTITION 1, 2", "SYNTAX_ERROR", "failed at position"),
-        ("OPTIMIZE TABLE t PARTITION ALL", "NOT_IMPLEMENTED", "PARTITION ALL"),
+        ("OPTIMIZE TABLE t PARTITION ALL", "SUPPORT_IS_DISABLED", "PARTITION ALL"),
         ("OPTIMIZE TABLE t FINAL FINAL", "SYNTAX_ERROR", "failed at position"),
         ("OPTIMIZE TABLE t DEDUPLICATE BY", "SYNTAX_ERROR", "failed at position"),
         ("OPTIMIZE TABLE t DEDUPLICATE BY a,", "SYNTAX_ERROR", "failed at position"),

@@ -67,8 +67,7 @@ def test_several_in_one_text() -> None:
         ("SYSTEM SYNC REPLICA", SqlSyntaxError, "failed at position"),
         ("SYSTEM SYNC REPLICA t LIGHTWEIGHT FROM 'r1'", NotImplementedInModel, "LIGHTWEIGHT FROM"),
         ("SYSTEM DROP REPLICA r2 FROM TABLE t", SqlSyntaxError, "failed at position"),
-        ("SYSTEM DROP REPLICA 'r2'", NotImplementedInModel, "FROM TABLE"),
-        ("SYSTEM DROP REPLICA 'r2' FROM ZKPATH '/t'", NotImplementedInModel, "FROM TABLE"),
+        ("SYSTEM DROP REPLICA 'r2' FROM ZKPATH 'other:/t'", NotImplementedInModel, "Auxiliary"),
     ],
 )
 def test_what_cannot_be_read_or_done_is_said(text: str, error: type[Exception], complaint: str) -> None:

@@ -179,3 +179,15 @@ def test_an_invalid_sampling_key_can_be_removed(cluster):
     cluster.sql("CREATE TABLE a (s String) ORDER BY s SAMPLE BY s SETTINGS check_sample_column_is_correct = 0")
     cluster.sql("ALTER TABLE a RESET SETTING check_sample_column_is_correct; ALTER TABLE a REMOVE SAMPLE BY")
     assert error_code(cluster, "ALTER TABLE a MODIFY SAMPLE BY s") == 59
+
+
+@pytest.mark.parametrize(
+    ("scope", "left"), [("", [1, 1]), ("FROM DATABASE default", [1, 1]), ("FROM ZKPATH '/tables/b'", [2, 1])]
+)
+def test_drop_replica_removes_an_inactive_replica_in_its_scope(cluster, scope, left):
+    create(cluster, "a", REPLICATED)
+    create(cluster, "b", REPLICATED)
+    assert error_code(cluster, f"SYSTEM DROP REPLICA 'r2' {scope}") == 305
+    cluster.sql("DETACH TABLE a; DETACH TABLE b", replica="r2")
+    cluster.sql(f"SYSTEM DROP REPLICA 'r2' {scope}; SYSTEM RESTART REPLICAS", replica="r1")
+    assert [n for (n,) in cluster.sql("SELECT total_replicas FROM system.replicas", replica="r1")] == left
