@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from clickhouse_sim.inspector import znodes
-from coordinator.api import NoNode, Session
+from clickhouse_sim.inspector.sources.readers import Reader
+from coordinator.api import NoNode
 from replica.api.errors import CannotParseText
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import ReplicaZnodes, TableZnodes, sequence_number
@@ -58,7 +59,7 @@ class PendingQuorum:
         return " ".join(told)
 
 
-async def pending_quorums(session: Session, table_path: str) -> list[PendingQuorum]:
+async def pending_quorums(session: Reader, table_path: str) -> list[PendingQuorum]:
     """Those of a table, the sequential one first. Raises CoordinationError."""
     table = TableZnodes(table_path)
     paths = [table.quorum_status]
@@ -74,7 +75,7 @@ async def pending_quorums(session: Session, table_path: str) -> list[PendingQuor
 
 
 async def _pending(
-    session: Session, table: TableZnodes, status: QuorumStatus, since_ms: int, sequential: bool
+    session: Reader, table: TableZnodes, status: QuorumStatus, since_ms: int, sequential: bool
 ) -> PendingQuorum:
     having: list[str] = []
     lacking: list[Lacking] = []
@@ -89,7 +90,7 @@ async def _pending(
     )
 
 
-async def _lacking(session: Session, table: TableZnodes, replica: ReplicaZnodes, part: PartName) -> Lacking:
+async def _lacking(session: Reader, table: TableZnodes, replica: ReplicaZnodes, part: PartName) -> Lacking:
     if await session.exists(replica.is_active) is None:
         return Lacking(replica.name, "which is not active")
     if entry := _leading_to(part, await znodes.entries(session, replica.queue)):

@@ -7,22 +7,23 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ssl
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import TypeVar
 
-from coordinator.api import CoordinatorUnreachable, NoNode, Session, Stat
+from clickhouse_sim.inspector.model.entries import DecodedEntry as DecodedEntry
+from clickhouse_sim.inspector.model.entries import decode_entry
+from clickhouse_sim.inspector.sources.discovery import find_tables
+from clickhouse_sim.inspector.sources.readers import NotRecorded, Reader, concurrently
+from clickhouse_sim.inspector.sources.snapshot import NO_STAT, child_of
+from coordinator.api import CoordinatorUnreachable, NoNode, RequestRefused, Session, Stat
 from coordinator.clients.kazoo_client import KazooCoordinator
-from replica.api.errors import ClickHouseError
-from replica.protocol.log_entry import EntryType, LogEntry, ReplaceRange
 
 T = TypeVar("T")
 
 CONNECT_SECONDS = 10.0
 _CLOSE_SECONDS = 1.0
-
-_MARKS_OF_A_TABLE = frozenset(("log", "metadata", "replicas"))
-_NOT_OURS = frozenset(("/zookeeper", "/keeper"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,49 +31,17 @@ class Znode:
     path: str
     data: bytes
     stat: Stat
-
-
-@dataclass(frozen=True, slots=True)
-class DecodedEntry:
-    """An entry of a log or a queue; `problem` says why `entry` is None."""
-
-    znode: str
-    entry: LogEntry | None
-    problem: str = ""
-
-    @property
-    def type(self) -> str:
-        return self.entry.type.value if self.entry else ""
-
-    @property
-    def new_part(self) -> str:
-        return str(self.entry.new_part) if self.entry and self.entry.new_part else ""
-
-    @property
-    def detail(self) -> str:
-        """What the type alone does not say."""
-        if self.entry is None:
-            return self.problem
-        match self.entry.type:
-            case EntryType.MERGE_PARTS | EntryType.MUTATE_PART:
-                return "from " + ", ".join(str(part) for part in self.entry.source_parts)
-            case EntryType.GET_PART | EntryType.ATTACH_PART:
-                return f"block {self.entry.block_id}" if self.entry.block_id else ""
-            case EntryType.DROP_RANGE if self.entry.is_detach:
-                return "detach"
-            case EntryType.ALTER_METADATA:
-                return f"alter version {self.entry.alter_version}"
-        return _replacement(self.entry.replace_range) if self.entry.replace_range else ""
-
-
-def _replacement(replaced: ReplaceRange) -> str:
-    taken = ", ".join(f"{part.source} as {part.new}" for part in replaced.parts) or "no part"
-    dropped = f", instead of {replaced.drop_range}" if replaced.drop_range.blocks_count > 1 else ""
-    return f"from {replaced.from_database}.{replaced.from_table} {taken}{dropped}"
+    problem: str = ""  # why it could not be read
 
 
 def with_session(
-    address: str, work: Callable[[Session], Awaitable[T]], seconds: float = CONNECT_SECONDS, *, bounded: bool = False
+    address: str,
+    work: Callable[[Session], Awaitable[T]],
+    seconds: float = CONNECT_SECONDS,
+    *,
+    bounded: bool = False,
+    digest: str = "",
+    tls: ssl.SSLContext | None = None,
 ) -> T:
     """Do the work in a session of its own.
 
@@ -80,7 +49,7 @@ def with_session(
     """
 
     async def run() -> T:
-        session = await KazooCoordinator(address, connect_timeout_seconds=seconds).connect()
+        session = await KazooCoordinator(address, connect_timeout_seconds=seconds, digest=digest, tls=tls).connect()
         try:
             async with asyncio.timeout(seconds if bounded else None):
                 return await work(session)
@@ -98,37 +67,28 @@ async def _closed(session: Session) -> None:
         await asyncio.wait_for(session.close(), _CLOSE_SECONDS)
 
 
-async def tables(session: Session) -> list[str]:
+async def tables(session: Reader) -> list[str]:
     """The paths of all replicated tables, sorted."""
-    found: list[str] = []
-    waiting = ["/"]
-    while waiting:
-        path = waiting.pop()
-        names = await children(session, path)
-        if _MARKS_OF_A_TABLE.issubset(names):
-            found.append(path)
-        else:
-            waiting += [child for name in names if (child := _join(path, name)) not in _NOT_OURS]
-    return sorted(found)
+    return (await find_tables(session))[0]
 
 
-async def replicas(session: Session, table_path: str) -> list[str]:
+async def replicas(session: Reader, table_path: str) -> list[str]:
     return await children(session, f"{table_path}/replicas")
 
 
-async def entries(session: Session, folder: str) -> list[DecodedEntry]:
+async def entries(session: Reader, folder: str) -> list[DecodedEntry]:
     """The entries below a `log` or `queue` znode, in order."""
     names = await children(session, folder)
     found = await session.get_many([f"{folder}/{name}" for name in names])
-    return [_decoded(name, *node) for name, node in zip(names, found, strict=True) if node is not None]
+    return [decode_entry(name, *node) for name, node in zip(names, found, strict=True) if node is not None]
 
 
-async def queue_length(session: Session, table_path: str, replica: str) -> int:
+async def queue_length(session: Reader, table_path: str, replica: str) -> int:
     """How many entries wait in the replica's queue."""
     return len(await children(session, f"{table_path}/replicas/{replica}/queue"))
 
 
-async def unheard(session: Session, table_path: str, replica: str) -> int:
+async def unheard(session: Reader, table_path: str, replica: str) -> int:
     """How many entries of the shared log the replica has not copied into its queue."""
     found = (await session.get_many([f"{table_path}/replicas/{replica}/log_pointer"]))[0]
     pointer = int(found[0] or b"0") if found is not None else 0
@@ -136,40 +96,42 @@ async def unheard(session: Session, table_path: str, replica: str) -> int:
     return sum(int(name.removeprefix("log-")) >= pointer for name in names)
 
 
-async def is_waited_for(session: Session, table_path: str, replica: str) -> bool:
+async def is_waited_for(session: Reader, table_path: str, replica: str) -> bool:
     """Whether the log keeps what this replica has not copied although it is away: it is not marked lost yet."""
     root = f"{table_path}/replicas/{replica}"
     is_active, is_lost = await session.get_many([f"{root}/is_active", f"{root}/is_lost"])
     return is_active is None and is_lost is not None and is_lost[0] != b"1"
 
 
-async def subtree(session: Session, path: str, depth: int) -> list[Znode]:
-    """The znode and those up to `depth` levels below it, each before its children. Raises NoNode for `path`."""
-    data, stat = await session.get(path)
-    found = [Znode(path, data, stat)]
-    if depth > 0:
-        for name in await children(session, path):
-            try:
-                found += await subtree(session, _join(path, name), depth - 1)
-            except NoNode:
-                continue  # it went away since its parent was listed
-    return found
+async def subtree(session: Reader, path: str, depth: int) -> list[Znode]:
+    """Return the znode and those up to `depth` levels below it, each before its children. Raises NoNode."""
+    found: list[Znode] = []
+
+    async def visit(current: str) -> list[str]:
+        try:
+            node = Znode(current, *await session.get(current))
+        except RequestRefused as refusal:
+            if current == path and not isinstance(refusal, NotRecorded):
+                raise
+            if isinstance(refusal, NoNode):  # deleted since its parent was listed
+                return []
+            node = Znode(current, b"", NO_STAT, refusal.meaning)
+        found.append(node)
+        with contextlib.suppress(RequestRefused):
+            if depth > 0 and (node.problem or node.stat.num_children):
+                return [child_of(current, name) for name in await session.children(current)]
+        return []
+
+    level = [path]
+    while level:
+        level = [child for below in await concurrently(visit, level) for child in below]
+        depth -= 1
+    return sorted(found, key=lambda node: node.path.split("/"))
 
 
-async def children(session: Session, path: str) -> list[str]:
+async def children(session: Reader, path: str) -> list[str]:
     """Their names, sorted; none of a znode that is not there."""
     try:
         return await session.children(path)
     except NoNode:
         return []
-
-
-def _join(path: str, name: str) -> str:
-    return f"{path.rstrip('/')}/{name}"
-
-
-def _decoded(name: str, data: bytes, stat: Stat) -> DecodedEntry:
-    try:
-        return DecodedEntry(name, LogEntry.parse(data.decode(), znode_ctime_ms=stat.ctime))
-    except (ClickHouseError, UnicodeDecodeError) as problem:
-        return DecodedEntry(name, None, str(problem))

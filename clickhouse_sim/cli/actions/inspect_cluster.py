@@ -8,16 +8,24 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from clickhouse_sim.cli.actions.diagnose import require_replica
+from clickhouse_sim.cli.actions.origin import Origin, require_tables
 from clickhouse_sim.cli.actions.system_tables import system_rows
+from clickhouse_sim.cli.actions.znode_queues import empty_note, queue_note, queue_rows, quorums_of, unread_notes
 from clickhouse_sim.cli.output.listing import Listing
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterUnreachable
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.runtime import Condition
 from clickhouse_sim.inspector import znodes
-from clickhouse_sim.inspector.pending_quorums import PendingQuorum, pending_quorums
+from clickhouse_sim.inspector.model.decoding import decode_log, decode_tables
+from clickhouse_sim.inspector.model.table import Replica, Table
+from clickhouse_sim.inspector.sources.capture import Detail, capture
+from clickhouse_sim.inspector.sources.discovery import is_below
+from clickhouse_sim.inspector.sources.readers import PacedReader
+from clickhouse_sim.inspector.sources.snapshot import Row
 from clickhouse_sim.sql.table_name import parse_table_name
-from coordinator.api import CoordinationError, Session
+from coordinator.api import CoordinationError
 from replica.api.errors import BadArguments, UnknownTable
 
 _QUEUE_COLUMNS = (
@@ -59,44 +67,73 @@ class _Table:
     zookeeper_path: str
     replica_name: str
 
+    def is_selected(self, table: str | None) -> bool:
+        if table is None or table.startswith("/"):
+            return is_below(self.zookeeper_path, table or "/")
+        return parse_table_name(table) == (self.database, self.name)
 
-def queue_listing(table: str | None, replica: str | None, folder: Path) -> Listing:
-    """The queues of the living replicas, asked of them, and those of the others, read from their znodes; beside them
-    the inserts that wait for a quorum."""
-    cluster = Cluster(ClusterFolder(folder))
+
+def queue_listing(table: str | None, replica: str | None, folder: Path | Origin) -> Listing:
+    """List queue entries, with notes on pending quorums and on replicas that are behind or were not queried."""
+    origin = Origin.of(folder)
+    if origin.is_local:
+        return _local_queues(Cluster(ClusterFolder(origin.folder)), table, replica, origin.rate)
+    snapshot = origin.source().snapshot(table or "", Detail.QUEUES)
+    require_tables(table, snapshot.tables, snapshot.unsearched)
+    tables = decode_tables(snapshot)
+    require_replica(replica, tables)
+    queues = _queues(tables, replica)
+    rows = [row for queue in queues for row in queue_rows(*queue)]
+    unread = unread_notes(snapshot, tables)
+    notes = [queue_note(found, each) for found, each in queues if each.uncopied or each.is_lost or not each.is_active]
+    if any(row["told_by"] == "znodes" for row in rows):
+        notes.append("Znodes have no attempt counts or postpone reasons. See `chsim why`, or add --clickhouse URL.")
+    notes = [*_quorum_notes(tables, replica, {}), *notes, *unread]
+    return _queue_listing(rows, notes, empty_note([each for _, each in queues], bool(tables) and not unread))
+
+
+def _local_queues(cluster: Cluster, table: str | None, replica: str | None, rate: float) -> Listing:
+    """Running replicas are queried even if the coordinator is down. The other queues are read from znodes."""
     living = _living(cluster, replica)
     known = {name: _tables_of(address) for name, address in cluster.living_replicas().items()}
-    rows = [row for name, address in living.items() for row in _asked_queue(name, address, table)]
-    quorums = _quorum_notes(cluster, table, replica, known, rows)
-    dead = [] if replica in living else _dead_queues(cluster, table, replica, known)
-    if table is not None and not dead and not _is_replicated(table, known.values()):
+    rows = [row for name, address in living.items() for row in _asked_queue(name, address, table, known[name])]
+    is_optional = replica in living or len(known) == len(cluster.folder.settings().replica_names)
+    tables, unread = _local_tables(cluster, _scope(table, known), rate, is_optional)
+    if table is not None and not tables and not _is_replicated(table, known.values()):
+        if table.startswith("/"):
+            require_tables(table, [], {})
         engine = _engine(table, cluster.living_replicas().values())
         raise BadArguments(f"{table} has no queue: its engine is {engine}")
-    rows += [row for queue in dead for row in queue.rows()]
-    return Listing(
-        _QUEUE_COLUMNS,
-        rows,
-        key=("replica", "table", "node_name"),
-        spare=_QUEUE_SPARE,
-        notes=[*quorums, *(queue.note() for queue in dead), *_lacking(known, table, replica)],
-        when_empty="The queues are empty.",
-    )
+    notes = _quorum_notes(tables, replica, _reasons(known, rows))
+    queried = {(each.zookeeper_path, each.replica_name) for own in known.values() for each in own}
+    queues = _queues(tables, replica)
+    for found, each in queues:
+        if (found.path, each.name) not in queried and replica not in living:
+            rows += queue_rows(found, each)
+            notes.append(queue_note(found, each, _process_state(cluster, found, each)))
+    notes += [*_lacking(known, table, replica), *unread]
+    return _queue_listing(rows, notes, empty_note([each for _, each in queues], not unread))
 
 
-def log_listing(table: str | None, folder: Path) -> Listing:
-    """The shared log of one table, or of all."""
-    cluster = Cluster(ClusterFolder(folder))
-    known = [each for address in cluster.living_replicas().values() for each in _tables_of(address)]
+def _queue_listing(rows: list[Row], notes: list[str], when_empty: str) -> Listing:
+    values = [tuple(row.get(column) for column in _QUEUE_COLUMNS) for row in rows]
+    key = ("replica", "table", "node_name")
+    return Listing(_QUEUE_COLUMNS, values, key=key, spare=_QUEUE_SPARE, notes=notes, when_empty=when_empty)
 
-    async def read(session: Session) -> list[tuple[str, list[znodes.DecodedEntry]]]:
-        paths = _matching(table, await znodes.tables(session), known)
-        return [(path, await znodes.entries(session, f"{path}/log")) for path in paths]
 
-    logs = znodes.with_session(cluster.coordinator_address(), read)
-    if table is not None and not logs:
-        raise UnknownTable(f"no znodes found for table {table}")
-    rows = [_log_row(path, entry) for path, entries in logs for entry in entries]
-    return Listing(_LOG_COLUMNS, rows, key=("table", "entry"), spare=_LOG_SPARE, when_empty="The log has no entries.")
+def log_listing(table: str | None, folder: Path | Origin) -> Listing:
+    """List the shared log of the selected tables."""
+    origin, scope = Origin.of(folder), table or ""
+    if origin.is_local:
+        addresses = Cluster(ClusterFolder(origin.folder)).living_replicas()
+        scope = _scope(table, {name: _tables_of(address) for name, address in addresses.items()})
+    snapshot = origin.source().snapshot(scope, Detail.LOG)
+    require_tables(table, snapshot.tables, snapshot.unsearched)
+    logs = [decode_log(snapshot, path) for path in snapshot.tables]
+    rows = [_log_row(each.path, entry) for each in logs for entry in each.log]
+    notes = unread_notes(snapshot, logs)
+    when_empty = "No log entries were found." if notes else "The log has no entries."
+    return Listing(_LOG_COLUMNS, rows, key=("table", "entry"), spare=_LOG_SPARE, notes=notes, when_empty=when_empty)
 
 
 def parts_listing(table: str | None, replica: str | None, folder: Path) -> Listing:
@@ -143,9 +180,7 @@ def _tables_of(address: str) -> list[_Table]:
 def _lacking(known: dict[str, list[_Table]], table: str | None, replica: str | None) -> list[str]:
     """Which living replica has no table that another has: one that lost its folder must not look healthy."""
     names = {name: {(each.database, each.name) for each in tables} for name, tables in known.items()}
-    asked = sorted(set[tuple[str, str]]().union(*names.values()))
-    if table is not None:
-        asked = [each for each in asked if each == parse_table_name(table)]
+    asked = sorted({(each.database, each.name) for own in known.values() for each in own if each.is_selected(table)})
     return [
         f"{name} has no table {'.'.join(each)}: it is on {', '.join(sorted(n for n in names if each in names[n]))}."
         for name in names
@@ -155,11 +190,11 @@ def _lacking(known: dict[str, list[_Table]], table: str | None, replica: str | N
     ]
 
 
-def _asked_queue(name: str, address: str, table: str | None) -> Iterator[tuple[Any, ...]]:
+def _asked_queue(name: str, address: str, table: str | None, tables: list[_Table]) -> Iterator[Row]:
+    selected = {(each.database, each.name) for each in tables if each.is_selected(table)}
     for row in system_rows(address, "replication_queue"):
-        if _is_asked_for(table, row):
-            told = {**row, "replica": name, "table": f"{row['database']}.{row['table']}", "told_by": "replica"}
-            yield tuple(told[column] for column in _QUEUE_COLUMNS)
+        if table is None or (row["database"], row["table"]) in selected:
+            yield {**row, "replica": name, "table": f"{row['database']}.{row['table']}", "told_by": "replica"}
 
 
 def _is_asked_for(table: str | None, row: dict[str, Any]) -> bool:
@@ -170,24 +205,10 @@ def _is_asked_for(table: str | None, row: dict[str, Any]) -> bool:
 
 
 def _quorum_notes(
-    cluster: Cluster,
-    table: str | None,
-    replica: str | None,
-    known: dict[str, list[_Table]],
-    rows: Iterable[tuple[Any, ...]],
+    tables: list[Table], replica: str | None, reasons: dict[str, dict[tuple[str, str], str]]
 ) -> list[str]:
-    """One note an insert, of a named replica if that lacks the part; none without a coordinator."""
-    flat = [each for tables in known.values() for each in tables]
-
-    async def read(session: Session) -> list[PendingQuorum]:
-        paths = _matching(table, await znodes.tables(session), flat)
-        return [each for path in paths for each in await pending_quorums(session, path)]
-
-    try:
-        pending = znodes.with_session(cluster.coordinator_address(), read, _COORDINATOR_SECONDS, bounded=True)
-    except (ClusterUnreachable, CoordinationError):
-        return []
-    reasons = _reasons(known, rows)
+    """Return one note per pending quorum insert; with `replica`, only if it lacks the part."""
+    pending = [each for table in tables for each in quorums_of(table)]
     return [
         each.sentence(reasons.get(each.table_path, {}))
         for each in pending
@@ -195,13 +216,11 @@ def _quorum_notes(
     ]
 
 
-def _reasons(
-    known: dict[str, list[_Table]], rows: Iterable[tuple[Any, ...]]
-) -> dict[str, dict[tuple[str, str], str]]:
+def _reasons(known: dict[str, list[_Table]], rows: Iterable[Row]) -> dict[str, dict[tuple[str, str], str]]:
     """Why entries of queues wait, as their replicas say: by the table's path, the replica, and the entry."""
     places = {(member, f"{each.database}.{each.name}"): each for member, tables in known.items() for each in tables}
     reasons: dict[str, dict[tuple[str, str], str]] = {}
-    for row in (dict(zip(_QUEUE_COLUMNS, each, strict=True)) for each in rows):
+    for row in rows:
         place = places.get((row["replica"], row["table"]))
         if place is not None:
             told = row["last_exception"] or row["postpone_reason"] or ""
@@ -212,75 +231,47 @@ def _reasons(
 # --- what znodes say -----------------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
-class _DeadQueue:
-    table_path: str
-    replica: str
-    condition: Condition
-    entries: list[znodes.DecodedEntry]
-    unheard: int
-
-    def note(self) -> str:
-        state = "is paused" if self.condition is Condition.PAUSED else "is not running"
-        return (
-            f"{self.replica} {state}: its queue of {self.table_path} is read from znodes, without attempt counts or "
-            f"postpone reasons. Log entries not yet copied: {self.unheard}."
+def _local_tables(cluster: Cluster, scope: str, rate: float, is_optional: bool) -> tuple[list[Table], list[str]]:
+    """Return the tables and notes on what could not be read, which `is_optional` extends to the coordinator."""
+    seconds = _COORDINATOR_SECONDS if is_optional else znodes.CONNECT_SECONDS
+    try:
+        snapshot = znodes.with_session(
+            cluster.coordinator_address(),
+            lambda session: capture(PacedReader(session, rate), scope, Detail.QUEUES),
+            seconds,
         )
-
-    def rows(self) -> Iterator[tuple[Any, ...]]:
-        for each in self.entries:
-            told = {
-                "replica": self.replica,
-                "table": self.table_path,
-                "node_name": each.znode,
-                "type": each.type or each.problem,
-                "new_part_name": each.new_part,
-                "source_replica": each.entry.source_replica if each.entry else "",
-                "told_by": "znodes",
-            }
-            yield tuple(told.get(column) for column in _QUEUE_COLUMNS)
+    except (ClusterUnreachable, CoordinationError) as error:
+        if not is_optional:
+            raise
+        return [], [f"Cannot read the znodes: {error}"]
+    tables = decode_tables(snapshot)
+    return tables, unread_notes(snapshot, tables) if tables or snapshot.unsearched else []
 
 
-def _dead_queues(
-    cluster: Cluster, table: str | None, replica: str | None, known: dict[str, list[_Table]]
-) -> list[_DeadQueue]:
-    """The queues of replicas that no living server says are its own."""
-    if len(known) == len(cluster.folder.settings().replica_names):
-        return []
-    conditions = {state.name: state.condition for state in cluster.status()}
-    alive = {(each.zookeeper_path, each.replica_name) for tables in known.values() for each in tables}
-
-    async def read(session: Session) -> list[_DeadQueue]:
-        paths = _matching(table, await znodes.tables(session), [each for tables in known.values() for each in tables])
-        return [
-            _DeadQueue(
-                path,
-                name,
-                conditions.get(name, Condition.STOPPED),
-                await znodes.entries(session, f"{path}/replicas/{name}/queue"),
-                await znodes.unheard(session, path, name),
-            )
-            for path in paths
-            for name in await znodes.replicas(session, path)
-            if (path, name) not in alive and replica in (None, name)
-        ]
-
-    return znodes.with_session(cluster.coordinator_address(), read)
+def _queues(tables: list[Table], replica: str | None) -> list[tuple[Table, Replica]]:
+    return [(table, each) for table in tables for each in table.replicas if replica in (None, each.name)]
 
 
-def _matching(table: str | None, paths: list[str], known: Iterable[_Table]) -> list[str]:
-    """The paths of the tables that are meant: a name as replicas know it, else the last word of a path."""
-    if table is None:
-        return paths
-    database, name = parse_table_name(table)
-    named = {each.zookeeper_path for each in known if (each.database, each.name) == (database, name)}
-    return [path for path in paths if path in named or (not named and path.rpartition("/")[2] == name)]
+def _process_state(cluster: Cluster, table: Table, replica: Replica) -> str:
+    """Return nothing for a replica of another cluster on the same ZooKeeper, even if a member has its name."""
+    is_clickhouse = "scheme: http" in table.node(f"replicas/{replica.name}/host").text
+    if is_clickhouse or replica.name not in cluster.folder.settings().replica_names:
+        return ""
+    if cluster.member(replica.name).condition is Condition.PAUSED:
+        return "is paused"
+    return "" if replica.name in cluster.living_replicas() else "is not running"
+
+
+def _scope(table: str | None, known: dict[str, list[_Table]]) -> str:
+    """Prefer the path that running replicas report, because a `host` znode can have a renamed table's old name."""
+    if table is None or table.startswith("/"):
+        return table or ""
+    paths = {each.zookeeper_path for tables in known.values() for each in tables if each.is_selected(table)}
+    return paths.pop() if len(paths) == 1 else table
 
 
 def _is_replicated(table: str, known: Iterable[list[_Table]]) -> bool:
-    """Whether it is one of those that replicas call replicated."""
-    wanted = parse_table_name(table)
-    return any((each.database, each.name) == wanted for tables in known for each in tables)
+    return any(each.is_selected(table) for tables in known for each in tables)
 
 
 def _engine(table: str, addresses: Iterable[str]) -> str:

@@ -11,15 +11,16 @@ from typing import Any
 
 import click
 
+from clickhouse_sim.cli.actions.origin import Origin
 from clickhouse_sim.cli.output.failures import INTERRUPTED
 from clickhouse_sim.cli.output.listing import Branch, Listing
 from clickhouse_sim.cli.output.messages import narrate
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cli.output.values import clickhouse_text
-from clickhouse_sim.cluster.cluster import Cluster
-from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.inspector import znodes
-from coordinator.api import NoNode, Session, SessionLost, Stat, Watch, WatchOutcome
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.sources.readers import Reader
+from coordinator.api import NoNode, SessionLost, Stat, Watch, WatchOutcome
 
 _STAT_COLUMNS = (
     "version",
@@ -34,27 +35,29 @@ _STAT_COLUMNS = (
 )
 
 
-def subtree_listing(path: str, depth: int, stat: bool, folder: Path) -> Listing:
+def subtree_listing(path: str, depth: int, stat: bool, folder: Path | Origin) -> Listing:
     """The subtree below a path; people see it as a tree."""
     top = _clean(path)
-    found = znodes.with_session(_coordinator(folder), lambda session: znodes.subtree(session, top, depth))
+    found = Origin.of(folder).source().read(lambda session: znodes.subtree(session, top, depth))
+    unread = listed(f"{node.path} ({node.problem})" for node in found if node.problem)
     return Listing(
         ("path", "data", *(_STAT_COLUMNS if stat else ())),
-        [(node.path, _text(node.data), *(_stat_values(node.stat) if stat else ())) for node in found],
+        [_row(node, stat) for node in found],
         key=("path",),
+        notes=[f"Cannot read {unread}."] if unread else [],
         tree=[_branch(node, top, stat) for node in found],
     )
 
 
-def show_value(path: str, folder: Path, renderer: Renderer) -> None:
+def show_value(path: str, folder: Path | Origin, renderer: Renderer) -> None:
     """The whole value of one znode."""
-    data, _ = znodes.with_session(_coordinator(folder), lambda session: session.get(_clean(path)))
+    data, _ = Origin.of(folder).source().read(lambda session: session.get(_clean(path)))
     renderer.record({"path": _clean(path), "data": _text(data)}, _text(data).removesuffix("\n"))
 
 
-def show_stat(path: str, folder: Path, renderer: Renderer) -> None:
+def show_stat(path: str, folder: Path | Origin, renderer: Renderer) -> None:
     """The bookkeeping of one znode."""
-    _, stat = znodes.with_session(_coordinator(folder), lambda session: session.get(_clean(path)))
+    _, stat = Origin.of(folder).source().read(lambda session: session.get(_clean(path)))
     values = {
         "path": _clean(path),
         **dict(zip(_STAT_COLUMNS, _stat_values(stat), strict=True)),
@@ -66,11 +69,13 @@ def show_stat(path: str, folder: Path, renderer: Renderer) -> None:
     renderer.record(values, "\n".join(lines))
 
 
-def watch_znode(path: str, count: int | None, folder: Path, renderer: Renderer) -> None:
+def watch_znode(path: str, count: int | None, folder: Path | Origin, renderer: Renderer) -> None:
     """Print each change of a znode and of the list of its children, until Ctrl-C or `count` of them."""
     top = _clean(path)
+    if Origin.of(folder).snapshot:
+        raise click.UsageError("A snapshot does not change. Use `chsim znodes ls`, or watch a running cluster.")
 
-    async def follow(session: Session) -> None:
+    async def follow(session: Reader) -> None:
         printed = 0
         with renderer.records() as tell:
             async for event in _events(session, top):
@@ -81,7 +86,7 @@ def watch_znode(path: str, count: int | None, folder: Path, renderer: Renderer) 
                     return
 
     try:
-        znodes.with_session(_coordinator(folder), follow)
+        Origin.of(folder).source().read(follow)
     except KeyboardInterrupt:
         raise click.exceptions.Exit(INTERRUPTED) from None
 
@@ -107,7 +112,7 @@ class _Sight:
     watches: tuple[Watch, ...]
 
 
-async def _events(session: Session, path: str) -> AsyncIterator[_Event]:
+async def _events(session: Reader, path: str) -> AsyncIterator[_Event]:
     """What changed between one look and the next. A watch says that something did, so no state is overlooked
     for long; of two changes in quick succession only the later may be seen."""
     seen = await _look(session, path)
@@ -120,7 +125,7 @@ async def _events(session: Session, path: str) -> AsyncIterator[_Event]:
         seen = now
 
 
-async def _look(session: Session, path: str) -> _Sight:
+async def _look(session: Reader, path: str) -> _Sight:
     while True:
         data, children = Watch(), Watch()
         try:
@@ -163,8 +168,9 @@ def _differences(before: _Sight, now: _Sight) -> list[_Event]:
 # --- how znodes are shown ------------------------------------------------------------------------------------
 
 
-def _coordinator(folder: Path) -> str:
-    return Cluster(ClusterFolder(folder)).coordinator_address()
+def _row(node: znodes.Znode, stat: bool) -> tuple[Any, ...]:
+    values = (_text(node.data), *(_stat_values(node.stat) if stat else ()))
+    return node.path, *(None if node.problem else value for value in values)
 
 
 def _clean(path: str) -> str:
@@ -176,6 +182,8 @@ def _clean(path: str) -> str:
 def _branch(node: znodes.Znode, top: str, stat: bool) -> Branch:
     depth = 0 if node.path == top else node.path.removeprefix(top).strip("/").count("/") + 1
     name = node.path if depth == 0 else node.path.rpartition("/")[2]
+    if node.problem:
+        return Branch(depth, name, f"[{node.problem}]")
     return Branch(depth, name, f"{_summary(node.stat)}  {_text(node.data)}" if stat else _text(node.data))
 
 

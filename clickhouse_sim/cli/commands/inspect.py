@@ -14,8 +14,10 @@ from clickhouse_sim.cli.commands.options import (
     table_argument,
     watch_option,
 )
+from clickhouse_sim.cli.commands.source_options import clickhouse_option, source_options
 
 if TYPE_CHECKING:
+    from clickhouse_sim.cli.actions.origin import Origin
     from clickhouse_sim.cli.output.render import Renderer
 
 
@@ -23,30 +25,31 @@ if TYPE_CHECKING:
 @table_argument
 @replica_option("Only this replica's queue.")
 @watch_option
-@cluster_folder
+@source_options
+@clickhouse_option
 @output_format
-def queue(table: str | None, replica: str | None, watch: float | None, folder: Path, renderer: Renderer) -> None:
+def queue(table: str | None, replica: str | None, watch: float | None, origin: Origin, renderer: Renderer) -> None:
     """Show replication queues and why entries are waiting.
 
     \b
     chsim queue flights --replica r2
 
-    Running replicas are queried directly. The queue of a stopped or paused replica is read from znodes, which have
+    Running local replicas and --clickhouse servers are queried directly. Other queues come from znodes, which have
     no attempt counts or postpone reasons. Pending quorum inserts are reported on stderr, with the replicas that
     have or lack the part.
     """
     from clickhouse_sim.cli.actions.inspect_cluster import queue_listing
     from clickhouse_sim.cli.output.watch import show
 
-    show(lambda: queue_listing(table, replica, folder), renderer, watch)
+    show(lambda: queue_listing(table, replica, origin), renderer, watch)
 
 
 @click.command()
 @table_argument
 @watch_option
-@cluster_folder
+@source_options
 @output_format
-def log(table: str | None, watch: float | None, folder: Path, renderer: Renderer) -> None:
+def log(table: str | None, watch: float | None, origin: Origin, renderer: Renderer) -> None:
     """Show the shared replication log.
 
     \b
@@ -55,7 +58,7 @@ def log(table: str | None, watch: float | None, folder: Path, renderer: Renderer
     from clickhouse_sim.cli.actions.inspect_cluster import log_listing
     from clickhouse_sim.cli.output.watch import show
 
-    show(lambda: log_listing(table, folder), renderer, watch)
+    show(lambda: log_listing(table, origin), renderer, watch)
 
 
 @click.command()

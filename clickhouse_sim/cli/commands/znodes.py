@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from clickhouse_sim.cli.commands.options import cluster_folder, output_format, watch_option
+from clickhouse_sim.cli.commands.options import output_format, watch_option
+from clickhouse_sim.cli.commands.source_options import source_options
 
 if TYPE_CHECKING:
+    from clickhouse_sim.cli.actions.origin import Origin
     from clickhouse_sim.cli.output.render import Renderer
 
 
@@ -42,9 +43,9 @@ def znodes() -> None:
 )
 @click.option("--stat", is_flag=True, help="Also show versions, times and the owner.")
 @watch_option
-@cluster_folder
+@source_options
 @output_format
-def ls(path: str, depth: int, stat: bool, watch: float | None, folder: Path, renderer: Renderer) -> None:
+def ls(path: str, depth: int, stat: bool, watch: float | None, origin: Origin, renderer: Renderer) -> None:
     """List the znodes below PATH.
 
     \b
@@ -55,14 +56,14 @@ def ls(path: str, depth: int, stat: bool, watch: float | None, folder: Path, ren
     from clickhouse_sim.cli.actions.inspect_znodes import subtree_listing
     from clickhouse_sim.cli.output.watch import show
 
-    show(lambda: subtree_listing(path, depth, stat, folder), renderer, watch)
+    show(lambda: subtree_listing(path, depth, stat, origin), renderer, watch)
 
 
 @znodes.command()
 @click.argument("path")
-@cluster_folder
+@source_options
 @output_format
-def get(path: str, folder: Path, renderer: Renderer) -> None:
+def get(path: str, origin: Origin, renderer: Renderer) -> None:
     """Print a znode's value.
 
     \b
@@ -70,14 +71,14 @@ def get(path: str, folder: Path, renderer: Renderer) -> None:
     """
     from clickhouse_sim.cli.actions.inspect_znodes import show_value
 
-    show_value(path, folder, renderer)
+    show_value(path, origin, renderer)
 
 
 @znodes.command()
 @click.argument("path")
-@cluster_folder
+@source_options
 @output_format
-def stat(path: str, folder: Path, renderer: Renderer) -> None:
+def stat(path: str, origin: Origin, renderer: Renderer) -> None:
     """Print a znode's versions, times, zxids, owner and child count.
 
     \b
@@ -85,15 +86,15 @@ def stat(path: str, folder: Path, renderer: Renderer) -> None:
     """
     from clickhouse_sim.cli.actions.inspect_znodes import show_stat
 
-    show_stat(path, folder, renderer)
+    show_stat(path, origin, renderer)
 
 
 @znodes.command()
 @click.argument("path")
 @click.option("--count", type=click.IntRange(min=1), help="Exit after this many events.")
-@cluster_folder
+@source_options
 @output_format
-def watch(path: str, count: int | None, folder: Path, renderer: Renderer) -> None:
+def watch(path: str, count: int | None, origin: Origin, renderer: Renderer) -> None:
     """Print changes to a znode and its children until Ctrl-C.
 
     \b
@@ -104,4 +105,4 @@ def watch(path: str, count: int | None, folder: Path, renderer: Renderer) -> Non
     """
     from clickhouse_sim.cli.actions.inspect_znodes import watch_znode
 
-    watch_znode(path, count, folder, renderer)
+    watch_znode(path, count, origin, renderer)

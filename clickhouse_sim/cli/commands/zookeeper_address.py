@@ -10,11 +10,16 @@ class ZooKeeperAddress(click.ParamType[str]):
 
     name = "host:port[,host:port...][/chroot]"
 
+    def __init__(self, default_port: int | None = None) -> None:
+        self._default_port = default_port
+
     def convert(self, value: str, param: click.Parameter | None, context: click.Context | None) -> str:
         from coordinator.primitives.paths import is_valid_path
 
         hosts, slash, chroot = value.strip().rstrip("/").partition("/")
         servers = [server.strip() for server in hosts.split(",")]
+        if self._default_port:
+            servers = [each if ":" in each.rpartition("]")[2] else f"{each}:{self._default_port}" for each in servers]
         for server in servers:
             host, _, port = server.rpartition(":")
             if not host or not port.isdecimal() or not 0 < int(port) < 65536:

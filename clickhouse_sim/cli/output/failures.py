@@ -36,6 +36,7 @@ def failure_of(problem: Exception) -> Failure | None:
         PartitionLogError,
         StorageUnavailable,
     )
+    from clickhouse_sim.inspector.errors import InvalidSource
     from clickhouse_sim.simulation.model.errors import NotARun, ScenarioError
     from coordinator.api import CoordinationError, CoordinatorUnreachable, SessionLost
     from replica.api.errors import ClickHouseError, NetworkError
@@ -51,7 +52,7 @@ def failure_of(problem: Exception) -> Failure | None:
             return Failure(str(problem), USAGE)
         case DedupeError():
             return Failure(f"{problem} ({problem.code})", FAILED)
-        case NotARun() | ScenarioError():
+        case NotARun() | ScenarioError() | InvalidSource():
             return Failure(str(problem), USAGE)
         case ClusterError() | CoordinationError():
             return Failure(str(problem), FAILED)

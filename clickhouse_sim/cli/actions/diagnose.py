@@ -1,0 +1,124 @@
+"""Implementation of `chsim snapshot`, `why` and `check`."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+
+import click
+
+from clickhouse_sim.cli.actions.origin import Origin
+from clickhouse_sim.cli.actions.znode_queues import unread_notes
+from clickhouse_sim.cli.output.diagnoses import print_explanations, print_findings
+from clickhouse_sim.cli.output.messages import counted, narrate
+from clickhouse_sim.cli.output.render import Renderer
+from clickhouse_sim.cli.output.screen import write
+from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.diagnosis.explanations import Question
+from clickhouse_sim.inspector.diagnosis.findings import Severity, exit_code
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.decoding import decode_tables
+from clickhouse_sim.inspector.model.entries import decode_part
+from clickhouse_sim.inspector.model.table import Table
+from clickhouse_sim.inspector.sources.capture import Detail
+from clickhouse_sim.inspector.sources.selection import only_selected
+from clickhouse_sim.inspector.sources.snapshot_file import save, snapshot_lines
+
+
+def write_snapshot(table: str | None, output: Path, origin: Origin) -> None:
+    if not output.parent.is_dir():
+        raise click.UsageError(f"The directory {output.parent} does not exist.")
+    snapshot = origin.capture(table, Detail.EVERYTHING)
+    tables = decode_tables(snapshot)
+    if table:
+        snapshot = only_selected(snapshot, {each.table_name for found in tables for each in found.replicas})
+    if output == Path("-"):
+        write(b"".join(snapshot_lines(snapshot)))
+    else:
+        save(snapshot, output)
+    for note in unread_notes(snapshot, tables):
+        narrate(note)
+    narrate(f"Wrote {counted(len(snapshot.nodes), 'znode')} of {counted(len(tables), 'table')} to {output}.")
+
+
+def question_of(replica: str | None, entry: str | None, part: str | None, mutation: str | None) -> Question:
+    """Numbers may lack their leading zeros. Raises click.UsageError."""
+    if sum(each is not None for each in (entry, part, mutation)) > 1:
+        raise click.UsageError("Use only one of --entry, --part and --mutation.")
+    if entry is not None:
+        if not (found := re.fullmatch(r"(queue-|log-)?([0-9]{1,10})", entry)):
+            raise click.UsageError(f"{entry!r} is not an entry name such as queue-0000000012, queue-12 or log-7.")
+        return Question(replica, entry=f"{found[1] or 'queue-'}{found[2]:0>10}")
+    if part is not None:
+        if not (name := decode_part(part)):
+            raise click.UsageError(f"{part!r} is not a part name such as 202611_3_3_0.")
+        return Question(replica, part=name)
+    if mutation is not None and not mutation.isdecimal():
+        raise click.UsageError(f"{mutation!r} is not a mutation id such as 0000000003 or 3.")
+    return Question(replica, mutation=mutation and mutation.zfill(10))
+
+
+def require_replica(replica: str | None, tables: list[Table]) -> None:
+    names = sorted({each.name for table in tables for each in table.replicas})
+    if replica is not None and names and replica not in names:
+        raise click.UsageError(f"There is no replica {replica}. The replicas are {listed(names, 10)}.")
+
+
+def show_why(table: str | None, question: Question, stuck_after: float, origin: Origin, renderer: Renderer) -> None:
+    diagnosis = Diagnosis(origin.capture(table, Detail.DIAGNOSIS), stuck_after)
+    require_replica(question.replica, diagnosis.tables)
+    explanations = diagnosis.explanations(question)
+    print_explanations(explanations, renderer)
+    unread = unread_notes(diagnosis.snapshot, diagnosis.tables)
+    notes = [*unread, *_whereabouts(diagnosis.tables, question)]
+    if explanations:
+        notes += diagnosis.limits()
+    elif diagnosis.tables:
+        notes.append(
+            _nothing_waits(diagnosis.tables, question) + " in the znodes that could be read" * bool(unread) + "."
+        )
+    others = {each.kind for each in diagnosis.findings() if each.severity in (Severity.ERROR, Severity.WARNING)}
+    if question == Question() and (others := others - {each.cause for each in explanations}):
+        notes.append(f"`chsim check` also reports {listed(sorted(others))}.")
+    for note in notes:
+        narrate(note)
+
+
+def _whereabouts(tables: list[Table], question: Question) -> Iterator[str]:
+    if (part := question.part) is None:
+        return
+    holders = [(table, replica) for table in tables for replica in table.holders(part)]
+    for table, replica in holders:
+        covering = replica.parts.containing(part) or part
+        state = " (not active)" * (replica.is_active is False)
+        yield f"{table.path}: {replica.name}{state} has {part}{f' within {covering}' * (covering != part)}."
+    if not holders:
+        yield f"{part} was not found on any replica."
+
+
+def _nothing_waits(tables: list[Table], question: Question) -> str:
+    if question.mutation:
+        if any(each.id == question.mutation for table in tables for each in table.mutations):
+            return f"Mutation {question.mutation} is done"
+        return f"There is no mutation {question.mutation}"
+    if question.entry:
+        return f"There is no pending entry {question.entry}"
+    return f"No pending entry involves {question.part}" if question.part else "No entry or mutation is pending"
+
+
+def run_check(table: str | None, stuck_after: float, origin: Origin, renderer: Renderer) -> int:
+    """Return the exit code."""
+    diagnosis = Diagnosis(origin.capture(table, Detail.DIAGNOSIS), stuck_after)
+    findings = diagnosis.findings()
+    print_findings(findings, renderer)
+    for note in diagnosis.limits():
+        narrate(note)
+    counts = ", ".join(
+        f"{severity}: {count:,}" for severity, count in Counter(each.severity for each in findings).items()
+    )
+    replicas = counted(sum(len(each.replicas) for each in diagnosis.tables), "replica")
+    result = f"{counted(len(findings), 'finding')} ({counts})" if findings else "no findings"
+    narrate(f"Checked {counted(len(diagnosis.tables), 'table')} and {replicas}: {result}.")
+    return exit_code(findings)

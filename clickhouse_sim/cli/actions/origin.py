@@ -1,0 +1,116 @@
+"""Turn the source options of the inspection commands into a source."""
+
+from __future__ import annotations
+
+import ssl
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from functools import cached_property, partial
+from pathlib import Path
+
+import click
+
+from clickhouse_sim.cli.actions.system_tables import system_rows
+from clickhouse_sim.cli.output.messages import told_if_slow
+from clickhouse_sim.cluster.cluster import Cluster
+from clickhouse_sim.cluster.folder import ClusterFolder
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.errors import InvalidSource
+from clickhouse_sim.inspector.sources.capture import Detail
+from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
+from clickhouse_sim.inspector.sources.snapshot_file import load
+from clickhouse_sim.inspector.sources.source import LiveSource, RecordedSource, Source
+from clickhouse_sim.inspector.sources.system_tables import COLUMNS, HttpServer, server_report
+from replica.api.errors import ClickHouseError, UnknownTable
+
+_SERVERS_AT_ONCE = 16
+
+
+@dataclass
+class Origin:
+    """The fields are named after the options. Raises click.UsageError for a contradiction."""
+
+    folder: Path
+    zookeeper: str | None = None
+    snapshot: Path | None = None
+    clickhouse: tuple[str, ...] = field(default=(), repr=False)
+    digest: str | None = field(default=None, repr=False)
+    tls: bool = False
+    tls_ca: Path | None = None
+    tls_cert: Path | None = None
+    tls_key: Path | None = None
+    rate: float = 5000
+
+    def __post_init__(self) -> None:
+        uses_tls = self.tls or any(url.startswith("https:") for url in self.clickhouse)
+        for is_wrong, message in (
+            (self.zookeeper and self.snapshot, "Use either --zookeeper or --snapshot."),
+            (self.clickhouse and not self.zookeeper, "--clickhouse needs --zookeeper."),
+            (self.tls and not self.zookeeper, "--tls needs --zookeeper."),
+            ((self.tls_ca or self.tls_cert) and not uses_tls, "Certificates need --tls or an https URL."),
+            (self.tls_key and not self.tls_cert, "--tls-key needs --tls-cert."),
+            (self.digest and ":" not in self.digest, "--digest must have the form USER:PASSWORD."),
+        ):
+            if is_wrong:
+                raise click.UsageError(message)
+
+    @classmethod
+    def of(cls, where: Path | Origin) -> Origin:
+        return where if isinstance(where, Origin) else cls(where)
+
+    @property
+    def is_local(self) -> bool:
+        return not (self.zookeeper or self.snapshot)
+
+    def source(self) -> Source:
+        """Raises InvalidSource and ClusterUnreachable."""
+        if not self.is_local:
+            return self._external
+        cluster = Cluster(ClusterFolder(self.folder))  # looked up each time, because members restart
+        return LiveSource(cluster.coordinator_address(), self.rate, partial(_local_reports, cluster))
+
+    def capture(self, table: str | None, detail: Detail) -> Snapshot:
+        """Raises UnknownTable if `table` selects nothing."""
+        source = self.source()
+        with told_if_slow(f"Reading {source.name}. To read less, name a table or a path."):
+            snapshot = source.snapshot(table or "", detail)
+        require_tables(table, snapshot.tables, snapshot.unsearched)
+        return snapshot
+
+    @cached_property
+    def _external(self) -> Source:
+        if self.snapshot:
+            return RecordedSource(str(self.snapshot), load(self.snapshot))
+        context = self._tls_context() if self.tls or self.tls_ca or self.tls_cert else None
+        reports = partial(_http_reports, [HttpServer(url, context) for url in self.clickhouse])
+        return LiveSource(self.zookeeper or "", self.rate, reports, self.digest or "", context if self.tls else None)
+
+    def _tls_context(self) -> ssl.SSLContext:
+        try:
+            context = ssl.create_default_context(cafile=self.tls_ca)
+            if self.tls_cert:
+                context.load_cert_chain(self.tls_cert, self.tls_key)
+        except ssl.SSLError as error:
+            raise InvalidSource(f"cannot load the TLS files, which must be in PEM format: {error}") from None
+        return context
+
+
+def require_tables(table: str | None, paths: list[str], unsearched: dict[str, str]) -> None:
+    if table and not paths:
+        hidden = listed(f"{path} ({reason})" for path, reason in unsearched.items())
+        raise UnknownTable(f"no znodes found for table {table}" + f"; could not search {hidden}" * bool(hidden))
+
+
+def _http_reports(servers: list[HttpServer]) -> list[ServerReport]:
+    with ThreadPoolExecutor(_SERVERS_AT_ONCE) as pool:
+        return list(pool.map(HttpServer.report, servers))
+
+
+def _local_reports(cluster: Cluster) -> list[ServerReport]:
+    reports = []
+    for name, address in cluster.living_replicas().items():
+        try:
+            reports.append(server_report(name, {table: system_rows(address, table) for table in COLUMNS}))
+        except ClickHouseError as error:
+            reports.append(ServerReport(name, error=error.message))
+    return reports

@@ -1,0 +1,104 @@
+"""The `why`, `check`, `ui` and `snapshot` commands."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from clickhouse_sim.cli.commands.options import FiniteRange, output_format, replica_option, table_argument
+from clickhouse_sim.cli.commands.source_options import clickhouse_option, source_options
+
+if TYPE_CHECKING:
+    from clickhouse_sim.cli.actions.origin import Origin
+    from clickhouse_sim.cli.output.render import Renderer
+
+_stuck_after = click.option(
+    "--stuck-after",
+    type=FiniteRange(min=0),
+    default=300,
+    show_default=True,
+    metavar="SECONDS",
+    help="Age at which an entry, lock or quorum is overdue. Merges and mutations get 12 times as long.",
+)
+
+
+@click.command()
+@table_argument
+@replica_option("Only this replica.")
+@click.option("--entry", metavar="NAME", help="Only this entry, such as queue-12.")
+@click.option("--part", metavar="NAME", help="Only entries that make or need this part.")
+@click.option("--mutation", metavar="ID", help="Only this mutation.")
+@_stuck_after
+@source_options
+@clickhouse_option
+@output_format
+def why(
+    table: str | None,
+    replica: str | None,
+    entry: str | None,
+    part: str | None,
+    mutation: str | None,
+    stuck_after: float,
+    origin: Origin,
+    renderer: Renderer,
+) -> None:
+    """Explain why queue entries and mutations are not finishing.
+
+    \b
+    chsim why flights --replica r2
+    chsim why --zookeeper zk1:2181 --clickhouse http://ch2:8123
+
+    TABLE is a name or a znode path. Follows each wait to its root, groups entries by cause, and prints a remedy
+    without running it.
+    """
+    from clickhouse_sim.cli.actions.diagnose import question_of, show_why
+
+    show_why(table, question_of(replica, entry, part, mutation), stuck_after, origin, renderer)
+
+
+@click.command()
+@table_argument
+@_stuck_after
+@source_options
+@clickhouse_option
+@output_format
+def check(table: str | None, stuck_after: float, origin: Origin, renderer: Renderer) -> None:
+    """Check the health of replicated tables.
+
+    \b
+    chsim check
+    chsim check /clickhouse/tables --zookeeper zk1:2181 --format jsonl
+
+    TABLE is a name or a znode path. Exits with 0 if healthy, 1 if something is wrong, and 3 if nothing is known to be
+    wrong but something could not be checked.
+    """
+    from clickhouse_sim.cli.actions.diagnose import run_check
+
+    raise click.exceptions.Exit(run_check(table, stuck_after, origin, renderer))
+
+
+@click.command()
+@table_argument
+@click.option(
+    "-o",
+    "--output",
+    required=True,
+    type=click.Path(dir_okay=False, writable=True, allow_dash=True, path_type=Path),
+    help="File to write; compressed if it ends in .gz.",
+)
+@source_options
+@clickhouse_option
+def snapshot(table: str | None, output: Path, origin: Origin) -> None:
+    """Save the znodes of replicated tables to a file.
+
+    \b
+    chsim snapshot --zookeeper zk1:2181 -o incident.jsonl.gz
+    chsim why --snapshot incident.jsonl.gz
+
+    The file has table definitions, host names, mutation commands and exceptions, but no table data.
+    """
+    from clickhouse_sim.cli.actions.diagnose import write_snapshot
+
+    write_snapshot(table, output, origin)

@@ -1,0 +1,1 @@
+"""The causes that `chsim why` reports and the findings of `chsim check`. Pure functions of a snapshot."""

@@ -1,0 +1,98 @@
+"""Why something waits."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from enum import StrEnum
+
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.table import Replica, Table
+from replica.protocol.part_name import PartName
+
+STUCK_AFTER_SECONDS = 300.0
+"""The default of max_replica_delay_for_distributed_queries."""
+
+MERGE_PATIENCE = 12
+"""Merges and mutations get this many times longer, because large ones normally take long."""
+
+_LONGEST_CHAIN = 4
+
+
+class Verdict(StrEnum):
+    """From the worst to the best."""
+
+    STUCK = "stuck"
+    UNKNOWN = "unknown"
+    WAITING = "waiting"
+
+    @property
+    def rank(self) -> int:
+        return _RANKS[self]
+
+
+_RANKS = {verdict: rank for rank, verdict in enumerate(Verdict)}
+
+
+@dataclass(frozen=True, slots=True)
+class Cause:
+    """The root of a wait. `kind` is a key of advice.toml, and `replica` is where to act.
+
+    `chain` has the clauses that lead from the waiting entry to the root, and `depth` their number before shortening.
+    """
+
+    kind: str
+    verdict: Verdict
+    replica: str
+    root: str
+    chain: tuple[str, ...] = ()
+    depth: int = 0
+
+    def through(self, clause: str) -> Cause:
+        rest = self.chain
+        if len(rest) >= _LONGEST_CHAIN:
+            rest = ("leads through other entries to one", rest[-1])
+        return replace(self, chain=(clause, *rest), depth=self.depth + 1)
+
+    def sentence(self, subject: str) -> str:
+        return f"{', which '.join([subject, *self.chain])}. {self.root}"
+
+
+def worst(causes: list[Cause]) -> Cause:
+    return min(causes, key=lambda cause: cause.verdict.rank)
+
+
+def stuck_if(condition: bool) -> Verdict:
+    return Verdict.STUCK if condition else Verdict.WAITING
+
+
+def replica_cause(replica: Replica) -> Cause | None:
+    """Return why a replica executes nothing at all."""
+    name = replica.name
+    if replica.is_lost:
+        return Cause("replica-lost", Verdict.STUCK, name, f"{name} is marked as lost and must clone another replica.")
+    if replica.is_active is None:
+        return Cause("unreadable", Verdict.UNKNOWN, name, f"The znodes of {name} cannot be read.")
+    if replica.server and replica.server.status["is_readonly"]:
+        root = f"The server of {name} runs, but the table is read-only."
+        if replica.is_active:
+            root += " Its is_active znode may belong to a previous session that has yet to expire."
+        return Cause("replica-readonly", Verdict.STUCK, name, root)
+    if not replica.is_active:
+        return Cause("replica-inactive", Verdict.STUCK, name, f"{name} is not active: it has no ZooKeeper session.")
+    return None
+
+
+def unavailable(table: Table, part: PartName) -> Cause:
+    """Return the cause for a part that no replica known to be active has."""
+    names = [replica.name for replica in table.holders(part)]
+    if table.node("replicas").gap or any(_may_hide_parts(table, replica) for replica in table.replicas):
+        return Cause("unreadable", Verdict.UNKNOWN, "", "It may be on a replica whose znodes cannot be read.")
+    if not names:
+        return Cause("part-lost", Verdict.STUCK, "", "No replica has it or a part that covers it.")
+    state = f"has it, and {names[0]} is" if len(names) == 1 else "have it, and they are"
+    return Cause("part-on-inactive-replica", Verdict.STUCK, names[0], f"Only {listed(names)} {state} not active.")
+
+
+def _may_hide_parts(table: Table, replica: Replica) -> bool:
+    parts = table.node(f"replicas/{replica.name}/parts")
+    return replica.is_active is None or bool(parts.gap) or len(parts.children) > len(replica.registered)

@@ -1,0 +1,103 @@
+"""The entry point: everything that can be concluded from one snapshot."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from clickhouse_sim.inspector.diagnosis import part_checks, replica_checks, table_checks
+from clickhouse_sim.inspector.diagnosis.advice import advice
+from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS
+from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question, explain
+from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
+from clickhouse_sim.inspector.diagnosis.waits import Waits
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.decoding import decode_tables
+from clickhouse_sim.inspector.model.servers import server_states
+from clickhouse_sim.inspector.sources.discovery import is_below, is_named
+from clickhouse_sim.inspector.sources.snapshot import Snapshot
+
+_CHECKS = (
+    table_checks.structure,
+    replica_checks.availability,
+    part_checks.only_on_inactive,
+    replica_checks.queues,
+    replica_checks.mutations,
+    replica_checks.log_gaps,
+    replica_checks.lag,
+    replica_checks.metadata,
+    part_checks.intersections,
+    part_checks.divergence,
+    part_checks.checksums,
+    part_checks.part_counts,
+    table_checks.locks,
+    table_checks.quorums,
+    table_checks.growth,
+)
+
+
+class Diagnosis:
+    def __init__(self, snapshot: Snapshot, stuck_after: float = STUCK_AFTER_SECONDS) -> None:
+        self.snapshot = snapshot
+        self.tables = decode_tables(snapshot)
+        self.waits = [Waits(table, stuck_after) for table in self.tables]
+
+    def explanations(self, question: Question) -> list[Explanation]:
+        """Return the explanations, the worst first."""
+        return sorted(
+            (each for waits in self.waits for each in explain(waits, question)), key=lambda each: each.verdict.rank
+        )
+
+    def findings(self) -> list[Finding]:
+        """Return the findings, the worst first."""
+        found = [each for waits in self.waits for check in _CHECKS for each in check(waits)]
+        found += [*self._unregistered(), *source_findings(self.snapshot)]
+        return sorted(found, key=lambda each: list(Severity).index(each.severity))
+
+    def limits(self) -> list[str]:
+        """Return what this source cannot show."""
+        notes = []
+        unasked = {
+            each.name for table in self.tables for each in table.replicas if each.is_active and not each.server
+        }
+        if unasked:
+            notes.append(
+                f"Only znodes were read for {listed(sorted(unasked))}. They do not show attempts, exceptions, "
+                "running work, SYSTEM STOP, settings or disks. For those, read the cluster with --clickhouse."
+            )
+        if self.snapshot.is_time_estimated:
+            notes.append(
+                "The file does not say when it was taken. Ages count from its last change and may be too low."
+            )
+        return notes
+
+    def _unregistered(self) -> Iterator[Finding]:
+        """Report the read-only tables of servers that have no znodes here."""
+        scope = self.snapshot.scope or "/"
+        states = (replica.server for table in self.tables for replica in table.replicas)
+        matched = {(state.server, state.table_name) for state in states if state}
+        hidden = [*self.snapshot.unsearched, *(table.path for table in self.tables if table.node("replicas").gap)]
+        for state in (state for report in self.snapshot.servers for state in server_states(report)):
+            name, path, replica = state.table_name, state.status["zookeeper_path"], state.status["replica_name"]
+            if not state.status["is_readonly"] or (state.server, name) in matched:
+                continue
+            if is_below(path, scope) or is_named([name], scope):
+                kind = "replica-readonly" if any(is_below(path, each) for each in hidden) else "znodes-missing"
+                evidence = f"The table is read-only on {state.server}, and {path}/replicas/{replica} was not found."
+                yield Finding(
+                    Severity.ERROR, kind, ".".join(name), path, replica, evidence, *advice(kind, name, path, replica)
+                )
+
+
+def source_findings(snapshot: Snapshot) -> Iterator[Finding]:
+    """Report what could not be read outside the tables."""
+
+    def unknown(kind: str, path: str, evidence: str) -> Finding:
+        return Finding(Severity.UNKNOWN, kind, "", path, "", evidence, *advice(kind))
+
+    for path, reason in snapshot.unsearched.items():
+        yield unknown("unreadable", path, f"Cannot search {path} for tables: {reason}.")
+    for server in snapshot.servers:
+        if server.error:
+            yield unknown("server-unreachable", "", f"Cannot query {server.name}: {server.error}")
+    if not snapshot.tables:
+        yield unknown("no-tables", "", "No replicated tables were found.")

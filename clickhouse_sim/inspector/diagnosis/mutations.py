@@ -1,0 +1,82 @@
+"""How far one replica is with each mutation (ReplicatedMergeTreeQueue.cpp, `tryFinalizeMutations`)."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import defaultdict
+
+from clickhouse_sim.inspector.diagnosis.causes import MERGE_PATIENCE, Cause, Verdict, stuck_if
+from clickhouse_sim.inspector.diagnosis.wording import duration
+from clickhouse_sim.inspector.model.entries import DecodedEntry
+from clickhouse_sim.inspector.model.table import Lock, Mutation, Replica, Table
+from replica.protocol.plurals import counted
+
+
+class MutationProgress:
+    def __init__(self, table: Table, replica: Replica) -> None:
+        self._table = table
+        self._replica = replica
+        self.unfinished = [mutation for mutation in table.mutations if not self._is_done(mutation)]
+        self._versions: dict[str, list[int]] = defaultdict(list)
+        self._entries: dict[str, list[tuple[int, DecodedEntry]]] = defaultdict(list)
+        self._last_progress = table.node(f"replicas/{replica.name}/mutation_pointer").stat.mtime / 1000
+        if self.unfinished:
+            self._index()
+
+    def _is_done(self, mutation: Mutation) -> bool:
+        server = self._replica.server
+        is_reported_done = bool(server and server.mutations.get(mutation.id, {}).get("is_done"))
+        return is_reported_done or mutation.id <= (self._replica.mutation_pointer or "")
+
+    def _index(self) -> None:
+        for part in sorted(self._replica.parts, key=lambda each: each.data_version):
+            self._versions[part.partition_id].append(part.data_version)
+            if part.mutation:
+                created = self._table.snapshot.nodes[self._replica.registered[part]].stat.ctime / 1000
+                self._last_progress = max(self._last_progress, created)
+        for each in (*self._replica.queue, *self._replica.uncopied):
+            if each.entry and (parts := each.entry.source_parts or each.entry.virtual_parts):
+                self._entries[parts[0].partition_id].append((min(part.data_version for part in parts), each))
+
+    def parts_to_do(self, mutation: Mutation) -> int:
+        numbers = mutation.entry.block_numbers
+        return sum(bisect_left(self._versions[partition], number) for partition, number in numbers.items())
+
+    def entries_for(self, mutation: Mutation) -> list[DecodedEntry]:
+        """Return the entries that make or read a part to which the mutation applies."""
+        return [
+            entry
+            for partition, number in mutation.entry.block_numbers.items()
+            for version, entry in self._entries[partition]
+            if version < number
+        ]
+
+    def idle_cause(self, mutation: Mutation, stuck_after: float) -> Cause:
+        """Return the cause for a mutation that has no entries."""
+        table, name = self._table, self._replica.name
+        if not self._replica.is_complete or self._replica.mutation_pointer is None:
+            return Cause("unreadable", Verdict.UNKNOWN, name, f"Some znodes of {name} cannot be read.")
+        for lock in table.locks:
+            if lock.number < mutation.entry.block_numbers.get(lock.partition, -1):
+                cause = lock_cause(table, lock, stuck_after)
+                return cause.through("waits for an earlier insert")
+        idle = table.age(max(mutation.time, self._last_progress))
+        if count := self.parts_to_do(mutation):
+            root = f"No replica has assigned the remaining {counted(count, 'part')}."
+            return Cause("mutation-not-assigned", stuck_if(idle >= stuck_after * MERGE_PATIENCE), name, root)
+        root = f"No part is left, but {name} has not advanced its mutation_pointer."
+        is_first = mutation is self.unfinished[0]
+        return Cause("mutation-not-finalised", stuck_if(is_first and idle >= stuck_after), name, root)
+
+
+def lock_cause(table: Table, lock: Lock, stuck_after: float) -> Cause:
+    """The owner is the replica whose `is_active` belongs to the same session."""
+    owner = next((each.name for each in table.replicas if lock.session and each.session == lock.session), "")
+    holder = (
+        f"Session {lock.session % 2**64:#x}{f' of {owner}' * bool(owner)}" if lock.session else "A persistent znode"
+    )
+    root = (
+        f"{holder} has held block number {lock.number} of partition {lock.partition} for "
+        f"{duration(table.age(lock.time))}. No merge can span it, and later mutations cannot finish."
+    )
+    return Cause("stale-lock", stuck_if(table.age(lock.time) >= stuck_after), owner, root)

@@ -1,0 +1,121 @@
+"""Checks of each replica's state, queue and mutations."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from clickhouse_sim.inspector.diagnosis.causes import Verdict, replica_cause
+from clickhouse_sim.inspector.diagnosis.explanations import explain, sentence
+from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
+from clickhouse_sim.inspector.diagnosis.waits import Waits
+from clickhouse_sim.inspector.diagnosis.wording import duration, entry_count, listed
+from clickhouse_sim.inspector.model.table import Replica, Table
+from replica.protocol.log_entry import INSERT_TYPES
+
+# Other checks report these once, instead of once for each queue that they block.
+_REPORTED_ELSEWHERE = (
+    "unreadable",
+    "stale-lock",
+    "replica-inactive",
+    "replica-lost",
+    "replica-readonly",
+    "part-on-inactive-replica",
+)
+
+
+def availability(waits: Waits) -> Iterator[Finding]:
+    table = waits.table
+    if table.replicas and not table.node("replicas").gap and all(replica.is_lost for replica in table.replicas):
+        yield finding(
+            Severity.ERROR, "all-replicas-lost", table, "", "Every replica is marked as lost, so none can be cloned."
+        )
+        return
+    for replica in table.replicas:
+        if (cause := replica_cause(replica)) and cause.verdict is Verdict.STUCK:
+            backlog = (
+                f"It has {entry_count(len(replica.queue))} queued and {len(replica.uncopied):,} to copy from the log."
+            )
+            yield finding(Severity.ERROR, cause.kind, table, replica.name, f"{cause.root} {backlog}")
+
+
+def has_log_gap(table: Table, replica: Replica) -> bool:
+    """Whether entries were removed from the log before the replica copied them."""
+    log = table.node("log")
+    is_set = replica.log_pointer is not None and table.node(f"replicas/{replica.name}/log_pointer").data
+    return bool(is_set and not log.gap and log.children and log.children[0] > f"log-{replica.log_pointer:010}")
+
+
+def log_gaps(waits: Waits) -> Iterator[Finding]:
+    table = waits.table
+    for replica in table.replicas:
+        if not replica.is_lost and has_log_gap(table, replica) and waits.is_overdue(replica.uncopied[0].time):
+            evidence = (
+                f"The log starts at {replica.uncopied[0].znode}, but the log_pointer of {replica.name} is "
+                f"{replica.log_pointer} and it is not marked as lost."
+            )
+            yield finding(Severity.ERROR, "log-gap", table, replica.name, evidence)
+
+
+def lag(waits: Waits) -> Iterator[Finding]:
+    for replica, queue in waits.queues.items():
+        missing = [
+            each
+            for each in queue.entries.values()
+            if each.type in INSERT_TYPES and each.entry and not all(map(replica.has, each.entry.virtual_parts))
+        ]
+        oldest = min(missing, key=lambda each: each.time, default=None)
+        if replica.is_active and oldest and waits.is_overdue(oldest.time):
+            evidence = (
+                f"{replica.name} is {duration(waits.table.age(oldest.time))} behind. "
+                f"It has yet to fetch {listed(each.new_part for each in missing)}."
+            )
+            yield finding(Severity.WARNING, "replica-lagging", waits.table, replica.name, evidence)
+
+
+def queues(waits: Waits) -> Iterator[Finding]:
+    for each in explain(waits):
+        if each.entries and each.verdict is not Verdict.WAITING and each.cause not in _REPORTED_ELSEWHERE:
+            severity = Severity.ERROR if each.verdict is Verdict.STUCK else Severity.UNKNOWN
+            evidence = f"{each.explanation} This affects {entry_count(len(each.entries))}."
+            place = each.table, each.zookeeper_path, each.replica
+            yield Finding(severity, each.cause, *place, evidence, each.setting, each.remedy, each.risk)
+
+
+def mutations(waits: Waits) -> Iterator[Finding]:
+    """Report the first stuck mutation of each active replica; the later ones wait for it."""
+    for replica, progress in waits.mutations.items():
+        for mutation in progress.unfinished if replica.is_active else ():
+            if (cause := waits.mutation_cause(replica, mutation)).verdict is Verdict.STUCK:
+                evidence = f"{sentence(replica, mutation, cause)} Parts to do: {progress.parts_to_do(mutation):,}."
+                yield finding(Severity.ERROR, "mutation-stuck", waits.table, replica.name, evidence)
+                break
+
+
+def metadata(waits: Waits) -> Iterator[Finding]:
+    table = waits.table
+    for replica, queue in waits.queues.items():
+        if queue.alters or replica.is_lost or not replica.is_complete:
+            continue
+        for name in ("columns", "metadata"):
+            shared, own = table.node(name), table.node(f"replicas/{replica.name}/{name}")
+            if not (shared.data and own.data and waits.is_overdue(shared.stat.mtime / 1000)):
+                continue
+            if difference := _difference(shared.text, own.text):
+                evidence = f"The {name} znode of {replica.name} {difference}, and no ALTER is pending."
+                yield finding(Severity.WARNING, "metadata-differs", table, replica.name, evidence)
+
+
+def _difference(shared: str, own: str) -> str:
+    if shared == own:
+        return ""
+    expected, found = _lines(shared), _lines(own)
+    lacking = listed(repr(line) for key, line in expected.items() if key not in found)
+    extra = listed(repr(line) for key, line in found.items() if key not in expected)
+    return " and ".join(filter(None, [lacking and f"lacks {lacking}", extra and f"has {extra}"]))
+
+
+def _lines(text: str) -> dict[str, str]:
+    """Releases differ in spacing and quoting, and in whether they write these optional lines."""
+    optional = ("granularity bytes:", "merge parameters format version:")
+    lines = (line for line in text.splitlines() if not line.startswith(optional) and not line.endswith(" columns:"))
+    return {"".join(line.replace("`", "").split()): line for line in lines}

@@ -1,0 +1,80 @@
+"""Checks of the znodes that a table's replicas share."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+from clickhouse_sim.inspector.diagnosis.causes import Verdict
+from clickhouse_sim.inspector.diagnosis.explanations import sentence
+from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
+from clickhouse_sim.inspector.diagnosis.mutations import lock_cause
+from clickhouse_sim.inspector.diagnosis.waits import Waits
+from clickhouse_sim.inspector.diagnosis.wording import duration, listed
+from clickhouse_sim.inspector.model.table import Table
+from clickhouse_sim.inspector.sources.capture import ID_DIRECTORIES
+
+# Well above what cleanup leaves with the default settings of any release.
+_MOST_CHILDREN = {"log": 20_000, "mutations": 1000, **dict.fromkeys(ID_DIRECTORIES, 100_000)}
+_LONGEST_QUEUE = 10_000
+_MOST_UNUSED_PARTITIONS = 5000
+
+
+def unreadable(table: Table) -> Iterator[Finding]:
+    by_reason: dict[str, list[str]] = defaultdict(list)
+    for path, reason in table.gaps.items():
+        by_reason[reason].append(path)
+    for reason, paths in by_reason.items():
+        yield finding(Severity.UNKNOWN, "unreadable", table, "", f"Cannot read {listed(paths, 2)}: {reason}.")
+
+
+def structure(waits: Waits) -> Iterator[Finding]:
+    table = waits.table
+    yield from unreadable(table)
+    if not table.replicas and not table.node("replicas").gap:
+        yield finding(Severity.WARNING, "orphaned-table", table, "", "The table has znodes but no replicas.")
+    elif table.missing:
+        yield finding(Severity.ERROR, "znodes-missing", table, "", f"Missing: {listed(table.missing)}.")
+
+
+def locks(waits: Waits) -> Iterator[Finding]:
+    for lock in waits.table.locks:
+        if (cause := lock_cause(waits.table, lock, waits.stuck_after)).verdict is Verdict.STUCK:
+            yield finding(Severity.WARNING, cause.kind, waits.table, cause.replica, cause.root)
+
+
+def quorums(waits: Waits) -> Iterator[Finding]:
+    """Report a quorum that is overdue, or that too few replicas can still reach."""
+    table = waits.table
+    for quorum in table.quorums:
+        part, required = quorum.status.part, quorum.status.required
+        blocked = [
+            sentence(replica, entry, cause)
+            for replica, queue in waits.queues.items()
+            if not replica.has(part)
+            and (entry := queue.producers.get(part))
+            and (cause := waits.cause(replica, entry)).verdict is Verdict.STUCK
+        ]
+        if waits.is_overdue(quorum.time) or (table.is_complete and len(table.replicas) - len(blocked) < required):
+            holders = listed(each.name for each in table.holders(part)) or "no replica"
+            evidence = [
+                f"Part {part} has waited {duration(table.age(quorum.time))} for a quorum of {required}",
+                f"and is on {holders}.",
+                *blocked,
+                *["Other inserts with insert_quorum_parallel = 0 are rejected."] * quorum.is_sequential,
+            ]
+            yield finding(Severity.ERROR, "quorum-pending", table, "", " ".join(evidence))
+
+
+def growth(waits: Waits) -> Iterator[Finding]:
+    table = waits.table
+    used = {part.partition_id for replica in table.replicas for part in replica.parts}
+    limits = {
+        **_MOST_CHILDREN,
+        **{f"replicas/{replica.name}/queue": _LONGEST_QUEUE for replica in table.replicas},
+        "block_numbers": len(used) + _MOST_UNUSED_PARTITIONS,
+    }
+    for path, limit in limits.items():
+        if (count := table.node(path).stat.num_children) > limit:
+            evidence = f"{table.path}/{path} has {count:,} children; more than {limit:,} is unusual."
+            yield finding(Severity.WARNING, "znode-growth", table, "", evidence)

@@ -1,0 +1,241 @@
+"""Follow each entry's wait through other entries and replicas to its root."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+
+from clickhouse_sim.inspector.diagnosis.causes import (
+    MERGE_PATIENCE,
+    Cause,
+    Verdict,
+    replica_cause,
+    stuck_if,
+    unavailable,
+    worst,
+)
+from clickhouse_sim.inspector.diagnosis.mutations import MutationProgress
+from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue
+from clickhouse_sim.inspector.diagnosis.server_reasons import reported_cause
+from clickhouse_sim.inspector.diagnosis.wording import duration, label, listed
+from clickhouse_sim.inspector.model.entries import DecodedEntry
+from clickhouse_sim.inspector.model.table import Mutation, Replica, Table
+from clickhouse_sim.inspector.sources.snapshot import Row
+from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType, LogEntry
+from replica.protocol.part_name import PartName
+
+_MAX_DEPTH = 60
+_DATA_IS_MISSING = ("part-lost", "part-on-inactive-replica")
+
+
+class Waits:
+    """The causes for one table. An entry older than `stuck_after` seconds is overdue."""
+
+    def __init__(self, table: Table, stuck_after: float) -> None:
+        self.table = table
+        self.stuck_after = stuck_after
+        self.queues = {replica: RebuiltQueue(replica, table.snapshot.time) for replica in table.replicas}
+        self.mutations = {replica: MutationProgress(table, replica) for replica in table.replicas}
+        self.failed_quorums = frozenset(table.node("quorum/failed_parts").children)
+        self._causes: dict[tuple[Replica, str], Cause] = {}
+        self._following: set[tuple[Replica, str]] = set()
+        self._stopped_fetches = {replica: self._why_no_fetches(replica) for replica in table.replicas}
+        # Resolving sources before their results keeps the recursion shallow.
+        pending = [(replica, entry) for replica, queue in self.queues.items() for entry in queue.entries.values()]
+        for replica, entry in sorted(pending, key=lambda pair: _generation(pair[1])):
+            self.cause(replica, entry)
+
+    def is_overdue(self, time: float, patience: float = 1) -> bool:
+        return self.table.age(time) >= self.stuck_after * patience
+
+    def cause(self, replica: Replica, entry: DecodedEntry) -> Cause:
+        key = replica, entry.znode
+        if key in self._following:
+            root = "These entries wait for each other."
+            return Cause("wait-cycle", stuck_if(self.is_overdue(entry.time)), replica.name, root)
+        if key not in self._causes:
+            if len(self._following) > _MAX_DEPTH:
+                return Cause("postponed", Verdict.UNKNOWN, replica.name, "The chain of waits is too long to follow.")
+            self._following.add(key)
+            self._causes[key] = replica_cause(replica) or self._entry_cause(replica, entry)
+            self._following.remove(key)
+        return self._causes[key]
+
+    def mutation_cause(self, replica: Replica, mutation: Mutation) -> Cause:
+        if cause := replica_cause(replica):
+            return cause
+        progress = self.mutations[replica]
+        entries = progress.entries_for(mutation)
+        if alter := self.queues[replica].alters.get(mutation.entry.alter_version):
+            entries.append(alter)
+        if entries:
+            return self._behind(replica, min(entries, key=lambda each: self.cause(replica, each).verdict.rank))
+        return progress.idle_cause(mutation, self.stuck_after)
+
+    def _entry_cause(self, replica: Replica, entry: DecodedEntry) -> Cause:
+        if (conflict := self.queues[replica].conflicts.get(entry.znode)) and self.is_overdue(entry.time):
+            return Cause("parts-intersect", Verdict.STUCK, replica.name, conflict)
+        if entry.znode.startswith("log-") and replica.uncopied:
+            return self._uncopied(replica)
+        reported = self._reported(replica, entry)
+        if entry.entry is None:
+            root = f"The entry cannot be decoded: {entry.problem}."
+            return reported or Cause("unreadable", Verdict.UNKNOWN, replica.name, root)
+        derived = self._dependency(replica, entry, entry.entry)
+        is_symptom = reported is None or reported.kind == "postponed" or "No active replica has" in reported.root
+        if derived and (is_symptom or derived.kind in _DATA_IS_MISSING):
+            return derived
+        if reported and reported.kind == "other-replica-merges":
+            return self._delegated(entry.entry, reported)
+        if reported and replica.server and (work := replica.server.running.get(entry.new_part)):
+            return self._with_progress(reported, work)
+        return reported or self._unexplained(replica, entry, entry.entry)
+
+    def _with_progress(self, cause: Cause, work: Row) -> Cause:
+        is_stalled = work["is_fetch"] and not work["progress"] and work["elapsed"] >= self.stuck_after
+        root = f"{cause.root} It is {work['progress']:.0%} done after {duration(work['elapsed'])}."
+        return (
+            Cause("source-unreachable", Verdict.STUCK, cause.replica, root)
+            if is_stalled
+            else replace(cause, root=root)
+        )
+
+    def _reported(self, replica: Replica, entry: DecodedEntry) -> Cause | None:
+        row = replica.reported(entry)
+        return reported_cause(replica.name, entry.type, row, self._is_late(entry)) if row else None
+
+    def _why_no_fetches(self, replica: Replica) -> Cause | None:
+        causes = (self._reported(replica, entry) for entry in replica.queue)
+        return next((cause for cause in causes if cause and cause.kind == "fetches-stopped"), None)
+
+    def _is_late(self, entry: DecodedEntry) -> bool:
+        return self.is_overdue(entry.time, MERGE_PATIENCE if entry.type in MERGE_TYPES else 1)
+
+    def _uncopied(self, replica: Replica) -> Cause:
+        root = (
+            f"{replica.name} is active but has not copied it from the log; its log_pointer is {replica.log_pointer}."
+        )
+        if replica.server and (error := replica.server.status["last_queue_update_exception"]):
+            root += f" Its last error: {error.splitlines()[0]}"
+        moved = self.table.node(f"replicas/{replica.name}/log_pointer").stat.mtime / 1000
+        is_late = self.is_overdue(max(moved, replica.uncopied[0].time))
+        verdict = Verdict.UNKNOWN if self.table.snapshot.is_time_estimated and not is_late else stuck_if(is_late)
+        return Cause("log-not-copied", verdict, replica.name, root)
+
+    def _behind(self, replica: Replica, other: DecodedEntry) -> Cause:
+        return self.cause(replica, other).through(f"waits for {label(other)}")
+
+    def _dependency(self, replica: Replica, decoded: DecodedEntry, entry: LogEntry) -> Cause | None:
+        """Return what the znodes show to be in the entry's way."""
+        if blocker := self.queues[replica].blocker(decoded):
+            return self._behind(replica, blocker)
+        if cause := self._alter_order(replica, entry):
+            return cause
+        if entry.replace_range and self._is_late(decoded):  # it first tries the local source table
+            return next(
+                filter(None, (self._missing_part(replica, each.new) for each in entry.replace_range.parts)), None
+            )
+        if entry.new_part is None or replica.has(entry.new_part):
+            return None
+        if decoded.new_part in self.failed_quorums and not self._is_late(decoded):
+            return Cause("obsolete", Verdict.WAITING, replica.name, "Its quorum failed, so it will be skipped.")
+        if entry.type in MERGE_TYPES:
+            return self._missing_sources(replica, entry, entry.new_part)
+        # ATTACH_PART first tries detached/, which znodes do not show.
+        if entry.type is EntryType.GET_PART or (entry.type is EntryType.ATTACH_PART and self._is_late(decoded)):
+            return self._missing_part(replica, entry.new_part)
+        return None
+
+    def _alter_order(self, replica: Replica, entry: LogEntry) -> Cause | None:
+        """Metadata version n, its mutation, then version n + 1 (ReplicatedMergeTreeAltersSequence.cpp)."""
+        version, applied, alters = entry.alter_version, replica.metadata_version, self.queues[replica].alters
+        if applied is None or version <= applied:
+            return None
+        if entry.type is EntryType.MUTATE_PART:
+            if version in alters:
+                return self._behind(replica, alters[version])
+            root = f"It needs metadata version {version}. {replica.name} has {applied} and no entry to change that."
+            return Cause(
+                "alter-missing", Verdict.STUCK if self._is_behind(replica) else Verdict.WAITING, replica.name, root
+            )
+        if alters and (first := min(alters)) < version:
+            return self._behind(replica, alters[first])
+        for mutation in self.mutations[replica].unfinished:
+            if 0 <= mutation.entry.alter_version < version:
+                return self.mutation_cause(replica, mutation).through(f"waits for mutation {mutation.id}")
+        return None
+
+    def _is_behind(self, replica: Replica) -> bool:
+        """A recent ALTER may have run between the reads of metadata_version and the queue."""
+        return replica.is_complete and self.is_overdue(self.table.node("metadata").stat.mtime / 1000)
+
+    def _missing_sources(self, replica: Replica, entry: LogEntry, result: PartName) -> Cause | None:
+        causes = [
+            cause
+            for source in entry.source_parts
+            if not replica.has(source) and (cause := self._missing_source(replica, source))
+        ]
+        if self._active_holders(result):  # the replica can fetch the result instead
+            causes = [cause for cause in causes if cause.kind not in _DATA_IS_MISSING]
+        return worst(causes) if causes else None
+
+    def _missing_source(self, replica: Replica, source: PartName) -> Cause | None:
+        producer = self.queues[replica].producers.get(source)
+        if producer is None:
+            return self._missing_part(replica, source)
+        cause = self.cause(replica, producer)
+        if cause.chain == (f"needs part {source}",):
+            return replace(cause, depth=cause.depth + 1)
+        return cause.through(f"needs part {source} from {label(producer)}")
+
+    def _missing_part(self, replica: Replica, part: PartName) -> Cause | None:
+        """Return why the part cannot be fetched."""
+        if self._active_holders(part):
+            return None
+        for other, queue in self.queues.items():
+            if (
+                other is not replica
+                and (merge := queue.merge_into(part))
+                and (other.is_active or not self.table.holders(part))
+            ):
+                return self.cause(other, merge).through(f"needs part {part} from {label(merge)} on {other.name}")
+        return unavailable(self.table, part).through(f"needs part {part}")
+
+    def _delegated(self, entry: LogEntry, reported: Cause) -> Cause:
+        """Follow a merge that the server leaves to another replica."""
+        names = re.findall(r"waiting for (.+) to execute", reported.root)
+        for other, queue in self.queues.items():
+            if other.name in names and entry.new_part and (merge := queue.merge_into(entry.new_part)):
+                return worst(
+                    [reported, self.cause(other, merge).through(f"is left to {label(merge)} on {other.name}")]
+                )
+        return reported
+
+    def _active_holders(self, part: PartName) -> list[str]:
+        return [replica.name for replica in self.table.holders(part) if replica.is_active]
+
+    def _unexplained(self, replica: Replica, decoded: DecodedEntry, entry: LogEntry) -> Cause:
+        is_late, row = self._is_late(decoded), replica.reported(decoded)
+        if entry.type in INSERT_TYPES and (stopped := self._stopped_fetches[replica]):
+            return stopped
+        if row is not None:
+            kind, state = ("postponed", "finished") if row["num_tries"] else ("not-started", "started")
+            root = (
+                f"{replica.name} has not {state} it in {duration(self.table.age(decoded.time))} and gives no reason."
+            )
+            is_idle = not self.queues[replica].queue.future_parts
+            return Cause(kind, stuck_if(is_late and is_idle), replica.name, root)
+        verdict = Verdict.UNKNOWN if is_late or self.table.snapshot.is_time_estimated else Verdict.WAITING
+        if replica.server:
+            root = f"The server of {replica.name} does not list it: it has just finished, or the queue is not loaded."
+            return Cause("not-loaded", verdict, replica.name, root)
+        root = "Nothing in the znodes blocks it"
+        if entry.type in INSERT_TYPES and entry.new_part and (holders := self._active_holders(entry.new_part)):
+            root += f": part {entry.new_part} is available on {listed(holders)}"
+        root += ". It may be running, failing, throttled or stopped."
+        return Cause("no-visible-cause", verdict, replica.name, root)
+
+
+def _generation(decoded: DecodedEntry) -> tuple[int, int]:
+    part = decoded.entry.new_part if decoded.entry else None
+    return (part.level, part.mutation) if part else (0, 0)

@@ -1,0 +1,32 @@
+"""Phrases shared by explanations and findings."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from clickhouse_sim.inspector.model.entries import DecodedEntry
+
+_NOUNS = {"GET_PART": "fetch", "MERGE_PARTS": "merge", "MUTATE_PART": "part mutation", "": "entry"}
+
+
+def label(entry: DecodedEntry) -> str:
+    return f"{_NOUNS.get(entry.type, entry.type)} {entry.znode}"
+
+
+def listed(things: Iterable[object], most: int = 3) -> str:
+    """Return `a`, `a and b` or `a, b, c and 7 more`."""
+    names = list(map(str, things))
+    if len(names) > most + 1:
+        names[most:] = [f"{len(names) - most:,} more"]
+    return " and ".join(filter(None, [", ".join(names[:-1]), *names[-1:]]))
+
+
+def entry_count(count: int) -> str:
+    return "1 entry" if count == 1 else f"{count:,} entries"
+
+
+def duration(seconds: float) -> str:
+    for unit, length in (("days", 86400), ("h", 3600), ("min", 60)):
+        if seconds >= 2 * length:
+            return f"{seconds // length:,.0f} {unit}"
+    return f"{seconds:.0f} s"

@@ -1,0 +1,1 @@
+"""Tables, replicas and entries, decoded from a snapshot."""

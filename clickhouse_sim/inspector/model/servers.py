@@ -1,0 +1,53 @@
+"""Match the rows of system tables with replicas in the znode tree."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+from clickhouse_sim.inspector.model.table import ServerState, Table
+from clickhouse_sim.inspector.sources.discovery import TableName
+from clickhouse_sim.inspector.sources.snapshot import ServerReport
+
+
+def server_states(report: ServerReport) -> Iterator[ServerState]:
+    """Yield one state for each replicated table of the server."""
+    states = {
+        (row["database"], row["table"]): ServerState(report.name, row) for row in report.rows.get("replicas", ())
+    }
+    for table, rows in report.rows.items():
+        for row in rows:
+            if (state := states.get((row["database"], row["table"]))) is None:
+                continue
+            match table:
+                case "replication_queue":
+                    state.queue[row["node_name"]] = row
+                case "mutations":
+                    state.mutations[row["mutation_id"]] = row
+                case "merges" | "replicated_fetches":
+                    state.running[row["result_part_name"]] = {**row, "is_fetch": table != "merges"}
+    yield from states.values()
+
+
+def attach_servers(tables: list[Table], reports: list[ServerReport]) -> None:
+    """Set `Replica.server`. The paths differ by a prefix if the server uses another chroot than the inspector."""
+    by_path: dict[tuple[str, str], ServerState] = {}
+    by_name: dict[tuple[TableName | None, str], list[ServerState]] = defaultdict(list)
+    for state in (state for report in reports for state in server_states(report)):
+        by_path[_path(state), state.status["replica_name"]] = state
+        by_name[state.table_name, state.status["replica_name"]].append(state)
+    paths = {table.path for table in tables}
+    for table in tables:
+        for replica in table.replicas:
+            rerooted = (
+                each
+                for each in by_name[replica.table_name, replica.name]
+                if _path(each) not in paths and (table.path.endswith(_path(each)) or _path(each).endswith(table.path))
+            )
+            replica.server = by_path.get((table.path, replica.name)) or next(rerooted, None)
+            if replica.server:
+                replica.table_name = replica.server.table_name
+
+
+def _path(state: ServerState) -> str:
+    return str(state.status["zookeeper_path"]).rstrip("/")

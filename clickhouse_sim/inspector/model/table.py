@@ -1,0 +1,125 @@
+"""A replicated table as the inspector sees it. Times are Unix seconds, and None means unknown."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from clickhouse_sim.inspector.model.entries import DecodedEntry
+from clickhouse_sim.inspector.sources.discovery import TableName
+from clickhouse_sim.inspector.sources.snapshot import Node, Row, Snapshot
+from replica.protocol.mutation_entry import MutationEntry
+from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartSet
+from replica.quorum.status import QuorumStatus
+
+
+@dataclass(slots=True)
+class ServerState:
+    """One replica's rows in its server's system tables. `running` is keyed by the resulting part."""
+
+    server: str
+    status: Row
+    queue: dict[str, Row] = field(default_factory=dict)
+    mutations: dict[str, Row] = field(default_factory=dict)
+    running: dict[str, Row] = field(default_factory=dict)
+
+    @property
+    def table_name(self) -> TableName:
+        return self.status["database"], self.status["table"]
+
+
+@dataclass(slots=True, eq=False)
+class Replica:
+    """`registered` maps all parts to their znode paths, including outdated ones; `parts` has the active ones.
+
+    `uncopied` are the log entries from `log_pointer` on. `is_complete` is false if any of this could not be read.
+    """
+
+    name: str
+    path: str
+    table_name: TableName | None = None
+    is_active: bool | None = None
+    is_lost: bool = False
+    session: int = 0
+    log_pointer: int | None = None
+    mutation_pointer: str | None = None
+    metadata_version: int | None = None
+    queue: list[DecodedEntry] = field(default_factory=list)
+    uncopied: list[DecodedEntry] = field(default_factory=list)
+    registered: dict[PartName, str] = field(default_factory=dict)
+    parts: PartSet = field(default_factory=PartSet)
+    intersections: list[tuple[PartName, PartName]] = field(default_factory=list)
+    is_complete: bool = True
+    server: ServerState | None = None
+
+    def has(self, part: PartName) -> bool:
+        return part in self.registered or self.parts.containing(part) is not None
+
+    def reported(self, entry: DecodedEntry) -> Row | None:
+        """Return the entry's row in system.replication_queue."""
+        return self.server.queue.get(entry.znode) if self.server else None
+
+
+@dataclass(frozen=True, slots=True)
+class Mutation:
+    id: str
+    entry: MutationEntry
+    time: float
+
+
+@dataclass(frozen=True, slots=True)
+class Lock:
+    """An allocated block number that is not committed yet."""
+
+    path: str
+    partition: str
+    number: int
+    session: int
+    time: float
+
+
+@dataclass(frozen=True, slots=True)
+class Quorum:
+    status: QuorumStatus
+    is_sequential: bool
+    time: float
+
+
+@dataclass(slots=True)
+class Table:
+    """One shard of a table. `gaps` has the paths that could not be read or decoded, each with the reason.
+
+    `missing` has the paths that should exist and do not. `log` has only the entries that were read.
+    """
+
+    path: str
+    snapshot: Snapshot
+    replicas: list[Replica] = field(default_factory=list)
+    log: list[DecodedEntry] = field(default_factory=list)
+    mutations: list[Mutation] = field(default_factory=list)
+    locks: list[Lock] = field(default_factory=list)
+    quorums: list[Quorum] = field(default_factory=list)
+    gaps: dict[str, str] = field(default_factory=dict)
+    missing: list[str] = field(default_factory=list)
+
+    @property
+    def table_name(self) -> TableName | None:
+        return next((replica.table_name for replica in self.replicas if replica.table_name), None)
+
+    @property
+    def name(self) -> str:
+        return ".".join(self.table_name or [self.path])
+
+    @property
+    def is_complete(self) -> bool:
+        return not self.node("replicas").gap and all(replica.is_complete for replica in self.replicas)
+
+    def node(self, relative_path: str) -> Node:
+        """Return an empty node for a znode that does not exist."""
+        return self.snapshot.node(f"{self.path.rstrip('/')}/{relative_path}") or Node()
+
+    def age(self, time: float) -> float:
+        return max(0, self.snapshot.time - time)
+
+    def holders(self, part: PartName) -> list[Replica]:
+        return [replica for replica in self.replicas if replica.has(part)]

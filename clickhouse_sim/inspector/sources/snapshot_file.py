@@ -1,0 +1,130 @@
+"""Write and load snapshot files, and load dumps and exports of `system.zookeeper`.
+
+A snapshot is JSON lines: a header with the number of znodes, then one record per znode.
+"""
+
+from __future__ import annotations
+
+import gzip
+import json
+import tempfile
+from collections.abc import Iterable, Iterator
+from dataclasses import asdict, replace
+from itertools import chain
+from pathlib import Path
+from typing import Any
+
+from clickhouse_sim.inspector.errors import InvalidSource
+from clickhouse_sim.inspector.sources.discovery import is_table
+from clickhouse_sim.inspector.sources.records import records
+from clickhouse_sim.inspector.sources.snapshot import NOT_RECORDED, Row, Snapshot
+from clickhouse_sim.inspector.sources.system_tables import server_report
+from clickhouse_sim.inspector.sources.znode_records import from_record, milliseconds, normalised, to_record
+from replica.api.errors import ClickHouseError
+
+FORMAT_VERSION = 1
+_MAGIC = "chsim_snapshot"
+
+
+def snapshot_lines(snapshot: Snapshot) -> Iterator[bytes]:
+    header = {
+        _MAGIC: FORMAT_VERSION,
+        "time": snapshot.time,
+        "is_time_estimated": snapshot.is_time_estimated,
+        "scope": snapshot.scope,
+        "znodes": len(snapshot.nodes),
+        "unsearched": snapshot.unsearched,
+        "servers": [asdict(server) for server in snapshot.servers],
+    }
+    for record in chain([header], (to_record(path, snapshot.nodes[path]) for path in sorted(snapshot.nodes))):
+        yield f"{json.dumps(record, separators=(',', ':'))}\n".encode()
+
+
+def save(snapshot: Snapshot, path: Path) -> None:
+    """Replace the file atomically. Only its owner can read it. A name ending in `.gz` is compressed."""
+    content = b"".join(snapshot_lines(snapshot))
+    content = gzip.compress(content, 6) if path.suffix == ".gz" else content
+    if path.exists() and not path.is_file():  # a pipe or a device
+        path.write_bytes(content)
+        return
+    path = path.resolve()
+    with tempfile.TemporaryDirectory(dir=path.parent) as folder:
+        draft = Path(folder, path.name)
+        draft.write_bytes(content)
+        draft.chmod(0o600)
+        draft.replace(path)
+
+
+def load(path: Path) -> Snapshot:
+    """Raises InvalidSource and OSError."""
+    try:
+        return parse(records(path.read_bytes()))
+    except (ValueError, ClickHouseError) as error:
+        reason = str(error).rstrip(".")
+    except (KeyError, TypeError, AttributeError, OverflowError, RecursionError):
+        reason = "it does not have the structure of a snapshot"
+    raise InvalidSource(
+        f"cannot load {path}: {reason}. Write a new one with `chsim snapshot -o FILE`, or export all columns of "
+        "system.zookeeper in the format JSONEachRow."
+    )
+
+
+def parse(content: Iterable[Any]) -> Snapshot:
+    """Build a snapshot from the records of a file."""
+    rest = iter(content)
+    first = next(rest, None)
+    if first is None:
+        raise ValueError("it has no znodes")
+    is_own = isinstance(first, dict) and _MAGIC in first
+    snapshot = _own(first, rest) if is_own else _exported(chain([first], rest))
+    snapshot.tables = sorted(path for path, node in snapshot.nodes.items() if is_table(node.children))
+    return snapshot
+
+
+def _own(header: Row, content: Iterable[Any]) -> Snapshot:
+    if header[_MAGIC] != FORMAT_VERSION:
+        raise ValueError(f"its format version is {header[_MAGIC]!r}, and this release reads {FORMAT_VERSION}")
+    snapshot = Snapshot(
+        milliseconds(header, "time") / 1000,
+        servers=[
+            replace(server_report(str(each["name"]), each["rows"]), error=str(each["error"]))
+            for each in header["servers"]
+        ],
+        unsearched={path: str(reason) for path, reason in header["unsearched"].items()},
+        scope=str(header["scope"]),
+        is_time_estimated=bool(header["is_time_estimated"]),
+    )
+    _add_nodes(snapshot, content)
+    if len(snapshot.nodes) != header["znodes"]:
+        raise ValueError(f"it is truncated or edited: it has {len(snapshot.nodes)} of {header['znodes']} znodes")
+    snapshot.link()
+    return snapshot
+
+
+def _exported(content: Iterable[Any]) -> Snapshot:
+    snapshot = Snapshot(0)
+    _add_nodes(snapshot, content)
+    if not snapshot.time:
+        snapshot.is_time_estimated = True
+        snapshot.time = max(node.stat.mtime for node in snapshot.nodes.values()) / 1000
+    snapshot.link()
+    for node in snapshot.nodes.values():
+        if len(node.children) < node.stat.num_children:
+            node.gap = f"the file has {len(node.children)} of {node.stat.num_children} children"
+        elif node.gap == NOT_RECORDED and is_table(node.children):
+            node.gap = ""  # an export of `path LIKE '/table%'` has the children of /table but not its own row
+    return snapshot
+
+
+def _add_nodes(snapshot: Snapshot, content: Iterable[Any]) -> None:
+    for number, raw in enumerate(content, 1):
+        try:
+            record = normalised(raw)
+            path, node = from_record(record)
+            if not record.get("name") and path in snapshot.nodes:
+                raise ValueError(f"{path} appears twice; an export needs the column name")
+            if "now" in record and not snapshot.time:
+                snapshot.time = milliseconds(record, "now") / 1000
+        except ValueError as error:
+            raise ValueError(f"znode record {number}: {error}") from None
+        snapshot.nodes[path] = node

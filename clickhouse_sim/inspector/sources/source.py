@@ -1,0 +1,60 @@
+"""A running cluster and a snapshot file, behind the same two methods."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field, replace
+from typing import TypeVar
+
+from clickhouse_sim.inspector import znodes
+from clickhouse_sim.inspector.sources.capture import Detail, capture, locate
+from clickhouse_sim.inspector.sources.discovery import is_below
+from clickhouse_sim.inspector.sources.readers import PacedReader, Reader, SnapshotReader
+from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class LiveSource:
+    """`rate` is in requests per second. Each call opens a session, and raises CoordinationError."""
+
+    name: str
+    rate: float
+    servers: Callable[[], list[ServerReport]] = list
+    digest: str = field(default="", repr=False)
+    tls: ssl.SSLContext | None = None
+
+    def read(self, work: Callable[[Reader], Awaitable[T]]) -> T:
+        return znodes.with_session(
+            self.name, lambda session: work(PacedReader(session, self.rate)), digest=self.digest, tls=self.tls
+        )
+
+    def snapshot(self, scope: str = "", detail: Detail = Detail.DIAGNOSIS) -> Snapshot:
+        snapshot = self.read(lambda reader: capture(reader, scope, detail))
+        if detail is not Detail.LOG:
+            snapshot.servers = self.servers()
+        return snapshot
+
+
+@dataclass(frozen=True, slots=True)
+class RecordedSource:
+    name: str
+    recorded: Snapshot
+
+    def read(self, work: Callable[[Reader], Awaitable[T]]) -> T:
+        async def run() -> T:
+            return await work(SnapshotReader(self.recorded))
+
+        return asyncio.run(run())
+
+    def snapshot(self, scope: str = "", detail: Detail = Detail.DIAGNOSIS) -> Snapshot:
+        tables, unsearched = self.read(lambda reader: locate(reader, scope))
+        prefix = scope if scope.startswith("/") else "/"
+        unsearched |= {path: reason for path, reason in self.recorded.unsearched.items() if is_below(path, prefix)}
+        return replace(self.recorded, tables=tables, unsearched=unsearched, scope=scope or self.recorded.scope)
+
+
+Source = LiveSource | RecordedSource

@@ -1,0 +1,214 @@
+"""Each kind of broken table gets its cause, and ordinary work gets no finding."""
+
+import random
+
+import pytest
+
+from clickhouse_sim.inspector.diagnosis.advice import KINDS, advice
+from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.diagnosis.findings import exit_code
+from tests.support.inspected import HEAD, Tree, alter, get, header, merge, mutate
+
+MERGE = merge("all_0_0_0", "all_1_1_0", "all_0_1_1")
+MUTATE = mutate("all_0_0_0", "all_0_0_0_5")
+QUORUM = (
+    "version: 1\npart_name: all_1_1_0\nrequired_number_of_replicas: 2\nactual_number_of_replicas: 1\nreplicas:\nr1\n"
+)
+
+
+def merging(tree, **reported):
+    return tree.parts("r1", "all_1_1_0").parts("r2", "all_1_1_0").queue("r2", MERGE, **reported)
+
+
+def locked(tree):
+    return tree.put("block_numbers/all/block-0000000001", ephemeral_owner=2)
+
+
+def left_to(replica):
+    return f"Not executing merge for the part all_0_1_1, waiting for {replica} to execute merge."
+
+
+CAUSES = {
+    "stuck replica-inactive": Tree().behind().stop("r2"),
+    "stuck replica-lost": Tree().put("replicas/r2/is_lost", "1"),
+    "stuck replica-readonly": Tree().stop("r2").report("r2", "replicas", is_readonly=1),
+    "stuck log-not-copied": Tree().put("log/log-0000000000", get("all_0_0_0")),
+    "stuck part-on-inactive-replica": Tree().behind(last_exception="Connection refused").stop("r1"),
+    "stuck part-lost": Tree().queue("r2", MERGE).queue("r2", get("all_1_1_0")),
+    "stuck fetches-stopped": Tree().behind(postpone_reason="because replicated fetches are cancelled now."),
+    "stuck merges-stopped": merging(Tree(), postpone_reason="because merges and mutations are cancelled now."),
+    "stuck ttl-merges-stopped": merging(Tree(), postpone_reason="because merges with TTL are cancelled now."),
+    "stuck merge-too-large": merging(Tree(), postpone_reason="(9 GiB) is greater than the current maximum (1 GiB)."),
+    "stuck disk-full": merging(
+        Tree(), last_exception="Cannot reserve 1 GiB", postpone_reason="recently it has failed"
+    ),
+    "stuck source-unreachable": Tree(age=1).behind(last_exception="Connection refused", num_tries=12),
+    "stuck entry-failing": Tree().behind(last_exception="Checksum mismatch", num_tries=2),
+    "stuck mutation-failing": Tree().mutation().queue("r2", MUTATE, last_exception="Division by zero"),
+    "stuck mutation-not-assigned": Tree().mutation(),
+    "stuck mutation-not-finalised": Tree().mutation(block=0),
+    "stuck stale-lock": locked(Tree().mutation()),
+    "stuck alter-missing": Tree().queue("r2", mutate("all_0_0_0", "all_0_0_0_5", 7)),
+    "stuck not-started": Tree().behind(num_tries=0),
+    "stuck parts-intersect": Tree().parts("r2", "all_1_2_1").queue("r2", MERGE),
+    "stuck wait-cycle": merging(Tree(), postpone_reason=left_to("r1")).queue(
+        "r1", MERGE, postpone_reason=left_to("r2")
+    ),
+    "waiting other-replica-merges": merging(Tree(), postpone_reason=left_to("r1")).queue(
+        "r1", MERGE, is_currently_executing=1
+    ),
+    "waiting fetch-pool-full": Tree().behind(postpone_reason="because 16 fetches already executing, max 16."),
+    "waiting fetch-bandwidth": Tree().behind(postpone_reason="fetches have already throttled by network settings"),
+    "waiting executing": merging(
+        Tree(), is_currently_executing=1, postpone_reason="merges and mutations are cancelled"
+    ),
+    "waiting source-unreachable": Tree(age=1).behind(last_exception="Connection refused", num_tries=1),
+    "waiting obsolete": Tree(age=1).queue("r2", get("all_1_1_0")).put("quorum/failed_parts/all_1_1_0"),
+    "waiting no-visible-cause": Tree(age=1).behind(),
+    "unknown no-visible-cause": Tree().behind(),
+    "unknown unreadable": Tree().behind().deny("replicas/r1/parts"),
+}
+
+FINDINGS = {
+    "replica-inactive": Tree().stop("r2"),
+    "replica-lagging": Tree().behind(is_currently_executing=1),
+    "all-replicas-lost": Tree().put("replicas/r1/is_lost", "1").put("replicas/r2/is_lost", "1"),
+    "log-gap log-not-copied": Tree().put("log/log-0000000005", get("all_0_0_0")),
+    "part-on-inactive-replica replica-inactive": Tree(age=1).behind().stop("r1"),
+    "part-missing": Tree().parts("r1", "all_1_1_0"),
+    "parts-differ": Tree().put("replicas/r2/parts/all_0_0_0", header(b"b")),
+    "parts-intersect": Tree(replicas=["r1"]).parts("r1", "all_1_2_1", "all_2_3_1"),
+    "stale-lock": locked(Tree()),
+    "quorum-pending replica-inactive": Tree(age=1).behind().stop("r2").put("quorum/status", QUORUM),
+    "mutation-stuck": Tree().mutation(),
+    "metadata-differs": Tree().put("replicas/r2/columns", "`k` UInt32\n"),
+    "znode-growth": Tree().put("deduplication_hashes", num_children=2_000_000),
+    "too-many-parts": Tree(replicas=["r1"]).parts("r1", *(f"all_{n}_{n}_0" for n in range(1000))),
+    "orphaned-table": Tree(replicas=["r1"]).remove("replicas/r1"),
+    "znodes-missing": Tree().remove("replicas/r2").report("r2", "replicas", is_readonly=1),
+}
+
+HEALTHY = {
+    "idle": Tree(),
+    "quorum insert": locked(Tree(age=1)).behind().put("quorum/status", QUORUM),
+    "new mutation": Tree(age=1).mutation(),
+    "finished mutation": Tree(replicas=["r1"]).mutation().put("replicas/r1/mutation_pointer", "0000000000"),
+    "long merge": merging(Tree(age=1200)).parts("r1", "all_0_1_1"),
+    "other compression": Tree().put("replicas/r2/parts/all_0_0_0", header(compression=b"b")),
+    "dropped before fetched": Tree(age=1)
+    .queue("r2", get("all_1_1_0"))
+    .put("log/log-0000000000", f"{HEAD}drop\nall_0_2_999999999_999999999\n"),
+    "pending alter": Tree(replicas=["r1"])
+    .put("columns", "`x` Date\n")
+    .queue("r1", alter(1), is_currently_executing=1),
+    "outdated parts intersect": Tree(replicas=["r1"]).parts("r1", "all_1_2_1", "all_2_3_1", "all_0_3_2"),
+    "abandoned number": Tree().put("block_numbers/all/block-0000000001"),
+    "month syntax": Tree(age=1).parts("r1", "20180105_20180131_0_2_1").queue("r2", get("20180105_20180106_1_1_0")),
+    "newer fields": Tree(age=1)
+    .behind()
+    .queue("r2", MERGE.replace("version: 4", "version: 9") + "apply_patches: 1\npatch-ab-all_2_2_0\n"),
+}
+
+
+@pytest.mark.parametrize("expected", CAUSES)
+def test_cause(expected):
+    assert [f"{each.verdict} {each.cause}" for each in CAUSES[expected].why(replica="r2")] == [expected]
+    if expected.startswith("stuck"):
+        assert exit_code(CAUSES[expected].check()) == 1
+
+
+@pytest.mark.parametrize("expected", FINDINGS)
+def test_finding(expected):
+    findings = FINDINGS[expected].check()
+    assert {each.kind for each in findings} == set(expected.split())
+    assert exit_code(findings) == 1
+
+
+@pytest.mark.parametrize("name", HEALTHY)
+def test_healthy(name):
+    assert HEALTHY[name].check() == []
+
+
+def test_entries_are_grouped_under_their_root():
+    (found,) = Tree().behind().queue("r2", MERGE).stop("r1").why(replica="r2")
+    assert found.explanation == (
+        "r2 waits for merge queue-0000000001, which needs part all_1_1_0. Only r1 has it, and r1 is not active."
+    )
+    assert found.entries == ["queue-0000000000", "queue-0000000001"]
+    assert found.remedy.endswith("SYSTEM DROP REPLICA 'r1' FROM TABLE db.t")
+
+
+def test_the_selection_rules_find_an_overlap_with_running_work():
+    tree = merging(Tree(), is_currently_executing=1).queue("r2", get("all_0_1_1_5"))
+    tree.report("r2", "merges", result_part_name="all_0_1_1", progress=0.5, elapsed=9)
+    (found,) = tree.why(entry="queue-0000000001")
+    assert found.explanation.endswith("for merge queue-0000000000. r2 is executing it. It is 50% done after 9 s.")
+
+
+def test_a_fetch_without_progress_is_stuck():
+    tree = Tree().behind(is_currently_executing=1)
+    assert (
+        tree.report("r2", "replicated_fetches", result_part_name="all_1_1_0", elapsed=900).why()[0].verdict == "stuck"
+    )
+
+
+def test_an_alter_waits_for_the_mutation_of_the_previous_one():
+    tree = Tree().mutation(alter_version=1).put("replicas/r2/metadata_version", "1")
+    tree.queue("r2", mutate("all_0_0_0", "all_0_0_0_5", 1), last_exception="Cannot parse").queue("r2", alter(2))
+    (found,) = tree.why(entry="queue-0000000001")
+    assert found.cause == "mutation-failing"
+    assert "waits for mutation 0000000000" in found.explanation
+
+
+def test_a_long_chain_is_followed_and_shortened():
+    tree = Tree().queue("r2", get("all_1_1_0_1"))
+    for version in range(1500, 0, -1):
+        tree.queue("r2", mutate(f"all_1_1_0_{version}", f"all_1_1_0_{version + 1}"))
+    (found,) = tree.why(entry="queue-0000000001")
+    assert (found.cause, len(found.explanation) < 400) == ("part-lost", True)
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        *("log", "replicas", "mutations", "quorum", "block_numbers/all", "columns", "replicas/r2"),
+        *(
+            f"replicas/r2/{name}"
+            for name in ("queue", "parts", "parts/all_0_0_0", "log_pointer", "is_lost", "metadata")
+        ),
+    ],
+)
+def test_an_unreadable_znode_is_neither_healthy_nor_broken(path):
+    assert exit_code(Tree().deny(path).check()) == 3
+
+
+def test_an_unknown_entry_type_does_not_hide_other_entries():
+    tree = Tree().queue("r2", f"{HEAD}teleport\nall_0_0_0\n").queue("r2", get("all_1_1_0"))
+    assert [each.cause for each in tree.why()] == ["part-lost", "unreadable"]
+    assert "teleport" in tree.why()[1].explanation
+
+
+def test_a_server_is_matched_with_its_own_shard_below_a_chroot():
+    first = Tree("/prod/tables/01/t").behind(postpone_reason="fetches are cancelled")
+    first.report("r2", "replicas", zookeeper_path="/tables/01/t")
+    tables = Diagnosis(first.snapshot(Tree("/prod/tables/02/t").behind())).tables
+    assert [table.replicas[1].server is not None for table in tables] == [True, False]
+
+
+def test_remedies_quote_names():
+    assert advice("replica-inactive", ("d b", "t`;"), "/t", "r'1").remedy.endswith(r"'r\'1' FROM TABLE `d b`.`t\`;`")
+    assert all(bool(each.remedy) == bool(each.risk) for each in map(advice, KINDS))
+
+
+def test_damaged_znodes_never_raise():
+    rng = random.Random(1)
+    for _ in range(300):
+        tree = locked(Tree()).behind().queue("r2", MERGE).queue("r1", MUTATE).queue("r1", alter(1)).mutation()
+        tree.put("quorum/status", QUORUM).put("log/log-0000000000", MERGE)
+        for path in rng.sample([each.removeprefix(f"{tree.path}/") for each in tree.nodes][1:], 4):
+            value = rng.choice([b"", b"\xff", b"-1", b"9" * 5000, MERGE])
+            change, *arguments = rng.choice(
+                [(tree.remove, path), (tree.deny, path), (tree.put, path, value), (tree.put, f"{path}/x", value)]
+            )
+            change(*arguments)
+        assert tree.check()
