@@ -116,3 +116,15 @@ def test_on_cluster_changes_other_engines_durably(cluster, engine):
     cluster.kill("r2")
     cluster.start("r2")
     assert cluster.sql("SELECT name FROM system.columns WHERE table = 'u'", "r2") == [("a",), ("k",)]
+
+
+def test_restore_replica_keeps_renamed_and_added_columns(cluster):
+    alter(cluster, "RENAME COLUMN a TO c", "ADD COLUMN a Int8 DEFAULT 7")
+    cluster.wait_until_synced()
+    cluster.sql("DETACH TABLE t")
+    for name in cluster.urls:
+        cluster.sql(f"SYSTEM DROP REPLICA '{name}' FROM ZKPATH '/t'")
+    for name in cluster.urls:
+        cluster.sql("ATTACH TABLE t; SYSTEM RESTORE REPLICA t", name)
+    alter(cluster, "DROP COLUMN b")
+    assert cluster.sql(READ, "r1") == cluster.sql(READ, "r2") == [(1, 2, 7)]

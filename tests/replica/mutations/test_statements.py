@@ -1,0 +1,64 @@
+"""What mutation statements accept, refuse and report."""
+
+import pytest
+
+from clickhouse_sim.endpoints.servers import LocalReplica
+from clickhouse_sim.testing import ThrowawayCluster
+from replica.api.commands import Mutate
+from replica.api.errors import ClickHouseError, NetworkError
+
+TABLE = """
+    CREATE TABLE t (k UInt8, v UInt8 DEFAULT 9, m UInt8 MATERIALIZED k, INDEX i k TYPE minmax)
+    ENGINE = ReplicatedMergeTree PARTITION BY k ORDER BY k;
+    INSERT INTO t VALUES (1, 1), (2, 2)"""
+ROWS = "SELECT k, v FROM t ORDER BY k"
+
+
+@pytest.fixture
+def cluster():
+    with ThrowawayCluster(2) as cluster:
+        cluster.sql(TABLE)
+        yield cluster
+
+
+@pytest.mark.parametrize(
+    ("statement", "rows"),
+    [
+        ("ALTER TABLE t CLEAR COLUMN v IN PARTITION 2", [(1, 1), (2, 9)]),
+        ("ALTER TABLE t MATERIALIZE INDEX i", [(1, 1), (2, 2)]),
+        ("DELETE FROM t WHERE v = 1", [(2, 2)]),
+        ("ALTER TABLE t DELETE WHERE now() > 0 SETTINGS allow_nondeterministic_mutations = 1", []),
+    ],
+)
+def test_the_other_replica_gets_the_result(cluster, statement, rows):
+    cluster.sql(f"SET mutations_sync = 2; {statement}", "r1")
+    assert cluster.sql(ROWS, "r2") == rows
+
+
+def test_an_invalid_mutation_is_not_recorded(cluster):
+    for action, name in {
+        "UPDATE v = rand() WHERE 1": "BAD_ARGUMENTS",
+        "DELETE WHERE k IN (SELECT k FROM t)": "BAD_ARGUMENTS",
+        "UPDATE k = 1 WHERE 1": "CANNOT_UPDATE_COLUMN",
+        "UPDATE m = 1 WHERE 1": "CANNOT_UPDATE_COLUMN",
+        "DELETE WHERE missing": "UNKNOWN_IDENTIFIER",
+    }.items():
+        with pytest.raises(ClickHouseError) as raised:
+            cluster.sql(f"ALTER TABLE t {action}")
+        assert raised.value.name == name, action
+    assert cluster.sql("SELECT count() FROM system.mutations") == [(0,)]
+
+
+def test_a_lost_response_says_where_to_look(cluster, monkeypatch):
+    execute = LocalReplica.execute
+
+    def lose_response(replica, command):
+        rows = execute(replica, command)
+        if isinstance(command, Mutate):
+            raise NetworkError("connection reset")
+        return rows
+
+    monkeypatch.setattr(LocalReplica, "execute", lose_response)
+    with pytest.raises(NetworkError, match=r"(?i)unknown.*system\.mutations"):
+        cluster.sql("ALTER TABLE t UPDATE v = v + 1 WHERE 1 SETTINGS mutations_sync = 1")
+    assert cluster.sql(ROWS) == [(1, 2), (2, 3)]
