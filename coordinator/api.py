@@ -1,4 +1,4 @@
-"""The port of the coordination service: what a client of it may ask, and what it may be told.
+"""The coordinator's client interface: requests, results and errors.
 
 Two adapters implement it: `coordinator.clients.kazoo_client` (over TCP, to our own server, ZooKeeper or Keeper) and
 `coordinator.clients.local_client` (in process, for the simulation). One contract suite holds both to the promises
@@ -102,11 +102,11 @@ Result = str | Stat | None
 
 
 class CoordinationError(Exception):
-    """Anything that the coordination service, or the way to it, can answer instead of a result."""
+    """Base class of the errors of the coordinator and of the connection to it."""
 
 
 class CoordinatorUnreachable(CoordinationError):
-    """No session could be made: nobody answers at the address, or the handshake was refused."""
+    """No session could be made: the server does not respond, or the handshake was refused."""
 
 
 class SessionLost(CoordinationError):

@@ -1,7 +1,6 @@
 """One replica: what a ClickHouse server does with its ReplicatedMergeTree tables.
 
-Parts, the log, the queue, the pools. Talks to the coordination service only through `coordinator.api`, to
-everything else outside only through the ports of `replica.runtime.environment`.
+Parts, the log, the queue and the pools. All I/O uses `coordinator.api` or the ports of `replica.runtime.environment`.
 """
 
 import logging

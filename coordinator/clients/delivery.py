@@ -12,7 +12,7 @@ from coordinator.core import requests as ask
 
 
 class Message(NamedTuple):
-    """One message, for whoever delivers it: whose session, what it is, and what it is about.
+    """A message to deliver, with its session, kind and subject.
 
     `kind` is `connect`, `welcome`, `request`, `reply`, `event`, `goodbye` or `heartbeat`; before there is a session
     its number is 0. `about` is the request, of a reply the one that it answers, or the event.
@@ -62,9 +62,9 @@ class Delivery(Protocol):
         ...
 
     def together(self, requests: int) -> int:
-        """How many of so many requests, two at least, travel as one message: all, unless a network says otherwise.
+        """Return how many of two or more requests travel in one message; by default, all.
 
-        The others follow; what somebody writes may come in between.
+        The rest follow later, possibly after another client's write.
         """
         return requests
 
@@ -72,7 +72,7 @@ class Delivery(Protocol):
 class Lane:
     """One direction of a connection: messages arrive in order, and nothing arrives after a lost one.
 
-    They arrive in the context of whoever receives them: a process that stands still receives nothing.
+    They are delivered in the receiver's context, so a paused process receives nothing.
     """
 
     def __init__(self, delivery: Delivery, context: Context) -> None:

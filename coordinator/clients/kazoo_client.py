@@ -80,8 +80,8 @@ class KazooCoordinator:
     async def connect(self) -> KazooSession:
         """A session with the first server that gives one; the next connect begins with the server after that.
 
-        Of several servers each gets a second to answer before the next is tried, and its full time only when all
-        were in vain: one that hangs holds nobody up. Raises CoordinatorUnreachable naming all of them.
+        Each server first gets one second to respond, and its full timeout only after all have failed, so a hung
+        server causes little delay. Raises CoordinatorUnreachable, which names all servers.
         """
         servers = [*self._servers[self._next_server :], *self._servers[: self._next_server]]
         refusals: dict[tuple[str, int], str] = {}
@@ -133,7 +133,7 @@ class KazooCoordinator:
 
 
 class _NoAnswerInTime(api.CoordinatorUnreachable):
-    """Somebody may be there, and slow."""
+    """The server may be running but slow."""
 
 
 class _NoMultiRead(Exception):
@@ -230,7 +230,7 @@ class KazooSession:
 
     @property
     def timeout_seconds(self) -> float:
-        """What was asked for: kazoo does not tell what was granted."""
+        """Return the requested value, because kazoo does not expose the granted one."""
         return self._timeout_seconds
 
     def encoded_size(self, operation: Operation) -> int:
@@ -384,7 +384,7 @@ class KazooSession:
         """The callback, to be called on any thread, to run on the loop."""
 
         def hand_over(*arguments: Any) -> None:
-            with contextlib.suppress(RuntimeError):  # the loop is closed: nobody is interested any more
+            with contextlib.suppress(RuntimeError):  # the loop is closed, so no caller is waiting
                 self._loop.call_soon_threadsafe(callback, *arguments)
 
         return hand_over

@@ -18,8 +18,8 @@ from kazoo.handlers.threading import SequentialThreadingHandler
 class Handler(SequentialThreadingHandler):  # type: ignore[misc]
     """kazoo's threads and its only socket, with a word when one of the threads ends.
 
-    kazoo itself tells nobody of a failed connect. Responses and watch events need no thread of their own, because
-    they are only handed over to the loop.
+    kazoo does not report a failed connect. Responses and watch events need no thread of their own, because they are
+    only handed over to the loop.
     """
 
     def __init__(
@@ -89,7 +89,8 @@ class Handler(SequentialThreadingHandler):  # type: ignore[misc]
 
 
 class _AtOnce(queue.SimpleQueue[Any]):
-    """Work put here is done at once, by whoever puts it; what is no work arrives, as the end of kazoo's thread."""
+    """A queue that runs callables at once in the caller's thread. Other items, such as the stop marker, are
+    queued."""
 
     def put(self, item: Any, block: bool = True, timeout: float | None = None) -> None:
         if callable(item):
@@ -98,7 +99,7 @@ class _AtOnce(queue.SimpleQueue[Any]):
             super().put(item, block, timeout)
 
     def task_done(self) -> None:
-        """Nobody joins this queue."""
+        """Do nothing: this queue is never joined."""
 
 
 def _tunnel(proxy: tuple[str, int], address: str, seconds: float) -> socket.socket:

@@ -1,4 +1,4 @@
-"""The way to the coordination service in process: a network that may fail, and the clients on it.
+"""In-process clients of the coordinator, on a network that can fail.
 
 `LocalCoordinator` is one client process's way to a `LocalService`; every message passes a `Delivery`, which says how
 long it travels or that it is lost. There is no randomness here, so a deterministic loop and `Delivery` give the same

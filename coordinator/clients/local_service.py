@@ -1,4 +1,4 @@
-"""The coordination service in process, for the simulation: the same `Processor` as behind the TCP server.
+"""The in-process coordinator, for the simulation: the same `Processor` as behind the TCP server.
 
 All time is the event loop's; there are no threads and there is no randomness here. What its messages go through is
 the business of `local_client.py`.
@@ -22,7 +22,7 @@ from coordinator.wire.sizes import write_size
 WallClock = Callable[[], float]
 
 _SERVED_BY_FOLLOWERS = (ask.GetData, ask.MultiRead, ask.GetChildren, ask.Exists, ask.Ping)
-_PASSWORD = bytes(16)  # nobody re-attaches in process
+_PASSWORD = bytes(16)  # in-process clients never reconnect
 
 
 class Connection(Protocol):
@@ -100,8 +100,8 @@ class LocalService:
         observer: Observer = _unobserved,
         on_transaction: TransactionObserver = _unobserved,
     ) -> None:
-        """`observer` is told of every message that the service receives or sends, `on_transaction` of everything
-        that changes the tree, as it happens; neither may raise."""
+        """`observer` is called for every message that the service receives or sends, `on_transaction` for every
+        change of the tree, as it happens; neither may raise."""
         self.processor = Processor(round(tick_seconds * 1000))
         self.max_request_bytes = MAX_REQUEST_BYTES
         self._followers: dict[str, Follower] = {}
@@ -126,7 +126,7 @@ class LocalService:
         self._followers[client].lag_seconds = seconds
 
     def restart(self) -> None:
-        """As after a restart from its journal: every connection is gone, and every session goes on to its timeout."""
+        """Imitate a restart: close all connections and keep each session until its timeout."""
         for _, connection in sorted(self._connections.items()):
             connection.send_goodbye()
         self._connections.clear()

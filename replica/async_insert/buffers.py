@@ -18,7 +18,7 @@ from replica.dedup.mode import deduplication_of
 from replica.schema import TableSchema
 
 SHARDS = 16
-"""Shapes are spread over so many busy timeouts, as ClickHouse spreads them over its `async_insert_threads`."""
+"""The number of queue shards, each with its own busy timeout. ClickHouse: `async_insert_threads`."""
 
 
 @dataclass(frozen=True, slots=True)

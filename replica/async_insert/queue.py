@@ -1,8 +1,7 @@
-"""Has asynchronous inserts flushed in time, and tells each of them what became of it.
+"""Flush asynchronous inserts on time and report the outcome of each.
 
-Every insert keeps a token of its own, so that each is known again by itself. What waits is lost when the server dies;
-nobody was told then that it is stored. When it stops in good order it flushes first, as ClickHouse does with
-`async_insert_queue_flush_on_shutdown`.
+Each insert keeps its own token and is deduplicated separately. A crash loses the waiting rows, none of which was
+reported as stored. A graceful shutdown flushes first, as with `async_insert_queue_flush_on_shutdown`.
 """
 
 from __future__ import annotations
@@ -45,7 +44,7 @@ class InsertTogether(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class FlushedInsert:
-    """What system.asynchronous_insert_log tells of one insert; `flushed` is in seconds since 1970."""
+    """A row of system.asynchronous_insert_log; `flushed` is in seconds since 1970."""
 
     shape: Shape
     insert: QueuedInsert
@@ -107,12 +106,12 @@ class AsyncInserts:
         deduplication: Deduplication,
         schema: TableSchema | None = None,
     ) -> BlockOutcome:
-        """Let the rows wait for others, and tell what became of them; at once, unless `wait_for_async_insert`.
+        """Queue the rows and return their outcome: after the flush with `wait_for_async_insert`, otherwise at
+        once.
 
-        `block` has the types of its table, and `deduplication` is what that says now of an asynchronous insert; an
-        answer before the flush tells it. Raises InvalidSettingValue as `require_usable`, Aborted while the server
-        starts or stops, and what the insert raises; UnknownStatusOfInsert when its flush is cut off. An insert that
-        nobody waits for any more is flushed nevertheless.
+        `block` has the types of its table, and `deduplication` is the table's current decision, for a response before
+        the flush. Raises InvalidSettingValue as `require_usable`, Aborted while the server starts or stops, and what
+        the insert raises; UnknownStatusOfInsert when its flush is cut off. A cancelled insert is still flushed.
         """
         require_usable(options)
         insert = self._add(database, table, options, block, schema)
@@ -169,7 +168,7 @@ class AsyncInserts:
         return await self._insert_together(shape.database, shape.table, shape.options, tokens, block)
 
     def _flushed(self, buffer: Buffer, flush_query_id: str, flush: asyncio.Task[BlockOutcome]) -> None:
-        """However a flush has ended, even before its first step, everybody is told."""
+        """Resolve every waiting insert, even if the flush was cancelled before it began."""
         del self._flushing[flush]
         outcome, now = _outcome_of(flush), self._clock.now()
         if isinstance(outcome, BlockOutcome) and outcome.status in (InsertStatus.STORED, InsertStatus.DUPLICATE):
@@ -204,7 +203,7 @@ def _outcome_of(flush: asyncio.Task[BlockOutcome]) -> BlockOutcome | ClickHouseE
 
 
 def _heard(answer: asyncio.Future[BlockOutcome]) -> None:
-    """Nobody has to wait for an answer, so a failure that nobody hears is none of asyncio's business."""
+    """The caller need not wait, so keep asyncio from reporting an unretrieved exception."""
     if not answer.cancelled():
         answer.exception()
 
@@ -218,7 +217,7 @@ def _without_answer(
 
 
 def _answer(outcome: BlockOutcome, number: int) -> BlockOutcome:
-    """What one of the inserts is told of the block that they were put together in."""
+    """Return one insert's share of the outcome of its batch."""
     parts = outcome.inserts[number]
     rows = sum(part.rows for part in parts)
     return replace(outcome, rows=rows, parts=parts, inserts=())

@@ -79,7 +79,7 @@ async def fetch_missing_parts(state: TableState, session: ServerSession) -> None
         await fetch_again(state, session, name, None)
     for name in registered:
         if state.store.active_containing(name) is not None and state.store.get(name) is None:
-            # A covering part has replaced it: nobody misses it, but what is registered is to be on the disk.
+            # A covering part has its rows, but every registered part must be on disk.
             with contextlib.suppress(NoNode):
                 await session.delete(state.znodes.part(str(name)))
 

@@ -27,7 +27,7 @@ log = logging.getLogger(__name__)
 
 
 async def clean_up(state: TableState, session: ServerSession) -> None:
-    """Clean up at once and then now and again, until the session is lost; other settings begin it anew."""
+    """Clean up now and periodically until the session is lost. A change of settings restarts the period."""
     period = CleanupPeriod(state.structure.settings)
     windows = DeduplicationWindows(state, session)
     while True:

@@ -1,8 +1,8 @@
 """Forgets deduplication ids that are too many or too old.
 
-ClickHouse: ReplicatedMergeTreeCleanupThread.cpp, `clearOldBlocks`. The window is measured when somebody cleans up: in
-between there are more ids than it holds, and all of them deduplicate. Each generation of ids has a directory of its
-own, which is cleaned even if this replica writes nothing there: others may, and what an upgrade leaves must go.
+ClickHouse: ReplicatedMergeTreeCleanupThread.cpp, `clearOldBlocks`. The window is enforced only during cleanup; until
+then, surplus ids still deduplicate. Each generation of ids has its own directory. All are cleaned, because other
+replicas or an earlier release may have written there.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class DeduplicationId:
-    """A block id in the coordination service: `created` is the ctime of its znode in milliseconds."""
+    """A block id in the coordinator: `created` is the ctime of its znode in milliseconds."""
 
     name: str
     created: int
@@ -33,7 +33,7 @@ class DeduplicationId:
 def outside_window(ids: Iterable[DeduplicationId], size: int, seconds: int) -> list[DeduplicationId]:
     """The ids to forget: all but the `size` newest, and those older than `seconds` before the newest; newest first.
 
-    Time stands still while nobody inserts: the newest id is the clock, so it never grows too old itself.
+    Ages are measured from the newest id, so no id expires by age while there are no inserts.
     """
     newest_first = sorted(ids, key=lambda each: (each.created, each.name), reverse=True)
     oldest = newest_first[0].created - 1000 * seconds if newest_first else 0
@@ -84,7 +84,7 @@ class DeduplicationWindow:
         return outside_window(self._known.values(), *window_of(self._kind, self._state.structure.settings))
 
     async def _look(self) -> None:
-        """Know the ids that are there. Only new names are asked about: an id hardly ever goes and comes anew."""
+        """Refresh the cached ids. Only new names are read, because an id is rarely deleted and created again."""
         names = await self._session.children(self._directory)
         self._known = {name: self._known[name] for name in names if name in self._known}
         await self._ask_about([name for name in names if name not in self._known])
@@ -101,7 +101,7 @@ class DeduplicationWindow:
         try:
             await self._session.delete(f"{self._directory}/{each.name}", each.version)
         except (NoNode, BadVersion):
-            del self._known[each.name]  # another replica was quicker, or wrote it: the next look will tell
+            del self._known[each.name]  # another replica deleted or changed it; the next run reads it again
             return False
         except RequestRefused as problem:
             log.warning("%s: cannot evict a deduplication id: %s", self._state.full_name, problem)

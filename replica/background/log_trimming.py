@@ -1,4 +1,4 @@
-"""Cuts off the old end of the log: what every replica has copied, and what nobody is going to wait for any more.
+"""Trim the log entries that all replicas have copied, except replicas that are marked lost.
 
 A replica that is away holds the log back until it has missed more than `max_replicated_logs_to_keep` entries. Then it
 is marked lost, and becomes a copy of another one (`replica.background.lost_replica`) when it returns. ClickHouse:
@@ -61,7 +61,7 @@ class Trimming:
 def plan_trimming(
     log_names: Sequence[str], readers: Sequence[LogReader], settings: MergeTreeSettings
 ) -> Trimming | None:
-    """What to cut off a log with these entries, ascending; None for nothing, and then nobody is marked either.
+    """Plan the trimming of a log with these ascending entries. None means that no replica is marked either.
 
     Raises AllReplicasLost when it would leave no replica that is not lost.
     """
@@ -124,7 +124,7 @@ def _all_lost(trimming: Trimming) -> list[tuple[str, int]]:
 
 
 async def _read(session: ServerSession, table: TableZnodes, replicas: Sequence[str]) -> list[LogReader]:
-    """One after the other, `is_active` last: whoever becomes active after that gets another host version."""
+    """Read in order, `is_active` last: a replica that becomes active later changes its host version."""
     readers = [await _read_one(session, table, name) for name in replicas]
     # A clone takes over a pointer while the others are read.
     return [

@@ -152,8 +152,8 @@ async def _take_over_parts(state: TableState, session: ServerSession, source: _S
 async def _leave_unknown_parts(state: TableState, session: ServerSession, known: Collection[PartName]) -> None:
     """Unregister and detach the parts that the source neither has nor will make: they may have been dropped.
 
-    A part that is registered was committed, also when its insert does not know it yet. Told now, since nothing will
-    say so later: its rows are in the source's parts, or were dropped, and are not to be inserted once more.
+    A registered part was committed, even if its insert does not know that yet. Record this now, before the evidence
+    is removed: its rows are in the source's parts or were dropped, and must not be inserted again.
     """
     registered = [PartName.parse(name) for name in await session.children(state.znodes.parts)]
     for name in registered:

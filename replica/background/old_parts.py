@@ -18,7 +18,7 @@ log = logging.getLogger(__name__)
 
 
 async def delete_old_parts(table: PlainState) -> None:
-    """Look at once and every `cleanup_delay_period` seconds; other settings begin it anew."""
+    """Run now and every `cleanup_delay_period` seconds. A change of settings restarts the period."""
     while True:
         await table.blockers.wait_until_going(Action.CLEANUP)
         table.settings_changed.clear()

@@ -1,8 +1,8 @@
-"""Looks at parts that somebody missed or could not read, and sees to it that the queue need not wait for ever.
+"""Check missing or unreadable parts, so that the queue does not wait for them forever.
 
-ClickHouse: ReplicatedMergeTreePartCheckThread.cpp, `checkPartAndFix`, `searchForMissingPartAndFetchIfPossible`. What
-it finds ends in one of three ways: nothing is wrong (or somebody will bring the part), the part is fetched again
-(`replica.operations.fetch_again`), or it is lost for ever (`replica.operations.lost_part`).
+ClickHouse: ReplicatedMergeTreePartCheckThread.cpp, `checkPartAndFix`, `searchForMissingPartAndFetchIfPossible`. There
+are three results: nothing is wrong (or another replica will supply the part), the part is fetched again
+(`replica.operations.fetch_again`), or it is lost forever (`replica.operations.lost_part`).
 """
 
 from __future__ import annotations

@@ -114,7 +114,7 @@ async def _announce(state: TableState, session: ServerSession, host: Host, ident
 
 
 async def _load_queue(state: TableState, session: ServerSession) -> None:
-    """Build the queue in memory anew, from the znodes of parts and queue; the disk has no say in it."""
+    """Rebuild the in-memory queue from the znodes of the parts and the queue, without reading the disk."""
     znodes = state.znodes
     parts = [PartName.parse(name) for name in await session.children(znodes.parts)]
     names = await session.children(znodes.queue)

@@ -1,7 +1,7 @@
 """A replica's place that another session holds: since when, and what that means.
 
-A killed server's session lives on until the service has heard nothing of it for the session timeout. So whoever finds
-`is_active` there waits for that long at most, and knows afterwards that another server lives under the name.
+A killed server's session lasts until the session timeout. A replica that finds `is_active` waits that long; if the
+znode remains, another running server has the same replica name.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Decides about parts of which it is not known whether their commit was applied.
 
-Under a later session the old commit can no longer arrive, so one look at the part's znode settles it. ClickHouse
+Under a later session the old commit can no longer arrive, so one read of the part's znode settles it. ClickHouse
 queues a part check for about five minutes later; the verdict is the same.
 """
 

@@ -58,7 +58,7 @@ class DeduplicationInfo:
 
     @property
     def describes_block(self) -> bool:
-        """False for a block that was put together anew on its way: nobody knows which rows are whose."""
+        """False for a rebuilt block, whose rows can no longer be attributed to tokens."""
         return self.rows == len(self.block)
 
     def range_of(self, offset: int) -> tuple[int, int]:
@@ -143,8 +143,7 @@ class DeduplicationInfo:
     def without(self, offsets: Collection[int]) -> DeduplicationInfo:
         """The block without the rows of some tokens, which are not all of them.
 
-        Raises NotImplementedInModel when the tokens do not describe the block's rows any more: those of one token
-        cannot be told from the others'. To remove all of them needs no rows.
+        Raises NotImplementedInModel if rows can no longer be attributed to tokens, unless all tokens are removed.
         """
         if not self.describes_block:
             raise NotImplementedInModel(

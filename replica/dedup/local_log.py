@@ -62,7 +62,7 @@ def file_number(name: str) -> int | None:
 
 
 class KnownIds:
-    """The ids that came last, each with the part of its block: at most so many, the oldest goes first."""
+    """The most recent ids with their parts. The oldest is evicted when the window is full."""
 
     def __init__(self, most: int) -> None:
         self._most = most
@@ -93,7 +93,7 @@ class KnownIds:
 
 @dataclass(frozen=True, slots=True)
 class Unsaved:
-    """Lines for a file: behind what it has, or `anew` in place of all that it has."""
+    """Lines to append to a file or, with `anew`, to replace its content."""
 
     text: str
     anew: bool
@@ -163,7 +163,7 @@ class LocalLog:
                 self._write(Record(Change.DROPPED, part, block_id))
 
     def resize(self, window: int) -> None:
-        """Know so many ids from now on."""
+        """Change the size of the window."""
         self._window = window
         self._known.resize(window)
         self._rotate_if_due()
@@ -173,7 +173,7 @@ class LocalLog:
     def begin_saving(self) -> dict[int, Unsaved]:
         """What is to be written, file by file in order of their numbers.
 
-        Until it is `saved`, nobody knows what of it the disk has: whoever begins again writes those files anew.
+        Until it is `saved`, the state of its files is unknown, so the next attempt rewrites them.
         """
         found = {number: file.unsaved for number, file in sorted(self._open.items())} if self._window else {}
         unsaved = {number: each for number, each in found.items() if each is not None}
@@ -190,7 +190,7 @@ class LocalLog:
             self._open = {number: file for number, file in self._open.items() if number == self._current}
 
     def _replay(self, text: str) -> int:
-        """Carry out the records of a file; how many those are. With no window nobody looks."""
+        """Apply the records of a file and return their number. Without a window they are not read."""
         count = 0
         for record in records_of(text) if self._window else ():
             count += 1

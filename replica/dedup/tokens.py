@@ -24,7 +24,7 @@ class ViewStep:
 
 @dataclass(frozen=True, slots=True)
 class SourceToken:
-    """Where so many consecutive rows of a block come from.
+    """The origin of a run of consecutive rows in a block.
 
     `by_user` is the `insert_deduplication_token`; when it is empty the data decide. `source_number` counts from 0
     the blocks of the INSERT as they arrived. `source_id` is the UUID of the materialized view that was inserted into

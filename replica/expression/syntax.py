@@ -43,7 +43,7 @@ class Call:
 
 @dataclass(frozen=True, slots=True)
 class Parentheses:
-    """Parentheses that somebody wrote around a single expression; ClickHouse keeps them."""
+    """Explicit parentheses around a single expression; ClickHouse keeps them."""
 
     inner: Node
 
@@ -235,7 +235,7 @@ def to_text(node: Node) -> str:
 
 
 def _operand_text(node: Node) -> str:
-    """An operand: an operator inside an operator stands in parentheses, but for a minus that has some inside."""
+    """Format an operand. A nested operator gets parentheses, except a minus whose own operand has them."""
     text = to_text(node)
     is_operation = isinstance(node, Call) and node.as_operator
     return f"({text})" if is_operation and not _is_minus_of_constant_or_minus(node) else text
@@ -265,7 +265,7 @@ def _literal_text(value: int | float | str | bool | None) -> str:
 
 
 def float_text(value: float) -> str:
-    """The shortest text that reads back as the float, with a point or an exponent to tell it from an integer."""
+    """The shortest text that reads back as the float, with a point or an exponent unlike an integer."""
     if not math.isfinite(value):
         return str(value)
     exponent = Decimal(repr(value)).adjusted()

@@ -92,6 +92,6 @@ def gathered(piece: Piece) -> np.ndarray:
 
 
 def zeros(size: int) -> Iterator[np.ndarray]:
-    """So many zero bytes."""
+    """A run of zero bytes."""
     for place in range(0, size, _ZEROS.size):
         yield _ZEROS[: size - place]

@@ -24,7 +24,7 @@ _LARGE_BYTES = 4096
 _MANY_INPUTS = 10_000
 _small_inputs = itertools.count()
 
-# So many rows that were put together are still in the cache when they are hashed.
+# Rows per batch: few enough to still be in the CPU cache when they are hashed.
 _ROWS_GATHERED = 4096
 
 

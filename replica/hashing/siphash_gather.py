@@ -22,9 +22,9 @@ _WIDTHS = (1, 2, 4, 8, 16, 32)
 _STEPS = (1, 2, 4)
 _BLOCK = 64
 _BLOCKS_AT_ONCE = 64
-"""So many are put into one buffer, which stays in the first cache."""
+"""The batch size, chosen so that one buffer stays in the L1 cache."""
 _AHEAD = 2048
-"""So many bytes before they are needed, numbers are asked for: by itself no processor looks into the next page."""
+"""Prefetch distance in bytes. Hardware prefetchers stop at page boundaries."""
 
 _BUFFER = "Array(u{}, 1, 'A', readonly=True, aligned=False)"
 _SIGNATURE = f"UniTuple(u8, 4)(u8, u8, u8, u8, u8, u8, {{}}, {_BUFFER.format(1)}, Array(u8, 1, 'C'))"

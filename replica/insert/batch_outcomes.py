@@ -23,8 +23,8 @@ def shares_of(
 ) -> tuple[tuple[PartOutcome, ...], ...]:
     """For each token, in order, how its rows ended in each partition where it has some. A pure job for the workers.
 
-    Of equal inserts in one block the first is stored, and the others are its duplicates. Where it is not known how a
-    part ended, or it is not stored, nobody has waited for the quorum of what is there already: nothing is promised.
+    Of equal inserts in one block the first is stored, and the others are its duplicates. If a part is unknown or not
+    stored, the quorum of earlier duplicates was not awaited, so they are not guaranteed either.
     """
     by_partition = {part.partition_id: part for part in parts}
     shares: list[list[PartOutcome]] = [[] for _ in info.tokens]

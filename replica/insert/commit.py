@@ -1,9 +1,9 @@
 """The commit of one part of an insert, through conflicts and lost sessions, to an end that is known.
 
-ClickHouse: ReplicatedMergeTreeSink.cpp, `commitPart`. Two round trips when nothing conflicts: the block number,
-then one multi that writes the log entry, frees the number's lock, creates the deduplication ids (the real guard:
-two replicas can both have passed the first check) and the part's own znode. An id that is there already costs its
-token's rows: the part is written anew without them and tried again, until nothing conflicts or nothing is left.
+ClickHouse: ReplicatedMergeTreeSink.cpp, `commitPart`. Two round trips when nothing conflicts: the block number, then
+one multi that writes the log entry, frees the number's lock, creates the deduplication ids (the real guard: two
+replicas can both have passed the first check) and the part's own znode. If an id exists, the part is rewritten
+without its token's rows and tried again, until nothing conflicts or nothing is left.
 """
 
 from __future__ import annotations
@@ -249,7 +249,7 @@ class PartCommit(PieceCommit):
         return known
 
     async def _resolve(self, session: ServerSession) -> PartOutcome | None:
-        """An id was there when it must not be. One conflict is told at a time, so look for the others, too.
+        """Handle an id that already exists. A multi reports only its first conflict, so check the other ids too.
 
         One that is gone by now makes no duplicate: it may have gone with a failed quorum, and its rows with it.
         """
@@ -276,13 +276,14 @@ class PartCommit(PieceCommit):
         return outcome
 
     async def _wait_for_duplicates(self) -> str:
-        """Until the parts that have duplicates are as safe as this insert asks for; or why nobody knows."""
+        """Wait until the originals of duplicates have this insert's quorum. Return "", or why the status is
+        unknown."""
         if self._quorum is None:
             return await self._unsettled_duplicates()
         return await self._wait_for_quorum(self._duplicate_names(), repeated=True)
 
     async def _wait_for_quorum(self, names: Sequence[str], *, repeated: bool = False) -> str:
-        """Until the parts have their quorum; or why nobody knows."""
+        """Wait until every part has its quorum. Return "", or why the status is unknown."""
         if self._quorum is not None and self._terms is not None:
             try:
                 for name in filter(None, map(PartName.try_parse, names)):
@@ -293,8 +294,8 @@ class PartCommit(PieceCommit):
         return ""
 
     async def _unsettled_duplicates(self) -> str:
-        """Without a quorum of its own the insert does not wait for that of others, but a duplicate that may still go
-        is no success: why nobody knows, or "".
+        """An insert without a quorum does not wait for that of others, but a duplicate of a part that may still be
+        removed is no success. Return "", or why the status is unknown.
         """
         names = list(filter(None, map(PartName.try_parse, self._duplicate_names())))
         if not names:

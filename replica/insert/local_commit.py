@@ -45,7 +45,7 @@ class LocalCommit(PieceCommit):
                 outcome = await self._store(name)
                 await state.environment.fault_points.reach(Point.AFTER_COMMIT, state.full_name)
                 return outcome
-            await state.save_log()  # nobody is told of a duplicate by an id that a crash would take
+            await state.save_log()  # report a duplicate only if its id is durable
         return await self._without(
             {each: Known(str(known[each.block_id])) for each in piece.hashes if each.block_id in known}
         )

@@ -110,7 +110,7 @@ class Piece:
         return self.image.rows + self.merged_rows + self.removed_rows
 
     def without(self, known: Collection[DeduplicationHash]) -> Piece | None:
-        """The piece anew, without the rows of the tokens that have one of these ids; None when nothing is left.
+        """Return a copy without the rows of the tokens that have one of these ids; None when nothing is left.
 
         Raises NotImplementedInModel as `DeduplicationInfo.without`. A pure job for the workers.
         """

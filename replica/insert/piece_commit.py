@@ -1,7 +1,7 @@
 """One written piece of an insert on its way to its end, in a table of either kind.
 
-An id that is known already costs its token's rows: the part is written anew without them and tried again, until
-nothing conflicts or nothing is left.
+If an id exists, the part is rewritten without its token's rows and tried again, until nothing conflicts or nothing is
+left.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from replica.telemetry.profile_events import ProfileEvent
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """What is told of an id that is there: the part it names, and since when (ms since 1970, 0 if nobody knows)."""
+    """An existing id: its part and its creation time (ms since 1970, 0 if unknown)."""
 
     part_name: str
     since_ms: int = 0
@@ -47,7 +47,7 @@ class PieceCommit(ABC):
         """Try until it is known how the piece ends. Whatever the outcome, nothing temporary stays behind."""
 
     async def _without(self, known: dict[DeduplicationHash, Known]) -> PartOutcome | None:
-        """Go on without the rows that these ids stand for; the outcome when none are left."""
+        """Remove the rows of these ids. Return the outcome if none is left."""
         table = self._table
         table.server.events.add(ProfileEvent.DUPLICATED_INSERTED_BLOCKS, len(known))
         self._duplicates |= known

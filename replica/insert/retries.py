@@ -1,4 +1,4 @@
-"""How often, and how patiently, an insert tries again when the coordination service fails it."""
+"""Retry limits and backoff of an insert after coordinator errors."""
 
 from __future__ import annotations
 

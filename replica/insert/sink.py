@@ -58,8 +58,8 @@ async def insert_block(
     """Insert the block, the `source_number`-th (from 0) of its INSERT, and what views make of it.
 
     Before anything is written, raises TooManyParts, DeduplicationIsNotPossible, for a quorum TooFewLiveReplicas and
-    UnsatisfiedQuorumForPreviousWrite, and the ClickHouseError of settings or a block that do not fit. What happens
-    later is told in the outcome, piece by piece.
+    UnsatisfiedQuorumForPreviousWrite, and the ClickHouseError of settings or a block that do not fit. Later errors
+    are reported in the outcome, per partition.
     """
     token = SourceToken(
         block.num_rows, options.insert_deduplication_token, source_number, chunk_number=chunk_number(block)
@@ -123,7 +123,7 @@ async def insert_tokens(
 
 
 def refuse_too_many_parts(table: StoredTable) -> None:
-    """An INSERT does not begin while a partition has `parts_to_throw_insert` parts; one that has begun goes on."""
+    """An INSERT does not begin while a partition has `parts_to_throw_insert` parts; one that has begun continues."""
     limit = table.structure.settings.parts_to_throw_insert
     count, partition_id = table.store.most_active_parts()
     if limit and count >= limit:
@@ -289,7 +289,7 @@ def _not_stored(piece: Piece, error: str, code: int) -> PartOutcome:
 
 
 def tell_part_log(table: StoredTable, commit: PieceCommit, outcome: PartOutcome, started: float) -> None:
-    """Tell the part log how the piece ended."""
+    """Record the outcome in the part log."""
     piece = commit.piece
     error, exception = {
         InsertStatus.STORED: (0, ""),

@@ -18,7 +18,7 @@ from replica.storage.part_store import TemporaryPart
 async def begin_quorum(table: StoredTable, options: InsertOptions, *, is_async: bool) -> InsertQuorum | None:
     """What an insert waits for besides its own commit; it can be had at this moment, as far as is known.
 
-    A table that is not replicated has nobody to wait for. Raises BadArguments, TooFewLiveReplicas and
+    A non-replicated table has no quorum. Raises BadArguments, TooFewLiveReplicas and
     UnsatisfiedQuorumForPreviousWrite.
     """
     quorum = asked_quorum(table, options, is_async=is_async) if isinstance(table, TableState) else None

@@ -92,7 +92,7 @@ class BlockNumbers:
         return taken if isinstance(taken, BlockNumberLock) else Conflict(deduplication_paths[taken])
 
     async def allocate_delimiter(self, session: ServerSession, partition_id: str) -> BlockNumberLock:
-        """A number that nobody's insert has: all smaller ones were given out before. Raises as `allocate`."""
+        """Allocate a number above those of all earlier inserts. Raises as `allocate`."""
         taken = await self._take_for_statement(session, partition_id, [])
         assert isinstance(taken, BlockNumberLock)
         return taken
@@ -132,7 +132,7 @@ class BlockNumbers:
                     return failure.index
                 if failure.index < len(checks) or not isinstance(failure.error, NoNode):
                     raise failure.error from failure
-                self._known_partitions.discard(partition_id)  # somebody said FORGET PARTITION
+                self._known_partitions.discard(partition_id)  # after FORGET PARTITION
         assert isinstance(path, str)
         return await self._checked(session, path, path.removeprefix(prefix))
 
@@ -157,7 +157,7 @@ class BlockNumbers:
         self._known_partitions.add(partition_id)
 
     async def _create_partition(self, session: ServerSession, partition: str) -> None:
-        # The version of block_numbers tells others that the set of partitions changed.
+        # The version of block_numbers shows that the set of partitions changed.
         operations: list[Operation] = [
             Check(self._replica.host),
             Create(partition),

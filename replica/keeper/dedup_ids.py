@@ -1,4 +1,4 @@
-"""Which deduplication ids remember blocks that are about to go: all generations of them, whoever made them.
+"""Find the deduplication ids, of all generations, of blocks that are being dropped.
 
 ClickHouse: StorageReplicatedMergeTree.cpp, `getClearBlocksInPartitionOps`.
 """
@@ -18,8 +18,8 @@ from replica.protocol.znodes import TableZnodes
 async def ids_inside(
     session: ServerSession, table: TableZnodes, blocks: PartName, *, or_of_no_part: bool = False
 ) -> list[str]:
-    """The znodes of the ids that point to a part whose blocks all lie in that range; with `or_of_no_part` also of
-    those of the partition whose value is no name of a part. Raises CoordinationError.
+    """The znodes of the ids that point to a part whose blocks are all in that range; with `or_of_no_part` also of
+    those of the partition whose value is not a part name. Raises CoordinationError.
     """
     found = []
     for folder in map(table.deduplication_directory, HashKind):

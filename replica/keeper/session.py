@@ -1,8 +1,8 @@
 """The session of a server, and the check that keeps a dead one's requests from being applied.
 
-A request of a dead session may reach the coordination service late. So each server owns one znode whose
-version every new session raises before it does anything else, and every multi that must not outlive its
-session carries a check of that version, as ClickHouse's session-checked multis do.
+A request of a dead session may reach the coordinator late. So each server owns one znode whose version every new
+session raises before it does anything else, and every multi that must not outlive its session carries a check of that
+version, as ClickHouse's session-checked multis do.
 """
 
 from __future__ import annotations
@@ -153,9 +153,9 @@ class ServerSession:
     async def multi_checked(self, operations: Sequence[Operation]) -> list[Result]:
         """A multi that is refused, with `SessionLost`, once a later session of this server exists.
 
-        A session that is refused so ends, and the server makes another. There need not be a later one: the first
-        write of an earlier session may have come late, or somebody has removed the znode of the check. ClickHouse:
-        ZooKeeper.cpp, `multiImpl`.
+        A session that fails this check ends, and the server makes another. There need not be a later one: the first
+        write of an earlier session may have come late, or the checked znode was removed. ClickHouse: ZooKeeper.cpp,
+        `multiImpl`.
         """
         try:
             results = await self.multi([*operations, self._guard])

@@ -1,4 +1,4 @@
-"""How a table comes into the coordination service: made by its first replica, joined by the others.
+"""Register a table in the coordinator: the first replica creates it, and the others join.
 
 ClickHouse: StorageReplicatedMergeTree.cpp, `createTableIfNotExists`, `createReplica`,
 `createNewZooKeeperNodes`. Everything here may be repeated after a lost reply: a replica that finds its own
@@ -117,7 +117,7 @@ async def _join(
 
 
 async def _adopt(session: ServerSession, znodes: ReplicaZnodes, contents: ReplicaContents) -> None:
-    """Take the replica's znodes as made by an earlier try of this very server, if nobody has used them."""
+    """Adopt the znodes of an earlier attempt by this server, if they are unused."""
     expected = contents.by_znode()
     found = await session.get_many([f"{znodes.root}/{name}" for name, _ in expected])
     for (name, value), answer in zip(expected, found, strict=True):

@@ -1,11 +1,11 @@
 """SYSTEM RESTORE REPLICA: what to do when the znodes of a table are gone and its parts are still here.
 
 ClickHouse: StorageReplicatedMergeTree.cpp, `restoreMetadataInZooKeeper`. All parts go to `detached/`, because block
-numbers begin anew. The znodes are made from the local definition; the replica that makes those of the table attaches
-its parts again, each under a new number, and the others join and fetch.
+numbers restart. The znodes are made from the local definition; the replica that makes those of the table attaches its
+parts again, each under a new number, and the others join and fetch.
 
-What is to be attached lies in `detached/restoring_<part>` until it is, so an interruption loses nothing: the next
-activation goes on. A deduplication id for each part lets it be attached once only.
+Parts wait in `detached/restoring_<part>`, so the next activation resumes after an interruption. A deduplication id
+keeps each part from being attached twice.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ async def check_registered(session: ServerSession, znodes: ReplicaZnodes, full_n
 
 
 async def check_restorable(state: TableState) -> None:
-    """Raises BadArguments when there is nothing to restore, KeeperException when nobody can tell."""
+    """Raises BadArguments when there is nothing to restore, KeeperException if that cannot be checked."""
     session = state.server.sessions.current
     if session is None:
         reason = state.server.sessions.last_error or "this server has no session with the coordinator"
@@ -95,8 +95,8 @@ async def take_over_metadata(state: TableState) -> None:
 async def put_parts_aside(state: TableState) -> None:
     """Detach every part; those that count are to be attached again. Raises OSError, and may be repeated.
 
-    Those that count go last, for what only they covered would count then. After a loss of power, too: nor may an old
-    part lie there where a new one was registered, since names are given again.
+    Active parts move last, or the parts that they cover would become active. The moves are durable, because part
+    names are reused and an old part must not reappear under a newly registered name.
     """
     store, folder = state.store, table_folder(state.database, state.name)
     for part in store.parts():
@@ -109,7 +109,7 @@ async def put_parts_aside(state: TableState) -> None:
 
 
 async def attach_restored_parts(state: TableState, session: ServerSession) -> None:
-    """Attach what was put aside, until nothing is left of it; nothing to do but after a RESTORE REPLICA.
+    """Attach the parts that RESTORE REPLICA detached, if any.
 
     Of a replica that has joined a table it stays detached: the parts come from the others.
     """
@@ -141,7 +141,7 @@ async def _put_aside(state: TableState) -> list[PartName]:
 
 
 async def _attach(state: TableState, name: PartName) -> None:
-    """Commit a copy of the part as an insert does, then remove it from where it was put aside."""
+    """Commit a copy of the part as an insert does, then remove it from `detached/`."""
     environment, path = state.environment, f"{_detached(state)}/{_PREFIX}{name}"
     try:
         job = partial(verified_part, await load_part(environment.disk, path), environment.codec)

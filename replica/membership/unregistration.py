@@ -1,4 +1,4 @@
-"""How a replica leaves the coordination service, and with the last one the table.
+"""Remove the znodes of a replica, and with the last replica those of the table.
 
 ClickHouse: StorageReplicatedMergeTree.cpp, `dropReplica`, `removeTableNodesFromZooKeeper`. Everything here may be
 repeated after a crash or a lost reply, under a later session too: no request outlives its session.
@@ -47,8 +47,8 @@ async def unregister_replica(session: ServerSession, znodes: ReplicaZnodes) -> N
 async def drop_other_replica(state: TableState, name: str) -> None:
     """SYSTEM DROP REPLICA: remove the znodes of another replica, one that is not active.
 
-    Between the look at `is_active` and the removal it may become active; ClickHouse does not rule that out either.
-    Raises BadArguments for a name that is this replica's or nobody's, TableWasNotDropped, TableIsReadOnly and
+    Between the check of `is_active` and the removal it may become active; ClickHouse does not rule that out either.
+    Raises BadArguments for the local or an unknown replica, TableWasNotDropped, TableIsReadOnly and
     CoordinationError.
     """
     session, table = state.writable_session(), state.znodes.table
@@ -73,7 +73,7 @@ async def drop_inactive_replica(session: ServerSession, table: TableZnodes, name
 
 
 async def remove_left_overs(session: ServerSession, table: TableZnodes) -> None:
-    """Go on where somebody who removed the table was interrupted; nothing when another one is at it.
+    """Resume an interrupted removal of the table, unless another server is doing so.
 
     Raises CoordinationError.
     """

@@ -1,4 +1,4 @@
-"""What OPTIMIZE has to choose from: the partitions to look at, and how the parts of each are chosen."""
+"""The partitions that OPTIMIZE considers, and how it chooses their parts."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def parts_to_mutate(table: StoredTable, predicate: MergePredicate) -> Iterator[t
 
 
 def choices(table: StoredTable, asked: Optimize) -> list[tuple[str, Choice]]:
-    """Each partition to look at, with how; one for all of them together has no name.
+    """Return each partition with its selector. A selector over all partitions has an empty name.
 
     A partition that is named, or that is one of all for FINAL, is merged whole; only else the selector chooses.
     """
@@ -61,7 +61,7 @@ def choices(table: StoredTable, asked: Optimize) -> list[tuple[str, Choice]]:
 
 
 def by_itself(table: StoredTable, max_bytes: int) -> Choice:
-    """What is worth merging though nobody asks."""
+    """Return the selector of background merges."""
     return lambda predicate: (
         select_merge(ranges(parts_to_merge(table), predicate), max_bytes, table.structure.settings)
         or "no merge is worthwhile"

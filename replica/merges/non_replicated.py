@@ -1,4 +1,4 @@
-"""Merges of a table that is not replicated: chosen and carried out by this server alone.
+"""Select and execute the merges of a non-replicated table.
 
 ClickHouse: StorageMergeTree.cpp, `selectPartsToMerge`, `merge`; MergePlainMergeTreeTask.cpp.
 """

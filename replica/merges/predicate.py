@@ -139,7 +139,7 @@ def parse_block_number_locks(names: Iterable[str]) -> tuple[int, ...]:
 
 
 def _by_name(parts: Iterable[PartToMerge]) -> list[PartToMerge]:
-    """Active parts are disjoint, so that their first blocks tell their order."""
+    """Active parts are disjoint, so their first blocks give their order."""
     return sorted(parts, key=lambda part: (part.name.partition_id, part.name.min_block))
 
 

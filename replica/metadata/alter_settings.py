@@ -18,7 +18,7 @@ def altered(definition: CreateTable, command: AlterSettings) -> CreateTable:
     """The definition with the settings that the command asks for; those that stay keep their place.
 
     Raises UnknownSetting, BadArguments for a value that does not fit and for the reset of a name that is no setting,
-    and ReadonlySetting for a setting that a table has for good, unless it is given the value that it has.
+    and ReadonlySetting for a change of a setting that is fixed at creation.
     """
     before = MergeTreeSettings.from_text(definition.settings)
     # ClickHouse writes index_granularity at CREATE, so later settings follow it.

@@ -21,7 +21,7 @@ UNPARTITIONED = "all"
 _ID = re.compile(r"[0-9A-Za-z-]+", re.ASCII)
 _EPOCH = datetime.date(1970, 1, 1)
 
-# The kinds whose values stand in an id as they are; all others are hashed.
+# Values of these kinds appear literally in an id; all others are hashed.
 _NUMBERS = (
     *(Kind.UNSIGNED, Kind.SIGNED, Kind.BOOL, Kind.DATE, Kind.DATE32, Kind.DATETIME, Kind.ENUM, Kind.IPV4, Kind.TIME),
 )

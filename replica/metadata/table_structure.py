@@ -1,4 +1,4 @@
-"""What a table is: its columns, keys and settings, and their text in the coordination service.
+"""A table's columns, keys and settings, and their text in znodes.
 
 All replicas must agree on it: a joining replica compares it with the `metadata` and `columns` znodes
 (ClickHouse: ReplicatedMergeTreeTableMetadata.cpp).

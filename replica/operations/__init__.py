@@ -1,4 +1,4 @@
-"""How each type of log entry is carried out: one file a type, and what several of them share."""
+"""The execution of each type of log entry."""
 
 from replica.operations.execute import execute
 

@@ -1,4 +1,4 @@
-"""ATTACH_PART: take the part from this replica's own `detached/` if it lies there, else download it.
+"""ATTACH_PART: take the part from this replica's own `detached/` if it is there, or fetch it.
 
 ClickHouse: StorageReplicatedMergeTree.cpp, `attachPartHelperFoundValidPart`.
 """
@@ -50,7 +50,7 @@ async def _in_detached(state: TableState, entry: LogEntry) -> str | None:
 
 
 async def _taken(state: TableState, folder: str) -> TemporaryPart | None:
-    """The part, which lies in `detached/` no more to others; None, and it stays, when it has rotted."""
+    """Claim the detached part. Return None, and leave it, if it is corrupted."""
     path, files = await state.store.detached.begin_attaching(folder)
     try:
         job = partial(verified_part, files, state.environment.codec)

@@ -22,8 +22,8 @@ from replica.telemetry.part_log import PartEventType
 def refuse_undecided_parts(state: TableState, drop_range: PartName) -> None:
     """Raises PartIsTemporarilyLocked while it is not known of a part in the range whether it was committed.
 
-    If it was, it came before the entry that drops the range, and is to go with the others. None comes later: whoever
-    wrote the entry has removed the locks of the inserts in the range before.
+    If it was, it came before the entry that drops the range, and is dropped with the others. None comes later: the
+    entry's author first removed the locks of the inserts in the range.
     """
     for part in parts_inside(state, drop_range):
         if part.state is PartState.PRE_ACTIVE:

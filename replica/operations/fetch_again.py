@@ -111,7 +111,7 @@ async def _existing(session: ServerSession, state: TableState, entries: list[Que
 
 
 async def _noticed_by_clones(state: TableState, session: ServerSession) -> Operation:
-    """What tells a replica that is cloning this one that its parts have changed: one more version of `is_lost`."""
+    """Increment the version of `is_lost`, so that a replica cloning this one notices the changed parts."""
     value, stat = await session.get(state.znodes.is_lost)
     return Set(state.znodes.is_lost, value, stat.version)
 

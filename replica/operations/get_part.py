@@ -29,12 +29,12 @@ from replica.telemetry.running_operations import RunningFetch
 
 
 async def get_part(state: TableState, session: ServerSession, queued: QueuedEntry) -> bool:
-    """Fetch what the entry wants; False if nobody wants it any more, because the part has failed its quorum.
+    """Fetch the entry's part. Return False if it has failed its quorum and is no longer needed.
 
     Raises NoReplicaHasPart when no active replica has it, PartIsTemporarilyLocked when one of that name is on this
     disk of an insert that is not decided yet, and whatever the transfer or the commit raises. Raises NotDone when the
-    part will come in another way or must wait for its turn: nobody has it but it goes into a merge that is queued, it
-    is being fetched already, or an outdated one of that name has not been deleted yet.
+    part will come in another way or must wait for its turn: no replica has it but a queued merge covers it, it is
+    being fetched already, or an outdated one of that name has not been deleted yet.
 
     After every failure the other parts of that merge are put off: the merged one may then be fetched first.
     """

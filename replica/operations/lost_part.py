@@ -114,7 +114,7 @@ async def _register(
             return True
         except MultiFailed as failure:
             if isinstance(failure.error, NodeExists):
-                return False  # somebody has it now, or it has failed its quorum
+                return False  # a replica has it now, or it has failed its quorum
             if not isinstance(failure.error, BadVersion):
                 raise failure.error from failure
 

@@ -58,7 +58,7 @@ async def make_or_fetch(
 
 
 def becomes_fetch(state: TableState, queued: QueuedEntry) -> bool:
-    """Whether a merge will be a fetch, as far as this replica can say without asking anybody."""
+    """Return whether local state alone shows that a merge will be fetched."""
     if state.store.active_containing(result_of(queued.entry)) is not None:
         return False  # there is nothing left to do
     return _is_to_fetch(state, queued) or _own_sources(state, queued.entry) is None
@@ -73,7 +73,7 @@ async def _fetch(state: TableState, session: ServerSession, queued: QueuedEntry)
     queued.becomes_fetch = True
     if queued.slot is not None:
         queued.slot.move_to(state.server.pools.fetches)
-    queued.becomes_fetch = False  # if it fails, the next attempt looks anew
+    queued.becomes_fetch = False  # after a failure, the next attempt decides again
     await get_part(state, session, queued)
 
 

@@ -1,4 +1,4 @@
-"""Entries that a replica reads, keeps and shows, but cannot carry out; they wait in the queue and hold nobody.
+"""Entries that a replica parses but cannot execute. They stay in the queue without blocking others.
 
 ClickHouse: StorageReplicatedMergeTree.cpp, `executeLogEntry`, for the two that it refuses itself.
 """
@@ -14,7 +14,7 @@ _REMEDY = "if the entry is not needed, remove its znode from the queue and resta
 
 
 def refusal(queued: QueuedEntry) -> ClickHouseError:
-    """Why an entry of this type is not carried out."""
+    """Return why an entry of this type is not executed."""
     kind, name = queued.entry.type, queued.znode_name
     if kind in _DEPRECATED:
         return LogicalError(

@@ -31,7 +31,7 @@ from replica.storage.part_store import TemporaryPart
 async def attach_partition(table: StoredTable, command: AttachPartition) -> None:
     """Attach one part after another, in order of their names; one whose content is known already stays detached.
 
-    A part that is on its way in comes to its end, whoever is cancelled.
+    A part that is being attached completes even if the statement is cancelled.
 
     Raises BadDataPartName for a part that is not there, IncompatibleColumns, CorruptedData or ChecksumDoesntMatch
     for one that does not fit, and the table's `commit_failure` or UnknownStatusOfInsert when one cannot be committed:

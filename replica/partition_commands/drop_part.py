@@ -38,8 +38,7 @@ async def drop_part(state: TableState, command: DropPart) -> None:
 async def log_drop_part(state: TableState, name: PartName, detach: bool) -> Logged | None:
     """What is in the log now; None when the log, or an id, has changed meanwhile.
 
-    The version of the log is that of the pull on which the decision rests: nobody has assigned a merge of the part
-    since then.
+    The log version is that of the pull behind the decision, which rules out a later merge of the part.
     """
     session, table = state.writable_session(), state.znodes.table
     log_version = await state.puller().pull()

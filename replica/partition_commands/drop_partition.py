@@ -22,7 +22,7 @@ from replica.runtime.cancellation import to_the_end
 from replica.state.replicated import TableState
 
 TRIES = 1000
-"""How often a statement begins anew because another one has changed whole partitions meanwhile."""
+"""The limit on attempts when another statement changes whole partitions concurrently."""
 
 
 async def drop_partition(state: TableState, command: DropPartition) -> None:

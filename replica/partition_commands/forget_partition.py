@@ -1,7 +1,7 @@
-"""FORGET PARTITION: the znode of an empty partition's block numbers goes; whoever inserts again begins with 0.
+"""FORGET PARTITION: remove the block numbers of an empty partition, so that they restart at 0.
 
-ClickHouse: StorageReplicatedMergeTree.cpp, `forgetPartition`. It looks at its own parts only. Numbers that begin anew
-give old names to new parts, so here no replica may have, or still have to do, anything in the partition.
+ClickHouse: StorageReplicatedMergeTree.cpp, `forgetPartition`. It checks only local parts. Restarted numbers give old
+names to new parts, so here no replica may have, or still have to do, anything in the partition.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ async def _forget(state: TableState, session: ServerSession, partition_id: str) 
     for name in await session.children(table.replicas):
         if reason := await _why_not_empty(session, table.replica(name), partition_id, next_entry):
             raise CannotForgetPartition(f"Partition {partition_id} is not empty: {reason}")
-    # Their names will come again, and nobody has, or waits for, an old one.
+    # Their names will be reused, and no replica has or awaits an old one.
     failed = [path for path, part in await failed_parts(session, table) if part.partition_id == partition_id]
     no_new_entry = CheckNotExists(table.log_entry(f"log-{next_entry:010d}"))
     forget = Delete(table.partition(partition_id))

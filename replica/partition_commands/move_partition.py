@@ -61,7 +61,7 @@ async def move_partition(state: TableState, command: MovePartition) -> None:
 
 
 async def _announce(state: TableState, session: ServerSession, version: int) -> None:
-    """Make whoever else changes whole partitions of the source begin anew."""
+    """Make concurrent partition commands on the source retry."""
     try:
         await session.multi_checked([Set(state.znodes.table.alter_partition_version, b"", version)])
     except MultiFailed as failure:

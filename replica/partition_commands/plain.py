@@ -1,8 +1,8 @@
-"""Partition commands of a table that is not replicated: they are done when they answer, and nobody else is told.
+"""Partition commands of a non-replicated table. They are complete when they return.
 
-ClickHouse: StorageMergeTree.cpp, `dropPart`, `dropPartition`, `truncate`, `attachPartition`. The deduplication log is
-told of every part that was dropped or detached, but after the part has gone, so that a crash in between leaves ids of
-rows that are not there and never rows whose ids are not there. Attached parts come without ids.
+ClickHouse: StorageMergeTree.cpp, `dropPart`, `dropPartition`, `truncate`, `attachPartition`. The deduplication log
+records a dropped or detached part after its removal, so that a crash in between leaves ids of rows that are not there
+and never rows whose ids are not there. Attached parts come without ids.
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ async def _drop_part(state: PlainState, command: DropPart) -> None:
 
 
 async def drop_parts(state: PlainState, chosen: Callable[[], Sequence[StoredPart]], *, detach: bool) -> None:
-    """Let the parts go, with what they cover; with `detach` a copy of each lies in `detached/` before."""
+    """Remove the parts and those they cover. With `detach`, first copy each to `detached/`."""
     async with state.committing:
         parts = chosen()
         for part in parts if detach else ():

@@ -23,9 +23,8 @@ _INSERT_OF_NEWER_RELEASES = b"operation: 1\n"
 async def clear_range(state: TableState, session: ServerSession, drop_range: PartName) -> None:
     """Cancel the inserts that have a number in the range, then forget the ids of all parts in it.
 
-    The order is the point: whoever has not committed yet cannot any more, so no id comes after the look at them.
-    Raises TimeoutExceeded when something else holds a number for longer than `lock_acquire_timeout`, and
-    CoordinationError.
+    Uncommitted inserts are cancelled first, so that no id is created after the ids are listed. Raises TimeoutExceeded
+    when something else holds a number for longer than `lock_acquire_timeout`, and CoordinationError.
     """
     await cancel_inserts(session, state.znodes.table, drop_range, state.server.settings.lock_acquire_timeout)
     while paths := await ids_inside(session, state.znodes.table, drop_range, or_of_no_part=True):

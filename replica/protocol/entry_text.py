@@ -96,7 +96,7 @@ class EntryReader:
         return _strings(self._value(label, array, "an array of quoted strings")[0])
 
     def payload(self, size: int) -> str:
-        """So many bytes of UTF-8, whatever they are, and the line feed behind them."""
+        """Read a given number of UTF-8 bytes and the line feed after them."""
         try:
             chunk = self._text[self._position :].encode()[:size].decode()
         except UnicodeError:

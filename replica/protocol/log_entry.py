@@ -143,8 +143,8 @@ class LogEntry:
     ) -> LogEntry:
         """The entry that the text describes.
 
-        `znode_ctime_ms`, when its znode was made, stands in for a creation time that the text does not have.
-        Raises UnknownFormatVersion, BadDataPartName, NotImplementedInModel (a merge type of a newer release) or
+        `znode_ctime_ms`, when its znode was made, is used if the text has no creation time. Raises
+        UnknownFormatVersion, BadDataPartName, NotImplementedInModel (a merge type of a newer release) or
         CannotParseText.
         """
         reader = EntryReader(text)
@@ -298,7 +298,7 @@ _MERGE_OPTIONS: dict[str, tuple[str, Callable[[EntryReader, str], Any]]] = {
 
 def _read_drop(reader: EntryReader, version: int) -> dict[str, Any]:
     part = reader.part()
-    # Both types have the same text: only the name tells whether it is a range or a part.
+    # Both types have the same text: only the name shows whether it is a range or a part.
     return {"type": EntryType.DROP_RANGE if part.is_fake_drop_range else EntryType.DROP_PART, "new_part": part}
 
 

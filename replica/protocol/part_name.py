@@ -137,7 +137,7 @@ class PartName:
         )
 
     def is_disjoint(self, other: PartName) -> bool:
-        """Whether no block number lies in both; level and mutation do not matter."""
+        """Whether no block number is in both; level and mutation do not matter."""
         return (
             self.partition_id != other.partition_id
             or self.max_block < other.min_block

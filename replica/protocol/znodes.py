@@ -1,4 +1,4 @@
-"""Where a replicated table keeps what in the coordination service, and the multis that make it.
+"""The znodes of a replicated table, and the multis that create them.
 
 Names, values and order of creation are those of ClickHouse 26.9 (StorageReplicatedMergeTree.cpp,
 `createTableIfNotExists`, `createReplica`, `createNewZooKeeperNodes`).
@@ -205,7 +205,7 @@ class TableZnodes:
 
     @property
     def alter_partition_version(self) -> str:
-        """Its version tells those who change whole partitions whether they are alone."""
+        """Its version lets partition commands detect each other."""
         return f"{self.root}/alter_partition_version"
 
     @property
@@ -328,7 +328,7 @@ def later_additions(table: TableZnodes) -> list[tuple[str, str]]:
 
 
 def leaders(table: TableZnodes) -> list[Operation]:
-    """What tells releases that still elect a leader that every replica is one."""
+    """Return the znodes that signal multiple leaders to releases that still elect one."""
     election = f"{table.root}/leader_election"
     return [Create(election), Create(f"{election}/leader_election-0", b"all (multiple leaders Ok)")]
 

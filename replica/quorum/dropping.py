@@ -35,9 +35,9 @@ async def refuse_quorum_part(session: ServerSession, table: TableZnodes, name: P
 async def end_quorums_inside(session: ServerSession, table: TableZnodes, drop_range: PartName) -> None:
     """What is dropped waits for no quorum any more, and no reader is to miss it. Raises CoordinationError.
 
-    ClickHouse leaves the status of such a part, which then refuses every other sequential quorum insert for ever.
-    Here the part counts as failed. Each replica that drops the range does this when its own parts are gone: the last
-    one finds nobody left who could have a part in it.
+    ClickHouse leaves the status of such a part, which then refuses every other sequential quorum insert forever. Here
+    the part counts as failed. Each replica that drops the range does this when its own parts are gone: the last one
+    finds no replica that could have a part in it.
     """
     for part in [*await parallel_quorum_parts(session, table), await sequential_quorum_part(session, table)]:
         if part is not None and drop_range.contains(part):
@@ -52,7 +52,7 @@ async def _fail(session: ServerSession, table: TableZnodes, part: PartName) -> N
             return
         except MultiFailed as failure:
             if not isinstance(failure.error, BadVersion):
-                return  # somebody else has just ended it
+                return  # another replica has just ended it
 
 
 async def _forget_last_part(session: ServerSession, table: TableZnodes, drop_range: PartName) -> None:

@@ -1,12 +1,12 @@
 """A part that will not get its quorum: no active replica has it, so it is given up, and its rows may come again.
 
-One multi decides that, and only a replica that waits for the part writes it; whoever has the part comes back later
-and puts it away. ClickHouse: StorageReplicatedMergeTree.cpp, `executeFetch`; ReplicatedMergeTreeRestartingThread.cpp,
+One multi decides that, and only a replica that waits for the part writes it; a replica that has the part detaches it
+when it returns. ClickHouse: StorageReplicatedMergeTree.cpp, `executeFetch`; ReplicatedMergeTreeRestartingThread.cpp,
 `removeFailedQuorumParts`.
 
-The multi checks more than ClickHouse's. Each `host` has its version still, so nobody has come back; no replica that
-is active has got the part meanwhile; and the log's version is still that of this queue, so no merge has taken the
-part, for then its rows would come back with the merged one.
+The multi checks more than ClickHouse's. Each `host` has its version still, so no replica has returned; no replica
+that is active has got the part meanwhile; and the log's version is still that of this queue, so no merge has taken
+the part, for then its rows would come back with the merged one.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ log = logging.getLogger(__name__)
 
 
 async def give_up_quorum(state: TableState, session: ServerSession, entry: LogEntry) -> bool:
-    """Decide that the part of the entry will not get its quorum, if it waits for one that nobody can complete now.
+    """Mark the entry's part as failed if the active replicas cannot complete its quorum.
 
-    False when there is nothing to decide, or somebody else was quicker, or something has changed: look again later.
-    Raises TableIsReadOnly, Aborted while the log may not be copied, and CoordinationError.
+    False when there is nothing to decide, or after a concurrent change; retry later. Raises TableIsReadOnly, Aborted
+    while the log may not be copied, and CoordinationError.
     """
     part = entry.new_part
     assert part is not None
@@ -80,7 +80,7 @@ async def _everybody_without(state: TableState, session: ServerSession, part: Pa
 async def put_failed_parts_away(state: TableState, session: ServerSession) -> None:
     """At the beginning of a session: what the others have given up goes to `detached/noquorum_<part>`.
 
-    The replica is active already: from here on nobody decides anything more about its parts. Raises CoordinationError
+    The replica is active already: no further quorum of its parts can be marked as failed. Raises CoordinationError
     and OSError.
     """
     registered = await session.children(state.znodes.parts)

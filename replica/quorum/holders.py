@@ -1,4 +1,4 @@
-"""Who has a part, told by the znodes of the parts themselves: it, or a bigger one that covers it."""
+"""Find the replicas that have registered a part or one that covers it."""
 
 from __future__ import annotations
 

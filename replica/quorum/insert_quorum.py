@@ -1,8 +1,8 @@
 """The quorum of one insert: how many replicas must have its parts before it has succeeded.
 
-Nothing is written unless so many replicas are active. The commit then makes, together with the part, a znode that
-names the part and who has it; the others add themselves as they fetch it, and who completes the number removes it.
-ClickHouse: ReplicatedMergeTreeSink.cpp, `checkQuorumPrecondition`, `waitForQuorum`.
+Nothing is written unless enough replicas are active. The commit then makes, together with the part, a znode that
+names the part and its holders; the others add themselves as they fetch it, and the one that completes the quorum
+removes it. ClickHouse: ReplicatedMergeTreeSink.cpp, `checkQuorumPrecondition`, `waitForQuorum`.
 """
 
 from __future__ import annotations
@@ -42,14 +42,14 @@ AUTO = "auto"
 _LOOK_AROUND_SECONDS = 1.0
 """How often a wait looks whether the table still takes inserts under the same session, and who is active."""
 _PATIENCE_WITH_DEAD_SECONDS = 10.0
-"""How long a wait goes on although too few replicas are active: one that only restarts is back by then."""
+"""How long to wait while too few replicas are active; long enough for a restart."""
 
 
 @dataclass(frozen=True, slots=True)
 class QuorumTerms:
     """What an attempt under one session relies on: the replica stays as active as it was when it was looked at.
 
-    `is_active` can come back with the version that it had, but `host` is written anew together with it.
+    `is_active` can come back with the version that it had, but `host` is rewritten together with it.
     """
 
     session: ServerSession
@@ -60,7 +60,7 @@ class QuorumTerms:
 
 @dataclass(slots=True)
 class _Patience:
-    """How many seconds a wait still goes on, and for how many too few replicas have been active."""
+    """The remaining time of a wait, and how long too few replicas have been active."""
 
     left: float
     hopeless: float = 0.0
@@ -212,7 +212,7 @@ class InsertQuorum:
                 )
 
     async def _wait_for_holders(self, terms: QuorumTerms, part: PartName) -> None:
-        """Until as many replicas have the part as this insert asks for, or it is dropped: then nobody will."""
+        """Wait until enough replicas have the part, or until it is dropped."""
         patience = _Patience(self._timeout_seconds)
         having: list[str] | None = None
         while having is None or len(having) < terms.required:
@@ -230,7 +230,7 @@ class InsertQuorum:
                 await self._look_around(terms, patience, terms.required, having)
 
     async def _is_dropped(self, part: PartName) -> bool:
-        """Whether a part that nobody has will not come again: the log as it is now leads to none."""
+        """Return whether a part that no replica has will not be produced by the current log."""
         try:
             await self._state.puller().pull()
         except (ClickHouseError, CoordinationError) as refusal:

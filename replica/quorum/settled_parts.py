@@ -21,7 +21,7 @@ _WHAT_TO_DO = "Send query to another replica or disable 'select_sequential_consi
 
 
 async def settled_parts(state: TableState) -> Readable:
-    """What tells of active parts those that are settled now, as `settled`, or were merged of such.
+    """Return a filter for the active parts that are `settled` now, or were merged from such parts.
 
     In this order: the log has all parts up to the last ones, and the status knows of each part that is active.
     Raises ReplicaIsNotInQuorum and CoordinationError.

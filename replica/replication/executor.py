@@ -135,7 +135,7 @@ class Executor:
             successful = await execute(self._state, self._session, queued)
             done = True
         except SessionLost:
-            return  # everything starts anew under the next session
+            return  # the next session restarts everything
         except NoFreeSlot:
             pass  # the next selection says what it waits for
         except NotDone as end:

@@ -60,7 +60,7 @@ class LogPuller:
     async def run(self) -> None:
         """Pull whenever the log changes, until the session is lost or the replica's znodes are gone.
 
-        Other errors stand in the table's state.
+        Other errors are recorded in the table's state.
         """
         while True:
             await self._state.blockers.wait_until_going(Action.PULLING_REPLICATION_LOG)
@@ -71,7 +71,7 @@ class LogPuller:
             except SessionLost:
                 return
             except LogicalError:
-                raise  # the queue in memory is not the one in the znodes any more: nothing may go on
+                raise  # the in-memory queue no longer matches the znodes, so execution must stop
             except Aborted:
                 continue  # it was stopped meanwhile
             except (ClickHouseError, CoordinationError) as problem:

@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 
 async def to_the_end(work: Coroutine[Any, Any, T]) -> T:
-    """The result of the work, or what it raises. A cancellation waits until it is done, and then goes on."""
+    """Return the result of the work. A cancellation is deferred until the work is done."""
     working = asyncio.create_task(work)
     try:
         return await shielded(working)

@@ -6,7 +6,7 @@ import time
 
 
 class WallClock:
-    """Seconds since 1970, as the operating system knows them; may jump when somebody sets the clock."""
+    """Return the system's seconds since 1970, which jump when the clock is set."""
 
     def now(self) -> float:
         return time.time()

@@ -10,7 +10,7 @@ T = TypeVar("T")
 
 
 class SystemChance:
-    """Draws that nobody can foresee or replay; the label is for worlds that record them."""
+    """Unseeded random choices. Only the simulator uses the label."""
 
     def __init__(self) -> None:
         self._source = SystemRandom()

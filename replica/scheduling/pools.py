@@ -15,7 +15,7 @@ from replica.protocol.log_entry import EntryType
 
 
 class Pool:
-    """So many slots; whoever waits for one is woken when one is freed."""
+    """A fixed number of slots. Freeing one wakes the waiters."""
 
     def __init__(self, capacity: int) -> None:
         self.capacity = capacity

@@ -27,10 +27,10 @@ LONGEST_PAUSE_SECONDS = 600.0
 class QueuedEntry:
     """An entry in the queue and what happened to it so far, as system.replication_queue shows it.
 
-    Times are unix seconds, 0 for never. `num_tries` counts starts, the running one included. `postpone_reason`
-    stays after the entry has run. `actual_new_parts` are the bigger parts that the running attempt fetches
-    instead, `slot` where it counts, None outside of the pools. `becomes_fetch` says of a merge that it has turned out
-    to be a fetch and waits for a slot as such. Until `paused_until` nobody looks at the entry. Compared by identity.
+    Times are unix seconds, 0 for never. `num_tries` counts starts, the running one included. `postpone_reason` stays
+    after the entry has run. `actual_new_parts` are the bigger parts that the running attempt fetches instead, `slot`
+    where it counts, None outside of the pools. `becomes_fetch` says of a merge that it has turned out to be a fetch
+    and waits for a slot as such. The entry is skipped until `paused_until`. Compared by identity.
     """
 
     znode_name: str

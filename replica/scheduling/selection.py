@@ -127,7 +127,7 @@ def backoff_ms(queued: QueuedEntry, now: float, limits: Limits) -> int:
     cap = limits.max_postpone_time_ms(queued.entry.type)
     wait = min(2 ** min(queued.num_tries, _MAX_DOUBLINGS), cap)
     passed = round(now * 1000) - round(queued.last_exception_time * 1000)
-    # A failure that is yet to come is one of before the clock was set back: nobody knows how long it is ago.
+    # A failure in the future predates a clock change, so its age is unknown.
     return max(0, wait - passed) if cap and passed >= 0 else 0
 
 

@@ -188,7 +188,7 @@ class Ddl:
         await self._lifecycle.start(instance)
 
     async def _finish_replacing(self, staged: Definition) -> None:
-        """Both tables use the same folder. The old one is gone for good, so disk errors are retried."""
+        """Both tables use the same folder. The old one is already dropped, so disk errors are retried."""
         while True:
             try:
                 await self._drops.remove_data(*_name(staged))
@@ -230,7 +230,7 @@ def _name(definition: Definition) -> Name:
 
 
 def with_names_in_path(table: CreateTable) -> CreateTable:
-    """Expand {database} and {table} for good, so that the replica's path does not depend on the table's name."""
+    """Expand {database} and {table} permanently, so that the replica's path does not depend on the table's name."""
     names = {"database": table.database, "table": table.table}
     values = {macro: name for macro, name in names.items() if "{" not in name}  # it would be read as a macro later
     path, replica = (expanded_where_known(text, values) for text in (table.zookeeper_path, table.replica_name))

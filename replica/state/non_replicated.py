@@ -43,8 +43,8 @@ class PlainState(StoredTable):
     async def load(self) -> None:
         """Find the parts on the disk, and the ids of the blocks that came last, whether their parts are there or not.
 
-        Block numbers go on after the highest that a part has, as in ClickHouse, or the part of a known id: no part is
-        to get a name that says something else in the log.
+        Block numbers continue after the highest in any part, as in ClickHouse, or in any known id. A new part thus
+        never takes a name that the log uses for another block.
         """
         await self.store.load(self.now())
         self.known_blocks = await self._log_files.load(self._window, fsync=self.store.fsync)

@@ -1,7 +1,7 @@
-"""Parts that something is wrong with, or may be: a queue of names with the times at which to look at them.
+"""The queue of parts that may be missing or broken, with the time to check each.
 
-ClickHouse: ReplicatedMergeTreePartCheckThread.cpp, `enqueuePart`. Kept in memory only: whoever misses a part again
-puts it here again.
+ClickHouse: ReplicatedMergeTreePartCheckThread.cpp, `enqueuePart`. Kept in memory only: the next failure enqueues the
+part again.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from replica.protocol.part_name import PartName
 
 
 class PartsToCheck:
-    """The names in the order in which they came, each there once. Times are seconds of a clock that only goes on."""
+    """Unique names in order of arrival. Times are monotonic seconds."""
 
     def __init__(self) -> None:
         self._due: dict[PartName, float] = {}
@@ -25,7 +25,7 @@ class PartsToCheck:
         return name in self._due
 
     def add(self, name: PartName, due: float) -> None:
-        """Look at the part then; nothing if it is to be looked at anyway."""
+        """Schedule a check of the part, unless one is scheduled."""
         if name not in self._due:
             self._due[name] = due
             self._changed.set()

@@ -83,13 +83,13 @@ class TableState(StoredTable):
         self._readonly_reason = "it is starting"
 
     def check_part(self, name: PartName, delay_seconds: float = 0) -> None:
-        """Have somebody look at a part that is missing or does not look right; not at one that is being dropped."""
+        """Schedule a check of a missing or suspect part, unless it is being dropped."""
         if self.queue.is_going_to_be_dropped(name) is None:
             self.parts_to_check.add(name, asyncio.get_running_loop().time() + delay_seconds)
 
     @contextmanager
     def reading(self, *names: PartName) -> Iterator[None]:
-        """While these parts are read: what shows that one is broken, or gone, is reported and goes on."""
+        """Wrap a read of these parts. An error that shows a broken or missing part is reported and raised again."""
         try:
             yield
         except (CorruptedData, ChecksumDoesntMatch, NoSuchDataPart):
@@ -217,7 +217,7 @@ class TableState(StoredTable):
 
 
 class UncertainParts:
-    """Pre-active parts of which nobody knows whether their commit was applied: its session was lost."""
+    """Pre-active parts whose commit has an unknown status because its session was lost."""
 
     def __init__(self) -> None:
         self._only_copies: dict[PartName, bool] = {}

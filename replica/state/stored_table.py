@@ -53,7 +53,7 @@ class ServerShare:
 class StoredTable(ABC):
     """One table on one server: its definition, its parts, and what happens to them."""
 
-    commit_failure: type[ClickHouseError]  # of a commit that somebody waits for and that did not come about
+    commit_failure: type[ClickHouseError]  # raised when an awaited commit fails
 
     def __init__(
         self, server: ServerShare, definition: CreateTable, structure: TableStructure, store: PartStore
@@ -88,7 +88,7 @@ class StoredTable(ABC):
         return self.environment.clock.now()
 
     def activate(self, part: StoredPart) -> None:
-        """Let a part count, and let whoever looks for merges know."""
+        """Activate a part and wake merge selection."""
         self.store.activate(part, self.now())
         self.parts_changed.set()
 
@@ -119,7 +119,7 @@ class StoredTable(ABC):
         return None if self.blockers.is_stopped(Action.TTL_MERGES) else time
 
     def reading(self, *names: PartName) -> AbstractContextManager[None]:
-        """While these parts are read; what shows that one is broken, or gone, goes on."""
+        """Wrap a read of these parts. Errors propagate."""
         return nullcontext()
 
     def change_settings(self, definition: CreateTable) -> None:
@@ -142,7 +142,7 @@ class StoredTable(ABC):
         await to_the_end(change())
 
     def switch(self, action: Action, *, stop: bool) -> None:
-        """Stop an action of this table, or let it go on at once."""
+        """Stop or resume an action of this table."""
         if stop:
             self.blockers.stop(action)
         else:
@@ -151,7 +151,7 @@ class StoredTable(ABC):
 
     @abstractmethod
     def check_alterable(self) -> None:
-        """Raises the error that says why no ALTER is carried out now."""
+        """Raise an error if the table cannot be altered now."""
 
     @abstractmethod
     def deduplication(self, options: InsertOptions, *, is_async: bool) -> Deduplication:

@@ -14,7 +14,7 @@ T = TypeVar("T")
 
 
 class TableRequests:
-    """Inserts run to their own end; whoever else waits for something is told that it will not come."""
+    """Inserts run to completion; other waiting requests fail."""
 
     def __init__(self) -> None:
         self._refusal: ClickHouseError | None = None
@@ -40,7 +40,7 @@ class TableRequests:
             self._insert_ended.set()
 
     async def run_to_its_end(self, storing: Coroutine[Any, Any, T]) -> T:
-        """The result of what an insert must not leave half-done: it goes on when who waits for it is cancelled."""
+        """Run a step of an insert that must complete even if its caller is cancelled."""
         task = asyncio.create_task(storing)
         self._storing.append(task)
         task.add_done_callback(self._storing.remove)

@@ -1,4 +1,4 @@
-"""The folder `detached/` of a table: parts that do not count, for an operator to look at, attach or remove.
+"""A table's `detached/` folder: parts that an operator can inspect, attach or remove.
 
 A part that was detached on purpose keeps its name; one that was put away has a reason before it, as in
 `ignored_all_1_1_0`, and `_try1` behind it when the name was taken (MergeTreePartInfo.cpp, `DetachedPartInfo`).
@@ -82,7 +82,7 @@ class DetachedParts:
         await self._disk.rename(folder, self._path(target), fsync=True)
 
     async def begin_attaching(self, folder: str) -> tuple[str, PartFiles]:
-        """Path and files of a part that nobody else can attach now. Raises BadDataPartName when it is not there."""
+        """Claim a part and return its path and files. Raises BadDataPartName when it is not there."""
         path = self._path(f"{ATTACHING_PREFIX}{folder}")
         try:
             await self._disk.rename(self._path(folder), path)
@@ -99,7 +99,7 @@ class DetachedParts:
         await self.take_in(self._path(folder), f"{reason}_{folder}")
 
     async def remove(self, folder: str) -> None:
-        """Delete one of them, for good. Raises BadDataPartName when it is not there."""
+        """Delete a detached part durably. Raises BadDataPartName when it is not there."""
         path = self._path(f"{DELETING_PREFIX}{folder}")
         try:
             await self._disk.rename(self._path(folder), path, fsync=True)

@@ -1,7 +1,7 @@
 """The real disk: the `Disk` port on the operating system.
 
-This is a named adapter: its blocking calls run on a small thread pool of its own, and the event loop never waits
-for a file. An operation that has begun is carried through even when the one who awaited it is cancelled.
+This is a named adapter: its blocking calls run on a small thread pool of its own, and the event loop never waits for
+a file. An operation that has begun completes even if its caller is cancelled.
 """
 
 from __future__ import annotations

@@ -199,7 +199,7 @@ class PartStore:
     def drop(self, drop_range: PartName) -> None:
         """Let what the range contains count no more, though nothing covers it, until `delete_dropped`.
 
-        A pre-active part in it stays what it is: whoever has published it learns that it was not committed.
+        A pre-active part in the range is unchanged: its writer will find that it was not committed.
         """
         for part in self.parts():
             if drop_range.contains(part.name) and part.state is not PartState.PRE_ACTIVE:
@@ -226,10 +226,9 @@ class PartStore:
                 await self._remove_folder(await self._rename_for_deletion(part))
 
     async def delete_dropped(self, drop_range: PartName) -> list[StoredPart]:
-        """Remove what was dropped in the range, for good; which parts those were.
+        """Durably delete the dropped parts in the range, and return them.
 
-        No crash brings them back: with no part that covers them they would count. Carried through, whoever is
-        cancelled.
+        Nothing covers them, so after a crash they would be active again. Completes even if cancelled.
         """
         return await to_the_end(self._delete_dropped(drop_range))
 
@@ -257,15 +256,15 @@ class PartStore:
     async def detach(self, part: StoredPart, prefix: str) -> None:
         """Move a part out of the table into `detached/<prefix>_<name>`, where an operator finds it.
 
-        The parts that only it covered count again. Of a part whose folder is gone nothing can be kept. Once begun
-        it is carried through, whoever is cancelled.
+        The parts that only it covered become active again. If its folder is gone, nothing is kept. Completes even if
+        cancelled.
         """
         self._forget(part)
         with contextlib.suppress(FileNotFoundError):
             await to_the_end(self.detached.take_in(self._path(part.name), f"{prefix}_{part.name}"))
 
     async def copy_to_detached(self, part: StoredPart) -> None:
-        """Let a copy of the part lie in `detached/` under its name; nothing if it lies there already."""
+        """Copy the part to `detached/`, unless it is there already."""
         if not await self.detached.has(part.name, await load_part(self._disk, self._path(part.name))):
             copy = await self.copy(self, part)
             await self.detached.take_in(copy.folder, str(part.name))

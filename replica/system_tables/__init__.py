@@ -1,4 +1,4 @@
-"""What a server can tell about itself, as tables with ClickHouse's column names and types (`system.*`)."""
+"""The `system` tables, with ClickHouse's column names and types."""
 
 from __future__ import annotations
 

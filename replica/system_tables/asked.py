@@ -1,4 +1,4 @@
-"""What a system table is made from: one server, as it is when somebody asks."""
+"""The server state from which system tables are built."""
 
 from __future__ import annotations
 

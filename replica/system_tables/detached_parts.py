@@ -1,4 +1,4 @@
-"""system.detached_parts: what lies in `detached/` of each table of this server."""
+"""system.detached_parts: the contents of `detached/` of each table of this server."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """system.merge_tree_settings and system.replicated_merge_tree_settings: what a table has that says nothing else.
 
-Settings of one table stand in its CREATE statement. A server has no configuration of its own for them here, so both
-tables tell the defaults.
+A table's own settings are in its CREATE statement. There are no server-wide overrides, so both tables show the
+defaults.
 """
 
 from __future__ import annotations

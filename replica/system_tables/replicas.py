@@ -1,4 +1,4 @@
-"""system.replicas: the replicas on this server; a part of it is asked of the coordination service."""
+"""system.replicas: the replicas on this server; some columns are read from the coordinator."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The merges and fetches of a table that run at this moment; each is told to the part log when it ends.
+"""The running merges and fetches of a table. Each is added to the part log when it ends.
 
 ClickHouse: MergeList.cpp, ReplicatedFetchList.cpp.
 """
@@ -91,7 +91,7 @@ class RunningOperations:
     def _told(
         self, type: PartEventType, running: RunningMerge | RunningFetch, sources: Sequence[StoredPart] = ()
     ) -> Iterator[None]:
-        """Tell the part log how it ended; of a cancellation nothing is told."""
+        """Record the result in the part log, unless the operation was cancelled."""
         try:
             yield
         except Exception as problem:

@@ -30,8 +30,7 @@ _DIRECTLY = ("grpc.enable_http_proxy", 0)
 
 
 def connect(address: str, proxy: str = "") -> flight.FlightClient:
-    """A client for the server at `host:port`, which nobody has spoken to yet; by way of an HTTP proxy, if one is
-    named as `host:port`."""
+    """Return an unconnected client for `host:port`, optionally through an HTTP proxy at another `host:port`."""
     way = ("grpc.http_proxy", f"http://{proxy}") if proxy else _DIRECTLY
     with received_as_clickhouse_errors(address):
         return flight.FlightClient(f"grpc://{address}", generic_options=[*_OPTIONS, way])

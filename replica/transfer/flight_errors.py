@@ -30,8 +30,7 @@ def sent_as_flight_errors() -> Iterator[None]:
 def received_as_clickhouse_errors(address: str) -> Iterator[None]:
     """Around a client's call: the server's ClickHouseErrors come out as themselves.
 
-    All else that can go wrong with a call (nobody answers, the stream breaks off, the deadline passes) comes out
-    as NetworkError.
+    Any other failure of a call (no response, a broken stream, a timeout) becomes a NetworkError.
     """
     try:
         yield

@@ -36,8 +36,8 @@ _PATIENCE_AT_STOP_SECONDS = 1.0
 class HostedFlightServer(flight.FlightServerBase):  # type: ignore[misc]  # pyarrow has no types
     """Listens on `host:port` from its construction on, for the running event loop; port 0 chooses a free one.
 
-    Raises OSError when the address cannot be listened on. Work that a handler has begun goes on when its client
-    goes away; `stop` cancels it.
+    Raises OSError when the address cannot be listened on. Work that a handler has begun continues if its client
+    disconnects; `stop` cancels it.
     """
 
     def __init__(self, host: str, port: int, secret: str | None = None) -> None:

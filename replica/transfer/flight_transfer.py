@@ -16,8 +16,8 @@ from replica.transfer.flight_server import PartServer
 class FlightTransfer:
     """Listens on `host:port` (0: a free port) and is known to others as `advertised_host`, by default the same.
 
-    A fetch runs in one of so many threads; when it is cancelled or too late, what still arrives is dropped. It goes
-    by way of the HTTP `proxy`, if one is named.
+    A fetch runs in a bounded thread pool; when it is cancelled or too late, what still arrives is dropped. It uses
+    the HTTP `proxy`, if one is named.
     """
 
     def __init__(

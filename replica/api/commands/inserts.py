@@ -73,7 +73,7 @@ class InsertOptions:
 class InsertStatus(StrEnum):
     """How one part of an insert ended. A retry of the same block is safe after every one of them.
 
-    QUEUED rows wait in the memory of a server for others to be inserted with: nobody promises that they are stored.
+    QUEUED rows wait for their batch in a server's memory and may never be stored.
     """
 
     STORED = "stored"
@@ -93,7 +93,7 @@ class PartOutcome:
 
     Of the `rows`, `removed_rows` were not stored because they are there already: in the parts `duplicate_of`, since
     `duplicate_since` (seconds since 1970, when the earliest of their ids was made; 0 if unknown), or twice in this
-    very block. Each time the part was written anew without some of them counts as one of the `rewrites`.
+    very block. `rewrites` counts how often the part was rewritten without them.
     """
 
     partition_id: str
@@ -133,8 +133,7 @@ class BlockOutcome:
 
     `deduplication` says in one line whether the block was to be deduplicated and which setting decided that;
     `data_hash_computations` how often data were hashed for it. `views` are the tables that it reached through
-    materialized views. `inserts` tells the same as `parts` of each of the inserts that were put together, if some
-    were.
+    materialized views. `inserts` has the `parts` of each insert in a batch.
     """
 
     source_number: int

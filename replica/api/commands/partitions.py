@@ -57,7 +57,7 @@ class DropDetached:
 
 @dataclass(frozen=True, slots=True)
 class ForgetPartition:
-    """ALTER TABLE … FORGET PARTITION: its block numbers begin anew; no rows."""
+    """ALTER TABLE … FORGET PARTITION: restart its block numbers."""
 
     database: str
     table: str

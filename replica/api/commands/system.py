@@ -61,7 +61,7 @@ class SyncReplica:
 
 @dataclass(frozen=True, slots=True)
 class RestartReplica:
-    """SYSTEM RESTART REPLICA: everything of the table ends on this server and begins anew; no rows."""
+    """SYSTEM RESTART REPLICA: stop and start a table on this server, or every replicated one if `table` is empty."""
 
     database: str
     table: str

@@ -271,7 +271,7 @@ class OptimizeTable:
     """OPTIMIZE TABLE: one row for each partition that was looked at: {partition_id, new_part, reason}.
 
     `partition` is the text of a value, `partition_id` an id; both empty: every partition. Returns when this replica
-    has carried out what was assigned.
+    has executed the merges.
     """
 
     database: str

@@ -253,7 +253,7 @@ def validity(values: pa.Array) -> Bits:
 
 
 def bits_of(bitmap: pa.Buffer, first: int, count: int) -> Bits:
-    """So many bits of a bitmap of Arrow, from the `first` on."""
+    """Return a range of bits of an Arrow bitmap, starting at `first`."""
     skipped, begin = first % 8, first // 8
     return Bits(np.frombuffer(bitmap, np.uint8, (skipped + count + 7) // 8, begin), skipped, count)
 

@@ -40,7 +40,7 @@ class NestedText:
             raise ValueError(f"{self._text[self._at :]!r} is left over")
 
     def leaf(self, quoted: bool) -> bytes | None:
-        """The text of one leaf, which must stand in quotes if `quoted`; None of a NULL."""
+        """The text of one leaf, which must be in quotes if `quoted`; None for NULL."""
         self._skip_space()
         match = _QUOTED.match(self._text, self._at)
         if match is not None:

@@ -153,7 +153,7 @@ class WideInteger(FixedWidth):
         return bytes(self.width)
 
     def number(self, value: bytes) -> int:
-        """The number that so many bytes are."""
+        """Decode a number from its bytes."""
         return int.from_bytes(value, "little", signed=self.signed)
 
     def conversion(self, source: pa.DataType) -> Conversion | None:
