@@ -51,9 +51,10 @@ services:
     command: >-
       replica serve --name r1 --dir /data --listen 0.0.0.0:9000 --interserver-host r1
       --zookeeper keeper1:9181,keeper2:9181,keeper3:9181 --session-timeout 6
-      --http 0.0.0.0:8123 --http-insecure --peer=r1=r1:9000 --peer=r2=r2:9000 --peer=r3=r3:9000
+      --http 0.0.0.0:8123 --http-insecure --native 0.0.0.0:9001 --native-insecure
+      --peer=r1=r1:9000 --peer=r2=r2:9000 --peer=r3=r3:9000
     depends_on: [keeper1, keeper2, keeper3]
-    ports: ["127.0.0.1::9000", "127.0.0.1:${CHSIM_HTTP_R1-8143}:8123"]
+    ports: ["127.0.0.1::9000", "127.0.0.1:${CHSIM_HTTP_R1-8143}:8123", "127.0.0.1:${CHSIM_NATIVE_R1-9020}:9001"]
     volumes: ["r1:/data"]
     labels: {chsim.cluster: chsim-compose-keeper, chsim.member: r1}
 
@@ -62,9 +63,10 @@ services:
     command: >-
       replica serve --name r2 --dir /data --listen 0.0.0.0:9000 --interserver-host r2
       --zookeeper keeper2:9181,keeper3:9181,keeper1:9181 --session-timeout 6
-      --http 0.0.0.0:8123 --http-insecure --peer=r1=r1:9000 --peer=r2=r2:9000 --peer=r3=r3:9000
+      --http 0.0.0.0:8123 --http-insecure --native 0.0.0.0:9001 --native-insecure
+      --peer=r1=r1:9000 --peer=r2=r2:9000 --peer=r3=r3:9000
     depends_on: [keeper1, keeper2, keeper3]
-    ports: ["127.0.0.1::9000", "127.0.0.1:${CHSIM_HTTP_R2-8144}:8123"]
+    ports: ["127.0.0.1::9000", "127.0.0.1:${CHSIM_HTTP_R2-8144}:8123", "127.0.0.1:${CHSIM_NATIVE_R2-9021}:9001"]
     volumes: ["r2:/data"]
     labels: {chsim.cluster: chsim-compose-keeper, chsim.member: r2}
 
@@ -73,9 +75,10 @@ services:
     command: >-
       replica serve --name r3 --dir /data --listen 0.0.0.0:9000 --interserver-host r3
       --zookeeper keeper3:9181,keeper1:9181,keeper2:9181 --session-timeout 6
-      --http 0.0.0.0:8123 --http-insecure --peer=r1=r1:9000 --peer=r2=r2:9000 --peer=r3=r3:9000
+      --http 0.0.0.0:8123 --http-insecure --native 0.0.0.0:9001 --native-insecure
+      --peer=r1=r1:9000 --peer=r2=r2:9000 --peer=r3=r3:9000
     depends_on: [keeper1, keeper2, keeper3]
-    ports: ["127.0.0.1::9000", "127.0.0.1:${CHSIM_HTTP_R3-8145}:8123"]
+    ports: ["127.0.0.1::9000", "127.0.0.1:${CHSIM_HTTP_R3-8145}:8123", "127.0.0.1:${CHSIM_NATIVE_R3-9022}:9001"]
     volumes: ["r3:/data"]
     labels: {chsim.cluster: chsim-compose-keeper, chsim.member: r3}
 

@@ -31,9 +31,10 @@ services:
     command: >-
       replica serve --name r1 --dir /data --listen 0.0.0.0:9000 --interserver-host r1
       --zookeeper coordinator:2181 --session-timeout 6
-      --http 0.0.0.0:8123 --http-insecure --peer=r1=r1:9000 --peer=r2=r2:9000 --peer=r3=r3:9000
+      --http 0.0.0.0:8123 --http-insecure --native 0.0.0.0:9001 --native-insecure
+      --peer=r1=r1:9000 --peer=r2=r2:9000 --peer=r3=r3:9000
     depends_on: {coordinator: {condition: service_healthy}}
-    ports: ["127.0.0.1::9000", "127.0.0.1:${CHSIM_HTTP_R1-8123}:8123"]
+    ports: ["127.0.0.1::9000", "127.0.0.1:${CHSIM_HTTP_R1-8123}:8123", "127.0.0.1:${CHSIM_NATIVE_R1-9000}:9001"]
     volumes: ["r1:/data"]
     labels: {chsim.cluster: chsim-compose-embedded, chsim.member: r1}
 
@@ -42,9 +43,10 @@ services:
     command: >-
       replica serve --name r2 --dir /data --listen 0.0.0.0:9000 --interserver-host r2
       --zookeeper coordinator:2181 --session-timeout 6
-      --http 0.0.0.0:8123 --http-insecure --peer=r1=r1:9000 --peer=r2=r2:9000 --peer=r3=r3:9000
+      --http 0.0.0.0:8123 --http-insecure --native 0.0.0.0:9001 --native-insecure
+      --peer=r1=r1:9000 --peer=r2=r2:9000 --peer=r3=r3:9000
     depends_on: {coordinator: {condition: service_healthy}}
-    ports: ["127.0.0.1::9000", "127.0.0.1:${CHSIM_HTTP_R2-8124}:8123"]
+    ports: ["127.0.0.1::9000", "127.0.0.1:${CHSIM_HTTP_R2-8124}:8123", "127.0.0.1:${CHSIM_NATIVE_R2-9001}:9001"]
     volumes: ["r2:/data"]
     labels: {chsim.cluster: chsim-compose-embedded, chsim.member: r2}
 
@@ -53,9 +55,10 @@ services:
     command: >-
       replica serve --name r3 --dir /data --listen 0.0.0.0:9000 --interserver-host r3
       --zookeeper coordinator:2181 --session-timeout 6
-      --http 0.0.0.0:8123 --http-insecure --peer=r1=r1:9000 --peer=r2=r2:9000 --peer=r3=r3:9000
+      --http 0.0.0.0:8123 --http-insecure --native 0.0.0.0:9001 --native-insecure
+      --peer=r1=r1:9000 --peer=r2=r2:9000 --peer=r3=r3:9000
     depends_on: {coordinator: {condition: service_healthy}}
-    ports: ["127.0.0.1::9000", "127.0.0.1:${CHSIM_HTTP_R3-8125}:8123"]
+    ports: ["127.0.0.1::9000", "127.0.0.1:${CHSIM_HTTP_R3-8125}:8123", "127.0.0.1:${CHSIM_NATIVE_R3-9002}:9001"]
     volumes: ["r3:/data"]
     labels: {chsim.cluster: chsim-compose-embedded, chsim.member: r3}
 

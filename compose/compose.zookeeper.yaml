@@ -65,9 +65,10 @@ services:
     command: >-
       replica serve --name r1 --dir /data --listen 0.0.0.0:9000 --interserver-host r1
       --zookeeper zk1:2181,zk2:2181,zk3:2181 --session-timeout 6
-      --http 0.0.0.0:8123 --http-insecure --peer=r1=r1:9000 --peer=r2=r2:9000 --peer=r3=r3:9000
+      --http 0.0.0.0:8123 --http-insecure --native 0.0.0.0:9001 --native-insecure
+      --peer=r1=r1:9000 --peer=r2=r2:9000 --peer=r3=r3:9000
     depends_on: [zk1, zk2, zk3]
-    ports: ["127.0.0.1::9000", "127.0.0.1:${CHSIM_HTTP_R1-8133}:8123"]
+    ports: ["127.0.0.1::9000", "127.0.0.1:${CHSIM_HTTP_R1-8133}:8123", "127.0.0.1:${CHSIM_NATIVE_R1-9010}:9001"]
     volumes: ["r1:/data"]
     labels: {chsim.cluster: chsim-compose-zookeeper, chsim.member: r1}
 
@@ -76,9 +77,10 @@ services:
     command: >-
       replica serve --name r2 --dir /data --listen 0.0.0.0:9000 --interserver-host r2
       --zookeeper zk2:2181,zk3:2181,zk1:2181 --session-timeout 6
-      --http 0.0.0.0:8123 --http-insecure --peer=r1=r1:9000 --peer=r2=r2:9000 --peer=r3=r3:9000
+      --http 0.0.0.0:8123 --http-insecure --native 0.0.0.0:9001 --native-insecure
+      --peer=r1=r1:9000 --peer=r2=r2:9000 --peer=r3=r3:9000
     depends_on: [zk1, zk2, zk3]
-    ports: ["127.0.0.1::9000", "127.0.0.1:${CHSIM_HTTP_R2-8134}:8123"]
+    ports: ["127.0.0.1::9000", "127.0.0.1:${CHSIM_HTTP_R2-8134}:8123", "127.0.0.1:${CHSIM_NATIVE_R2-9011}:9001"]
     volumes: ["r2:/data"]
     labels: {chsim.cluster: chsim-compose-zookeeper, chsim.member: r2}
 
@@ -87,9 +89,10 @@ services:
     command: >-
       replica serve --name r3 --dir /data --listen 0.0.0.0:9000 --interserver-host r3
       --zookeeper zk3:2181,zk1:2181,zk2:2181 --session-timeout 6
-      --http 0.0.0.0:8123 --http-insecure --peer=r1=r1:9000 --peer=r2=r2:9000 --peer=r3=r3:9000
+      --http 0.0.0.0:8123 --http-insecure --native 0.0.0.0:9001 --native-insecure
+      --peer=r1=r1:9000 --peer=r2=r2:9000 --peer=r3=r3:9000
     depends_on: [zk1, zk2, zk3]
-    ports: ["127.0.0.1::9000", "127.0.0.1:${CHSIM_HTTP_R3-8135}:8123"]
+    ports: ["127.0.0.1::9000", "127.0.0.1:${CHSIM_HTTP_R3-8135}:8123", "127.0.0.1:${CHSIM_NATIVE_R3-9012}:9001"]
     volumes: ["r3:/data"]
     labels: {chsim.cluster: chsim-compose-zookeeper, chsim.member: r3}
 

@@ -24,6 +24,7 @@ settings.load_profile("untimed")
 
 # Parallel clusters must not compete for port 8123.
 os.environ.update(CHSIM_HTTP_PORT="0", CHSIM_HTTP_R1="", CHSIM_HTTP_R2="", CHSIM_HTTP_R3="")
+os.environ.update(CHSIM_NATIVE_PORT="0", CHSIM_NATIVE_R1="", CHSIM_NATIVE_R2="", CHSIM_NATIVE_R3="")
 
 _ZOOKEEPER_JARS = Path("/usr/share/java")
 _ZOOKEEPER_CONFIG = """\

@@ -6,8 +6,8 @@ import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from clickhouse_sim.cluster.client_ports import INTERFACES
 from clickhouse_sim.cluster.coordination import KEEPER_PORT, ZOOKEEPER_PORT
-from clickhouse_sim.cluster.http_ports import HTTP_PORT
 from clickhouse_sim.cluster.member_command import service_arguments
 from clickhouse_sim.cluster.settings import COORDINATOR, Settings
 
@@ -56,9 +56,11 @@ def container_plan(settings: Settings, member: str) -> ContainerPlan:
     if member == COORDINATOR:
         return _ours(settings, member, settings.coordinator_port)
     if member in settings.replica_names:
-        http = ("--http", f"0.0.0.0:{HTTP_PORT}", "--http-insecure")  # the port is published on loopback only
+        clients: list[str] = []
+        for each in INTERFACES:  # their ports are published on loopback only
+            clients += (f"--{each.name}", f"0.0.0.0:{each.container_port}", f"--{each.name}-insecure")
         peers = (f"--peer={name}={name}:{REPLICA_PORT}" for name in settings.replica_names)
-        return _ours(settings, member, REPLICA_PORT, "--interserver-host", member, *http, *peers)
+        return _ours(settings, member, REPLICA_PORT, "--interserver-host", member, *clients, *peers)
     return _keeper(settings, member) if settings.keeper else _zookeeper(settings, member)
 
 

@@ -10,12 +10,14 @@ import io
 import tarfile
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from typing import Any
 
 from clickhouse_sim.access.credentials import USER_VARIABLE, Credentials
 from clickhouse_sim.access.secret import SECRET_VARIABLE, secret_from
 from clickhouse_sim.cluster import engine, runtime, zookeeper
+from clickhouse_sim.cluster.client_ports import HTTP, INTERFACES, NATIVE, assign_ports, listen_on_own_port
 from clickhouse_sim.cluster.container_plan import (
     CLUSTER_LABEL,
     MEMBER_LABEL,
@@ -26,7 +28,6 @@ from clickhouse_sim.cluster.container_plan import (
 from clickhouse_sim.cluster.engine import told_as_cluster_errors
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
 from clickhouse_sim.cluster.folder import ClusterFolder, Link, Ready
-from clickhouse_sim.cluster.http_ports import HTTP_PORT, assign_ports, listen_on_own_port
 from clickhouse_sim.cluster.runtime import Condition, MemberState
 from clickhouse_sim.cluster.settings import COORDINATOR, LOOPBACK, Backend, Settings
 
@@ -127,7 +128,8 @@ class ContainerRuntime:
             container = self._container(member)
             if container is None:
                 return MemberState(member, Condition.STOPPED, pid=None, endpoint="", interserver="", log="")
-            endpoint, http = _published(container, self._plan(member).port), _published(container, HTTP_PORT)
+            endpoint = _published(container, self._plan(member).port)
+            http, native = (_published(container, each.container_port) for each in (HTTP, NATIVE))
             condition = self._condition(container, member, endpoint)
             is_there = condition in (Condition.SERVES, Condition.PAUSED)
             return MemberState(
@@ -138,6 +140,7 @@ class ContainerRuntime:
                 interserver="",
                 log=f"docker logs {container.name}",
                 http=f"http://{http}" if http and is_there else "",
+                native=native if is_there else "",
             )
 
     def log(self, member: str, lines: int, follow: bool) -> Iterator[str]:
@@ -273,7 +276,7 @@ class ContainerRuntime:
             labels=labels,
             environment={**plan.environment, **secret},
             init=True,
-            ports={f"{plan.port}/tcp": (LOOPBACK, None), **self._http_port(member)},
+            ports={f"{plan.port}/tcp": (LOOPBACK, None), **self._client_ports(member)},
             volumes={volume.name: {"bind": plan.data, "mode": "rw"}},
             network=network.name,
             networking_config={network.name: self.client.api.create_endpoint_config(aliases=[member])},
@@ -306,18 +309,22 @@ class ContainerRuntime:
             return Condition.SERVES if health == "healthy" else Condition.STARTING
         return Condition.SERVES if endpoint and zookeeper.answers(endpoint) else Condition.STARTING
 
-    def _http_port(self, member: str) -> dict[str, tuple[str, int]]:
-        """Name the published port, because Docker would choose a new one at every start."""
+    def _client_ports(self, member: str) -> dict[str, tuple[str, int]]:
+        """Name the published ports, because Docker would choose new ones at every start."""
         if member not in self.settings.replica_names:
             return {}
-        with listen_on_own_port(self.folder.data(member)) as free:
-            return {f"{HTTP_PORT}/tcp": free.getsockname()}
+        ports = {}
+        with ExitStack() as stack:
+            for each in INTERFACES:
+                free = stack.enter_context(listen_on_own_port(self.folder.data(member), each))
+                ports[f"{each.container_port}/tcp"] = free.getsockname()
+        return ports
 
     def _wait_ready(self, member: str, deadline: float) -> Ready:
         while True:
             state = self.state(member)
             if state.running:
-                return Ready(state.pid or 0, {"endpoint": state.endpoint, "http": state.http})
+                return Ready(state.pid or 0, {"endpoint": state.endpoint, "http": state.http, "native": state.native})
             if state.condition is Condition.STOPPED:
                 raise ClusterError(self._with_log(member, f"{member} exited during startup"))
             if time.monotonic() >= deadline:

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import clickhouse_sim
 from clickhouse_sim.cluster import network_process, runtime, zookeeper
+from clickhouse_sim.cluster.client_ports import assign_ports
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import NETWORK, ClusterFolder, Link, Ready
-from clickhouse_sim.cluster.http_ports import assign_ports
 from clickhouse_sim.cluster.member_command import service_arguments
 from clickhouse_sim.cluster.processes import ProcessId, spawn
 from clickhouse_sim.cluster.runtime import Condition, MemberState
@@ -57,7 +57,7 @@ class ProcessRuntime:
         """What is left of processes lies in the folder, where it is found as their state."""
 
     def prepare(self) -> None:
-        """Assign HTTP ports, and configure the cluster's own ZooKeeper servers."""
+        """Assign client ports, and configure the cluster's own ZooKeeper servers."""
         assign_ports([self.folder.data(name) for name in self.settings.replica_names])
         names = self.settings.coordinator_names
         if self.settings.zookeeper and names:
@@ -146,6 +146,7 @@ class ProcessRuntime:
             interserver=addresses.get("interserver", ""),
             log=str(self.folder.log(member)),
             http=addresses.get("http", ""),
+            native=addresses.get("native", ""),
         )
 
     def log(self, member: str, lines: int, follow: bool) -> Iterator[str]:

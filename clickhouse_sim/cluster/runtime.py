@@ -37,6 +37,7 @@ class MemberState:
     interserver: str
     log: str
     http: str = ""
+    native: str = ""
 
     @property
     def running(self) -> bool:

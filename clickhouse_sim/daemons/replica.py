@@ -19,6 +19,7 @@ from clickhouse_sim.daemons.ports import free_port
 from clickhouse_sim.daemons.process_host import ProcessHost
 from clickhouse_sim.daemons.process_log import log_to_stderr
 from clickhouse_sim.endpoints.http.listener import HttpListener
+from clickhouse_sim.endpoints.native.listener import NativeListener
 from clickhouse_sim.endpoints.peers import listed_peers, peers_in_folder
 from clickhouse_sim.endpoints.running_queries import RunningQueries
 from clickhouse_sim.endpoints.servers import EndpointServers, LocalReplica
@@ -69,6 +70,8 @@ class ReplicaOptions:
     http_insecure: bool = False
     peers: dict[str, str] = field(default_factory=dict)
     cluster_folder: Path | None = None
+    native: tuple[str, int] | None = None
+    native_insecure: bool = False
 
 
 def serve(options: ReplicaOptions) -> None:
@@ -95,6 +98,7 @@ async def _serve(options: ReplicaOptions) -> None:
     if warning := exposure_warning(f"Replica {options.name}", host, secret):
         _log.warning("%s", warning)
     http = HttpListener(options.folder, options.http, insecure=options.http_insecure)
+    native = NativeListener(options.folder, options.native, insecure=options.native_insecure)
     port = free_port(*options.listen)  # other replicas are told it before the endpoint listens on it
     workers, merge_workers = (ThreadWorkers(os.cpu_count() or 1) for _ in range(2))
 
@@ -119,9 +123,18 @@ async def _serve(options: ReplicaOptions) -> None:
     try:
         await asyncio.wait([running, started, stopping], return_when=asyncio.FIRST_COMPLETED)
         if started.done():
-            serving.append(asyncio.create_task(http.serve(_service(options, server, endpoint))))
-            write_ready(options.folder, endpoint=f"{host}:{port}", interserver=transfer.address, http=http.url)
-            _log.info("%s is listening on %s:%d and %s", options.name, host, port, http.url)
+            service = _service(options, server, endpoint)
+            serving += (asyncio.create_task(each.serve(service)) for each in (http, native))
+            write_ready(
+                options.folder,
+                endpoint=f"{host}:{port}",
+                interserver=transfer.address,
+                http=http.url,
+                native=native.address,
+            )
+            _log.info(
+                "%s is listening on %s:%d, %s and %s (native)", options.name, host, port, http.url, native.address
+            )
             await asyncio.wait([running, stopping, *serving], return_when=asyncio.FIRST_COMPLETED)
     finally:
         _log.info("%s is stopping", options.name)

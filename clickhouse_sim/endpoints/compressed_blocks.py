@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Iterator
-from typing import BinaryIO
+from typing import Protocol
 
 import lz4.block
 import pyarrow as pa
@@ -19,16 +19,22 @@ _BLOCK_BYTES = 2**20
 _MAX_BLOCK_BYTES = 2**30
 
 
-def compress_blocks(chunks: Iterable[bytes]) -> Iterator[bytes]:
+class Source(Protocol):
+    def read(self, size: int, /) -> bytes: ...
+
+
+def compress_blocks(chunks: Iterable[bytes], codec: str = "LZ4") -> Iterator[bytes]:
+    """`codec` is a value of `network_compression_method`."""
+    method = {"NONE": _NONE, "ZSTD": _ZSTD}.get(codec.upper(), _LZ4)
     for chunk in chunks:
         for start in range(0, len(chunk), _BLOCK_BYTES):
             data = chunk[start : start + _BLOCK_BYTES]
-            packed = lz4.block.compress(data, store_size=False)
-            block = _HEADER.pack(_LZ4, _HEADER.size + len(packed), len(data)) + packed
+            packed = _compressed(method, data)
+            block = _HEADER.pack(method, _HEADER.size + len(packed), len(data)) + packed
             yield _checksum(block) + block
 
 
-def decompress_blocks(source: BinaryIO, *, verify: bool = True) -> Iterator[bytes]:
+def decompress_blocks(source: Source, *, verify: bool = True) -> Iterator[bytes]:
     """Raises CannotReadAllData, ChecksumDoesntMatch and CannotDecompress."""
     while checksum := source.read(_CHECKSUM.size):
         header = _exactly(source, _HEADER.size)
@@ -39,6 +45,14 @@ def decompress_blocks(source: BinaryIO, *, verify: bool = True) -> Iterator[byte
         if verify and _checksum(header + data) != checksum:
             raise ChecksumDoesntMatch("Checksum doesn't match: a compressed block is corrupted. Send it again")
         yield _decompressed(method, data, full_size)
+
+
+def _compressed(method: int, data: bytes) -> bytes:
+    if method == _LZ4:
+        data = lz4.block.compress(data, store_size=False)
+    elif method == _ZSTD:
+        data = pa.compress(data, "zstd", asbytes=True)
+    return data
 
 
 def _decompressed(method: int, data: bytes, size: int) -> bytes:
@@ -58,7 +72,7 @@ def _checksum(block: bytes) -> bytes:
     return _CHECKSUM.pack(*divmod(CityHash128(block), 2**64))
 
 
-def _exactly(source: BinaryIO, size: int) -> bytes:
+def _exactly(source: Source, size: int) -> bytes:
     if len(data := source.read(size)) < size:
         raise CannotReadAllData("Cannot read all data: the last compressed block is incomplete")
     return data

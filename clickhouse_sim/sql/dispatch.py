@@ -14,7 +14,7 @@ from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.create import DerivedCreate
-from clickhouse_sim.sql.insert import InsertSelect, InsertStatement, parse_insert
+from clickhouse_sim.sql.insert import ClientBlocks, InsertSelect, InsertStatement, parse_insert
 from clickhouse_sim.sql.mutations import KILL_COLUMNS, KillMutations
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.query.result import QueryResult
@@ -87,7 +87,7 @@ class Dispatcher:
 
     servers: Servers
     session: Session
-    data: BinaryIO
+    data: BinaryIO | ClientBlocks
     cancellation: Cancellation = field(default_factory=Cancellation)
     pinned: bool = False
     new_uuid: Callable[[], object] = uuid.uuid4

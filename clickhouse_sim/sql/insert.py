@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import io
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import BinaryIO
 
 import pyarrow as pa
 
-from clickhouse_sim.formats.insert_data import read_insert_data
+from clickhouse_sim.formats.insert_data import listed_columns, read_insert_data
 from clickhouse_sim.sql.columns import matched_columns
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query_settings import engine_settings
@@ -25,6 +25,16 @@ from replica.sql_engine.rows import describe
 from replica.sql_engine.syntax import Node, children, to_sql, walk
 
 INPUT = TableName("_table_function", "input")
+
+
+@dataclass(frozen=True, slots=True)
+class ClientBlocks:
+    """The rows of a client that must first learn the columns. They are Native, whichever format the INSERT names.
+
+    `request` receives the inserted columns and all columns of the table.
+    """
+
+    request: Callable[[TableSchema, TableSchema], BinaryIO]
 
 
 @dataclass(frozen=True)
@@ -49,15 +59,19 @@ class InsertFormat(_Insert):
     options: InsertOptions
     data: str | None = None
 
-    def blocks(self, schema: TableSchema, separate_data: BinaryIO) -> Iterator[pa.Table]:
+    def blocks(self, schema: TableSchema, separate_data: BinaryIO | ClientBlocks) -> Iterator[pa.Table]:
         """Parse the rows. Raises as `read_insert_data`."""
-        context = self.context
+        context, format, listed = self.context, self.format, self.listed(schema)
+        settings = engine_settings(context.effective_settings)
+        source = separate_data if self.data is None else io.BytesIO(self.data.encode("utf-8", "surrogateescape"))
+        if isinstance(source, ClientBlocks):
+            source, format = source.request(listed_columns(schema, listed, settings), schema), "Native"
         return read_insert_data(
-            separate_data if self.data is None else io.BytesIO(self.data.encode("utf-8", "surrogateescape")),
-            self.format,
+            source,
+            format,
             schema,
-            self.listed(schema),
-            engine_settings(context.effective_settings),
+            listed,
+            settings,
             context.parameters,
             strict=context.profile.strict_input,
             warn=context.warn,

@@ -43,6 +43,7 @@ _WITHHELD = ("log_comment", "readonly", "allow_ddl", "use_query_cache", "send_lo
 class _Setting:
     name: str  # for an alias, the name that it stands for
     default: str
+    type: str
 
 
 def canonical_name(name: str) -> str:
@@ -50,6 +51,11 @@ def canonical_name(name: str) -> str:
     if name not in _known():
         raise UnknownSetting(f"Unknown setting {abbreviated(name)}.{did_you_mean(name, _known())}")
     return _known()[name].name
+
+
+def setting_type(name: str) -> str:
+    """Return the type of a setting, such as `UInt64`, or an empty string if the setting is unknown."""
+    return _known()[name].type if name in _known() else ""
 
 
 def checked_settings(settings: Mapping[str, str]) -> dict[str, str]:
@@ -122,6 +128,6 @@ def insert_defaults_of(version: str) -> Mapping[str, str]:
 @cache
 def _known() -> dict[str, _Setting]:
     with connect() as connection:
-        listed = connection.query("SELECT name, alias_for, default FROM system.settings", "JSONCompactColumns")
+        listed = connection.query("SELECT name, alias_for, default, type FROM system.settings", "JSONCompactColumns")
     columns = json.loads(listed.data)
-    return {name: _Setting(alias or name, default) for name, alias, default in zip(*columns, strict=True)}
+    return {name: _Setting(alias or name, *rest) for name, alias, *rest in zip(*columns, strict=True)}

@@ -14,6 +14,7 @@ import pyarrow as pa
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.dispatch import Dispatcher, is_read_only
+from clickhouse_sim.sql.insert import ClientBlocks
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.sql.query.system_views import constant_select
@@ -44,6 +45,7 @@ class Request:
     query_id: str = ""
     user: str = "default"
     on_failed_insert: Callable[[ClickHouseError], None] = lambda error: None
+    client_blocks: ClientBlocks | None = None  # supplies the rows of an INSERT that has none in `source`
 
 
 @dataclass(slots=True)
@@ -66,13 +68,15 @@ class Response:
     summary: Summary
     timezone: str
     is_read_only: bool
+    rows: QueryResult | None  # for a protocol that encodes them itself, instead of consuming `chunks`
 
 
 def run_request(
     request: Request, session: Session, servers: Servers, cancellation: Cancellation | None = None
 ) -> Response:
     """Run a statement to its end, or prepare a query. Raises ClickHouseError."""
-    sql, data = _read_statement(request.source, {**session.context.settings, **request.settings})
+    sql, rest = _read_statement(request.source, {**session.context.settings, **request.settings})
+    data = request.client_blocks if request.client_blocks and _is_blank(rest) else rest
     try:
         return _run(request, sql, Dispatcher(servers, session, data, cancellation or Cancellation()))
     except ClickHouseError as error:
@@ -101,7 +105,7 @@ def _run(request: Request, sql: str, dispatcher: Dispatcher) -> Response:
     settings = (rows or parsed).context.settings
     name = (parsed.format or settings.get("default_format") or request.default_format) if rows else ""
     timezone = settings.get("session_timezone") or "UTC"
-    return Response(name, _chunks(rows, name, summary), summary, timezone, is_read_only(parsed))
+    return Response(name, _chunks(rows, name, summary), summary, timezone, is_read_only(parsed), rows)
 
 
 def _read_statement(source: BinaryIO, settings: Mapping[str, str]) -> tuple[str, BinaryIO]:
@@ -123,6 +127,10 @@ def _read_statement(source: BinaryIO, settings: Mapping[str, str]) -> tuple[str,
         raise SqlSyntaxError("Multi-statements are not allowed: send one statement in each request")
     rest = io.BytesIO(head[len(text[:end].encode("utf-8", "surrogateescape")) :])
     return sql, rest if len(head) <= limit else io.BufferedReader(_Joined(rest, source))
+
+
+def _is_blank(data: BinaryIO) -> bool:
+    return isinstance(data, io.BytesIO) and data.getvalue().strip() in (b"", b";")
 
 
 class _Joined(io.RawIOBase):

@@ -10,7 +10,7 @@ from typing import BinaryIO
 import pyarrow as pa
 
 from clickhouse_sim.sql.cancellation import Cancellation
-from clickhouse_sim.sql.insert import INPUT, InsertSelect, InsertStatement
+from clickhouse_sim.sql.insert import INPUT, ClientBlocks, InsertSelect, InsertStatement
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, GivenSource, described_schema
@@ -66,7 +66,11 @@ def blocks_of(statement: InsertStatement, client: Replica, stdin: BinaryIO) -> I
 
 
 def inserted_blocks(
-    statement: InsertStatement, schema: TableSchema, servers: Servers, data: BinaryIO, cancellation: Cancellation
+    statement: InsertStatement,
+    schema: TableSchema,
+    servers: Servers,
+    data: BinaryIO | ClientBlocks,
+    cancellation: Cancellation,
 ) -> Generator[pa.Table]:
     if not isinstance(statement, InsertSelect):
         yield from statement.blocks(schema, data)

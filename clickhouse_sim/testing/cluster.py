@@ -1,8 +1,9 @@
-"""A cluster inside the calling process, with real HTTP ports and with its data in memory."""
+"""A cluster inside the calling process, with real HTTP and native ports and with its data in memory."""
 
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import io
 import os
 import socket
@@ -17,9 +18,10 @@ import pyarrow as pa
 
 from clickhouse_sim.access.credentials import Credentials
 from clickhouse_sim.access.http_guard import HttpGuard
-from clickhouse_sim.cluster.http_ports import listen
+from clickhouse_sim.cluster.client_ports import listen
 from clickhouse_sim.cluster.settings import LOOPBACK
 from clickhouse_sim.endpoints.http.application import serve
+from clickhouse_sim.endpoints.native.server import serve as serve_native
 from clickhouse_sim.endpoints.running_queries import RunningQueries
 from clickhouse_sim.endpoints.servers import LocalReplica
 from clickhouse_sim.endpoints.service import Service
@@ -35,6 +37,7 @@ from clickhouse_sim.testing.replica_host import ReplicaHost, ServerFactory, owne
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from replica.api.commands import ArmFault, ListFaults
 from replica.api.errors import BadArguments, ClickHouseError, TimeoutExceeded
+from replica.api.fault_points import ConnectionDropped
 from replica.metadata.settings import ServerSettings
 from replica.runtime.workers import ThreadWorkers
 from replica.service.server import Server
@@ -45,25 +48,32 @@ T = TypeVar("T")
 class ThrowawayCluster:
     """Replicas named r1, r2, … on loopback ports, which accept any user and password. Use it in a `with` block.
 
-    `url`, `host` and `port` are those of a load balancer that uses one replica until it goes down. `urls` has the
-    URL of each replica. Methods block, and raise `replica.api.errors.ClickHouseError`.
+    `url`, `host`, `port` and `native_port` are those of a load balancer that uses one replica until it goes down.
+    `urls` and `native_ports` have those of each replica.
+    Methods block, and raise `replica.api.errors.ClickHouseError`.
     """
 
     host = LOOPBACK
 
-    def __init__(self, replicas: int = 3, *, port: int = 0, clickhouse_version: str = "current") -> None:
+    def __init__(
+        self, replicas: int = 3, *, port: int = 0, native_port: int = 0, clickhouse_version: str = "current"
+    ) -> None:
         if replicas < 1:
             raise BadArguments("A cluster needs at least one replica")
         self._settings = ServerSettings.from_text({"clickhouse_version": clickhouse_version})
         self._services: dict[ReplicaHost, Service] = {}
         self.failed_inserts: list[ClickHouseError] = []
-        """The errors that INSERT statements have returned over HTTP."""
+        """The errors that INSERT statements have returned to clients."""
         with ExitStack() as stack:
             balancer = stack.enter_context(listen(LOOPBACK, port))
+            native_balancer = stack.enter_context(listen(LOOPBACK, native_port))
             sockets = {f"r{n}": stack.enter_context(listen(LOOPBACK, 0)) for n in range(1, replicas + 1)}
             self.port: int = balancer.getsockname()[1]
             self.url = _url(balancer)
             self.urls = {name: _url(each) for name, each in sockets.items()}
+            native_sockets = {name: stack.enter_context(listen(LOOPBACK, 0)) for name in sockets}
+            self.native_port: int = native_balancer.getsockname()[1]
+            self.native_ports: dict[str, int] = {name: each.getsockname()[1] for name, each in native_sockets.items()}
             self._workers = stack.enter_context(closing(ThreadWorkers(os.cpu_count() or 1)))
             self._loop = stack.enter_context(closing(asyncio.new_event_loop()))
             self._loop.set_task_factory(owned_task)
@@ -73,6 +83,7 @@ class ThrowawayCluster:
             stack.callback(self._loop.call_soon_threadsafe, self._loop.stop)
             self.replicas = self.call(self._new_replicas(Server))
             self._listeners = self.call(self._listen([(None, balancer), *sockets.items()]))
+            self._listeners += self.call(self._listen_native([(None, native_balancer), *native_sockets.items()]))
             stack.callback(lambda: self.call(self._shut_down()))
             self._resources = stack.pop_all()
 
@@ -87,7 +98,7 @@ class ThrowawayCluster:
 
     @property
     def running_queries(self) -> int:
-        """The number of HTTP requests in progress."""
+        """The number of client queries in progress."""
         return sum(each.queries.count for each in list(self._services.values()))
 
     def sql(self, text: str, replica: str | None = None) -> list[tuple[Any, ...]]:
@@ -121,7 +132,7 @@ class ThrowawayCluster:
         return [row["fault"] for rows in faults for row in rows if not row["fired"]]
 
     def kill(self, replica: str) -> None:
-        """End a replica as SIGKILL would. Its URL then closes every connection without a response."""
+        """End a replica as SIGKILL would. Its ports then close every connection without a response."""
         self._run(lambda: self.replicas.host(replica).kill())
 
     def start(self, replica: str) -> None:
@@ -135,7 +146,7 @@ class ThrowawayCluster:
         self.call(self.replicas.finish_mutations(), timeout)
 
     def reset(self, make_server: ServerFactory = Server) -> None:
-        """Discard all tables, znodes and faults, and start all replicas. The URLs stay the same."""
+        """Discard all tables, znodes and faults, and start all replicas. The ports stay the same."""
         self.call(self.replicas.close())
         self._services, self.failed_inserts = {}, []
         self.replicas = self.call(self._new_replicas(make_server))
@@ -174,6 +185,15 @@ class ThrowawayCluster:
         return [
             asyncio.create_task(serve(each, partial(self._service, name), guard, limit)) for name, each in sockets
         ]
+
+    async def _listen_native(self, sockets: Sequence[tuple[str | None, socket.socket]]) -> list[asyncio.Task[None]]:
+        def route(name: str | None) -> Service:
+            try:
+                return self.call(self._service(name))
+            except concurrent.futures.CancelledError:
+                raise ConnectionDropped("The cluster is closed") from None
+
+        return [asyncio.create_task(serve_native(each, partial(route, name))) for name, each in sockets]
 
     async def _service(self, name: str | None) -> Service:
         host = await self.replicas.route(name)

@@ -58,7 +58,8 @@ def judge_clean(seen: Observation) -> Judgement:
         return inconclusive(
             "no-inserts",
             "The program inserted nothing.",
-            "Make it connect to $CLICKHOUSE_URL or use --port, and keep any record of its progress in "
+            "Make it connect to $CLICKHOUSE_URL or $CLICKHOUSE_NATIVE_PORT, or use --port or --native-port, "
+            "and keep any record of its progress in "
             "$CHSIM_STATE_DIR.",
         )
     if not any(each.rows for each in seen.tables.contents.values()):

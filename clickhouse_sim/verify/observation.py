@@ -67,6 +67,8 @@ def _environment(cluster: ThrowawayCluster) -> dict[str, str]:
         "CLICKHOUSE_HOST": cluster.host,
         "CLICKHOUSE_PORT": str(cluster.port),
         "CLICKHOUSE_URLS": ",".join(cluster.urls.values()),
+        "CLICKHOUSE_NATIVE_PORT": str(cluster.native_port),
+        "CLICKHOUSE_NATIVE_PORTS": ",".join(map(str, cluster.native_ports.values())),
         "no_proxy": no_proxy,
         "NO_PROXY": no_proxy,
     }

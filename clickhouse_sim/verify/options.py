@@ -25,6 +25,7 @@ class Options:
     seed: int = 0
     replicas: int = 3
     port: int = 0
+    native_port: int = 0
     clickhouse_version: str = "current"
     timeout: float = 120.0
     delay: float = 5.0

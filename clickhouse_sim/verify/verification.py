@@ -37,7 +37,10 @@ _INSERTS_SHOWN = 6
 def verify(options: Options, schema: str, progress: Progress = lambda name, done, total: None) -> Report:
     """`schema` is the text of `options.schema`. Raises BadOptions, and ClusterError if the port is in use."""
     with ThrowawayCluster(
-        options.replicas, port=options.port, clickhouse_version=options.clickhouse_version
+        options.replicas,
+        port=options.port,
+        native_port=options.native_port,
+        clickhouse_version=options.clickhouse_version,
     ) as cluster:
         verification = _Verification(cluster, options, schema, progress)
         verification.run()

@@ -39,6 +39,7 @@ _COLUMNS = (
     "pulling",
     "log",
     "http",
+    "native",
 )
 
 
@@ -84,7 +85,7 @@ def status_listing(folder: Path) -> Listing:
         else _coordinator_row(each, answered=known is not None and _has_quorum(each))
         for each in members
     ]
-    spare = ("log", "interserver", "pid", "tables", "endpoint", "http")
+    spare = ("log", "interserver", "pid", "tables", "endpoint", "native", "http")
     cuts = cluster.network_notes()
     waiting = [] if known is None else [f"{each.sentence()} See chsim queue for details." for each in known.quorums]
     return Listing(_COLUMNS, rows, key=("name",), spare=spare, notes=[*cuts, *waiting, *_what_grows(backlogs or [])])
@@ -152,7 +153,7 @@ async def _backlog(session: Session, path: str, name: str) -> _Backlog:
 
 def _coordinator_row(member: MemberState, *, answered: bool) -> Sequence[Any]:
     state = SILENT if member.running and not answered else member.condition.value
-    return (member.name, state, member.pid, member.endpoint, None, None, None, None, None, None, member.log, None)
+    return (member.name, state, member.pid, member.endpoint, *[None] * 6, member.log, None, None)
 
 
 def _replica_row(
@@ -182,6 +183,7 @@ def _replica_row(
         pulling,
         member.log,
         member.http,
+        member.native,
     )
 
 

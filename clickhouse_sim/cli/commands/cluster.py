@@ -110,7 +110,8 @@ def up(
     verb = "is" if len(started.replica_names) == 1 else "are"
     narrate(f"{counted(len(started.replica_names), 'replica')} {verb} running: {', '.join(started.replica_names)}.")
     for name in started.replica_names:
-        narrate(f"  {name}  {cluster.member(name).http}")
+        state = cluster.member(name)
+        narrate(_client_addresses(name, state.http, state.native))
     narrate(_WHAT_NEXT % (last, last, last))
 
 
@@ -161,7 +162,7 @@ def start(member: str, no_wait: bool, folder: Path) -> None:
     ready = cluster.start(member)
     narrate(f"{member} is listening on {ready.endpoint} (pid {ready.pid}).")
     if url := ready.addresses.get("http"):
-        narrate(f"  {member}  {url}")
+        narrate(_client_addresses(member, url, ready.addresses.get("native", "")))
     if not no_wait:
         from clickhouse_sim.cli.actions.writable import wait_until_writable
 
@@ -310,3 +311,7 @@ def _cluster(folder: Path) -> Cluster:
     from clickhouse_sim.cluster.folder import ClusterFolder
 
     return Cluster(ClusterFolder(folder.absolute()))
+
+
+def _client_addresses(name: str, http: str, native: str) -> str:
+    return f"  {name}  {http}" + f"  native {native}" * bool(native)

@@ -157,6 +157,12 @@ def replica() -> None:
 )
 @click.option("--http-insecure", is_flag=True, help="Allow a non-loopback --http address without CHSIM_SECRET.")
 @click.option(
+    "--native",
+    type=Address(),
+    help="Address of the native TCP protocol. Default: a free loopback port, kept across restarts.",
+)
+@click.option("--native-insecure", is_flag=True, help="Allow a non-loopback --native address without CHSIM_SECRET.")
+@click.option(
     "--peer",
     "peers",
     metavar="NAME=HOST:PORT",
@@ -181,6 +187,8 @@ def serve_replica(
     session_timeout: float,
     http: tuple[str, int] | None,
     http_insecure: bool,
+    native: tuple[str, int] | None,
+    native_insecure: bool,
     peers: dict[str, str],
     cluster_dir: Path | None,
     settings: tuple[tuple[str, str], ...],
@@ -208,6 +216,8 @@ def serve_replica(
             by_way_of,
             http=http,
             http_insecure=http_insecure,
+            native=native,
+            native_insecure=native_insecure,
             peers=peers,
             cluster_folder=cluster_dir,
         )

@@ -85,6 +85,12 @@ def _keys(context: click.Context, option: click.Parameter, values: tuple[str, ..
 @click.option("--seed", type=int, default=0, show_default=True, help="Seed of that sample.")
 @click.option("--replicas", type=click.IntRange(1, 32), default=3, show_default=True, help="Number of replicas.")
 @click.option("--port", type=click.IntRange(0, 65535), default=0, help="Port of CLICKHOUSE_URL. Default: a free one.")
+@click.option(
+    "--native-port",
+    type=click.IntRange(0, 65535),
+    default=0,
+    help="Value of CLICKHOUSE_NATIVE_PORT. Default: a free port.",
+)
 @clickhouse_version("current")
 @click.option(
     "--timeout",
@@ -112,7 +118,8 @@ def verify(output: str, junit: Path | None, html: Path | None, **options: Any) -
     chsim verify --key events=id --faults lost-response -- node loader.mjs
 
     The program runs many times, each time against an empty throwaway cluster: twice without faults, then once for
-    each fault and insert. It finds the cluster in CLICKHOUSE_URL, or in CLICKHOUSE_HOST and CLICKHOUSE_PORT.
+    each fault and insert. It finds the cluster in CLICKHOUSE_URL, or in CLICKHOUSE_HOST and CLICKHOUSE_PORT
+    (HTTP) or CLICKHOUSE_NATIVE_PORT.
     CLICKHOUSE_URLS lists the replicas, and CHSIM_STATE_DIR is an empty folder for its checkpoints.
 
     Exit codes: 0 exactly once, 1 rows lost or duplicated, 2 usage error, 3 inconclusive or the program gave up.

@@ -10,8 +10,8 @@ from typing import TypeVar
 from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
-from clickhouse_sim.endpoints.http.streams import CHUNK_BYTES
 from clickhouse_sim.endpoints.servers import OnLoop
+from clickhouse_sim.endpoints.streams import CHUNK_BYTES
 from replica.api.errors import CannotReadAllData, ClickHouseError, NetworkError, SocketTimeout
 
 T = TypeVar("T")

@@ -10,7 +10,7 @@ from replica.api.errors import CannotParseText, UnknownType
 from replica.protocol.quoting import unescape
 
 _TOKEN = re.compile(
-    r"\s*(?:(?P<word>[A-Za-z_]\w*)|(?P<number>-?\d+)|'(?P<string>(?:[^'\\]|\\.|'')*+)'|`(?P<name>(?:[^`\\]|\\.)*+)`"
+    r"\s*(?:(?P<word>[A-Za-z_]\w*)|(?P<number>-?\d{1,100})|'(?P<string>(?:[^'\\]|\\.|'')*+)'|`(?P<name>(?:[^`\\]|\\.)*+)`"
     r"|(?P<mark>[(),=]))\s*",
     re.DOTALL | re.ASCII,
 )

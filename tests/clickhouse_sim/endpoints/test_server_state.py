@@ -7,11 +7,12 @@ from types import SimpleNamespace
 import pyarrow as pa
 import pytest
 
-from clickhouse_sim.cluster import http_ports
+from clickhouse_sim.cluster import client_ports
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.endpoints.http.listener import HttpListener
 from clickhouse_sim.endpoints.http.replicas_status import replicas_status
 from clickhouse_sim.endpoints.http.sessions import NamedSessions
+from clickhouse_sim.endpoints.native.listener import NativeListener
 from clickhouse_sim.endpoints.peers import listed_peers
 from clickhouse_sim.endpoints.running_queries import RunningQueries
 from clickhouse_sim.sql.cancellation import Cancellation
@@ -49,26 +50,28 @@ def test_a_listed_peer_is_down_when_it_refuses_connections():
         assert listed_peers(peers) == peers
 
 
-@pytest.mark.parametrize(("taken", "ports"), [((), [8123, 8124, 8125]), ((8124,), [8123]), ((8123,), [])])
-def test_consecutive_ports_are_assigned_only_if_all_are_free(tmp_path, monkeypatch, taken, ports):
-    monkeypatch.delenv(http_ports.PORT_VARIABLE)
-    monkeypatch.setattr(http_ports, "_is_free", lambda port: port not in taken)
-    http_ports.assign_ports([tmp_path / name for name in "abc"])
-    assert [int(file.read_text()) for file in sorted(tmp_path.glob("*/http_port"))] == ports
+@pytest.mark.parametrize(("name", "first"), [("http", 8123), ("native", 9000)])
+@pytest.mark.parametrize(("taken", "ports"), [((), [0, 1, 2]), ((1,), [0]), ((0,), [])])
+def test_consecutive_ports_are_assigned_only_if_all_are_free(tmp_path, monkeypatch, name, first, taken, ports):
+    monkeypatch.delenv(f"CHSIM_{name.upper()}_PORT")
+    monkeypatch.setattr(client_ports, "_is_free", lambda port: port - first not in taken)
+    client_ports.assign_ports([tmp_path / name for name in "abc"])
+    assert [int(file.read_text()) - first for file in sorted(tmp_path.glob(f"*/{name}_port"))] == ports
 
 
 def test_a_port_is_kept_unless_it_is_taken(tmp_path):
-    with http_ports.listen_on_own_port(tmp_path) as first, http_ports.listen_on_own_port(tmp_path) as second:
+    with client_ports.listen_on_own_port(tmp_path) as first, client_ports.listen_on_own_port(tmp_path) as second:
         address = second.getsockname()
         assert first.getsockname() != address
-    with http_ports.listen_on_own_port(tmp_path) as third:
+    with client_ports.listen_on_own_port(tmp_path) as third:
         assert third.getsockname() == address
 
 
-def test_another_interface_needs_a_password(tmp_path, monkeypatch):
+@pytest.mark.parametrize("listener", [HttpListener, NativeListener])
+def test_another_interface_needs_a_password(tmp_path, monkeypatch, listener):
     monkeypatch.delenv("CHSIM_SECRET", raising=False)
     with pytest.raises(ClusterError, match="needs a password"):
-        HttpListener(tmp_path, ("0.0.0.0", 0))
+        listener(tmp_path, ("0.0.0.0", 0))
 
 
 @pytest.mark.parametrize(("own", "other", "relative"), [(400, 100, 300), (400, 101, 299), (400, 900, 0), (100, 0, 0)])

@@ -1,6 +1,6 @@
 """The zone of a DateTime in Native output."""
 
-from clickhouse_sim.formats.native_zones import with_zones
+from clickhouse_sim.formats.native.zones import with_zones
 
 
 def test_the_header_gets_its_zone():

@@ -32,6 +32,13 @@ def sql(text): return urlopen(os.environ["CLICKHOUSE_URL"], text.encode()).read(
 def retry(rows, **settings):
     while insert(rows, **settings): pass
 """
+NATIVE = """
+from clickhouse_driver import Client, errors
+client = Client(os.environ["CLICKHOUSE_HOST"], int(os.environ["CLICKHOUSE_NATIVE_PORT"]))
+def insert(rows, **settings):
+    try: client.execute(f"INSERT INTO events ({', '.join(rows[0])}) VALUES", list(rows), settings=settings)
+    except (errors.Error, EOFError, OSError) as error: return error
+"""
 CHECKS_FIRST = "while insert(EVENTS) and sql('SELECT count() FROM events') == '0': pass"
 PASSED = ("exactly once", None)
 
@@ -87,9 +94,29 @@ def test_example_in_node(verify):
     assert finding(verify("--faults kill-after-commit --position 2", ["node", EXAMPLES / "loader.mjs"])) == PASSED
 
 
-def test_every_default_fault_fires_and_a_plain_retry_survives_it(verify):
+@pytest.mark.parametrize(
+    ("fault", "program", "expected"),
+    [
+        ("lost-response", "while insert(EVENTS): EVENTS.reverse()", ("duplicated", "changed-order")),
+        (
+            "lost-response",
+            "while insert(EVENTS, insert_deduplication_token=uuid.uuid4()): pass",
+            ("duplicated", "changed-token"),
+        ),
+        ("session-lost-before-commit", "insert(EVENTS)", ("lost", "unknown-status")),
+        ("late-retry", "retry(EVENTS)", ("duplicated", "window-passed")),
+        ("lost-disk", "retry(EVENTS)", ("lost", "single-copy")),
+        ("kill-program-before-insert,kill-program-after-insert", "retry(EVENTS)", PASSED),
+    ],
+)
+def test_native_loader(verify, fault, program, expected):
+    assert finding(verify(f"--faults {fault}", NATIVE + program)) == expected
+
+
+@pytest.mark.parametrize("client", ["", NATIVE], ids=["http", "native"])
+def test_every_default_fault_fires_and_a_plain_retry_survives_it(verify, client):
     schema = TABLE.replace("ORDER", "PARTITION BY id % 2 ORDER") + TOTALS
-    result = verify("--delay 0.05", "retry(EVENTS, insert_quorum=2)", schema)
+    result = verify("--delay 0.05", client + "retry(EVENTS, insert_quorum=2)", schema)
     assert finding(result) == PASSED
     assert len({run["fault"] for run in json.loads(result.stdout)["runs"]} - {""}) == 13
 

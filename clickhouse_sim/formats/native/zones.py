@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from clickhouse_sim.formats.native.binary import strings
+
 
 def with_zones(block: bytes, columns: Sequence[tuple[str, str]]) -> bytes:
     """Return a Native block with the full types of its (name, type) columns.
@@ -14,16 +16,7 @@ def with_zones(block: bytes, columns: Sequence[tuple[str, str]]) -> bytes:
     A column is left without its zone if the bytes of its header also occur in the data, which must not change.
     """
     for name, type_text in dict(columns).items():
-        header = _string(name) + _string("DateTime")
+        header = strings(name, "DateTime")
         if type_text.startswith("DateTime(") and block.count(header) == columns.count((name, type_text)):
-            block = block.replace(header, _string(name) + _string(type_text))
+            block = block.replace(header, strings(name, type_text))
     return block
-
-
-def _string(text: str) -> bytes:
-    data, length = text.encode(errors="surrogateescape"), bytearray()
-    size = len(data)
-    while size > 0x7F:
-        length.append(size & 0x7F | 0x80)
-        size >>= 7
-    return bytes([*length, size]) + data

@@ -1,0 +1,1 @@
+"""ClickHouse's native TCP protocol (`TCPHandler.cpp`), as an adapter over `sql.request.run_request`."""

@@ -1,0 +1,88 @@
+"""One client, from its Hello to its disconnect. Everything here blocks."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable
+
+from clickhouse_sim.endpoints.native import server_packets
+from clickhouse_sim.endpoints.native.channel import STALL_SECONDS, Channel
+from clickhouse_sim.endpoints.native.client_packets import read_hello, read_query
+from clickhouse_sim.endpoints.native.protocol import OLDEST_REVISION, REVISION, ClientPacket, Since, unexpected_packet
+from clickhouse_sim.endpoints.native.query import NativeQuery
+from clickhouse_sim.endpoints.service import Service
+from clickhouse_sim.sql.dispatch import Dispatcher
+from clickhouse_sim.sql.session import ContextChange, Session
+from replica.api.errors import ClickHouseError, NotImplementedInModel
+from replica.api.fault_points import ConnectionDropped
+
+_HELLO_BYTES = 2**16
+_HELLO_SECONDS = 30.0
+_IDLE_SECONDS = 3600.0  # idle_connection_timeout
+_HTTP_INITIALS = (b"G", b"P", b"H")  # GET, POST and HEAD
+_WRONG_PORT = (
+    b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\n\r\n"
+    b"This port serves ClickHouse's native protocol. For HTTP, use the URL that `chsim status` shows.\r\n"
+)
+
+
+class NativeConnection:
+    """`route` returns the server for each query, or raises ConnectionDropped. `query` is the one that is running."""
+
+    def __init__(self, channel: Channel, route: Callable[[], Service]) -> None:
+        self.channel = channel
+        self._route = route
+        self.query: NativeQuery | None = None
+
+    def serve(self) -> None:
+        """Return when the connection must be closed."""
+        try:
+            if not self.channel.has_input(_HELLO_SECONDS):
+                return
+            if self.channel.peek() in _HTTP_INITIALS:
+                self.channel.send_last(_WRONG_PORT)
+                return
+            session, revision = self._handshake()
+            while self.channel.has_input(_IDLE_SECONDS):
+                self._serve_packet(session, revision)
+        except ConnectionDropped:
+            return
+        except ClickHouseError as error:
+            self.channel.send_last(server_packets.exception(error))
+
+    def _handshake(self) -> tuple[Session, int]:
+        channel = self.channel
+        channel.timeout = _HELLO_SECONDS
+        if (kind := channel.next_packet(_HELLO_BYTES)) != ClientPacket.HELLO:
+            raise unexpected_packet(kind, "Hello, without TLS")
+        hello, service = read_hello(channel.reader), self._route()
+        service.credentials.require(hello.credentials)
+        if hello.revision < OLDEST_REVISION:
+            raise NotImplementedInModel(
+                f"Protocol revision {hello.revision} is older than {OLDEST_REVISION}: upgrade the client, or use HTTP"
+            )
+        session = Session(service.profile)
+        Dispatcher(service.servers, session, io.BytesIO()).require_database(hello.database)
+        session.context = ContextChange(hello.database).applied_to(session.context)
+        channel.timeout = STALL_SECONDS
+        channel.send(server_packets.hello(service.servers.local().name))
+        if hello.revision >= Since.ADDENDUM and channel.has_input(_IDLE_SECONDS):  # it may come with the first query
+            channel.reader.string()  # the quota key
+        return session, min(hello.revision, REVISION)
+
+    def _serve_packet(self, session: Session, revision: int) -> None:
+        match self.channel.next_packet():
+            case ClientPacket.QUERY:
+                packet = read_query(self.channel.reader, revision)
+                self.query = NativeQuery(self._route(), session, self.channel, revision, packet)
+                try:
+                    self.query.run()
+                finally:
+                    self.query = None
+            case ClientPacket.PING:
+                self._route()
+                self.channel.send(server_packets.PONG)
+            case ClientPacket.CANCEL:
+                pass  # its query has ended
+            case other:
+                raise unexpected_packet(other, "Query or Ping")

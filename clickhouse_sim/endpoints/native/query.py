@@ -1,0 +1,152 @@
+"""Run one query of a connection and exchange its blocks. Everything here blocks."""
+
+from __future__ import annotations
+
+import io
+import time
+import uuid
+from collections.abc import Iterator
+from contextlib import closing
+from typing import BinaryIO
+
+from clickhouse_sim.endpoints.native import server_packets
+from clickhouse_sim.endpoints.native.channel import Channel
+from clickhouse_sim.endpoints.native.client_packets import Query, read_data
+from clickhouse_sim.endpoints.native.protocol import ClientPacket, ServerPacket, unexpected_packet
+from clickhouse_sim.endpoints.native.results import result_blocks
+from clickhouse_sim.endpoints.service import Service
+from clickhouse_sim.endpoints.streams import as_file
+from clickhouse_sim.formats.native.block import Block
+from clickhouse_sim.sql.cancellation import Cancellation
+from clickhouse_sim.sql.insert import ClientBlocks
+from clickhouse_sim.sql.query.result import QueryResult
+from clickhouse_sim.sql.request import Request, Summary, run_request
+from clickhouse_sim.sql.session import Session
+from replica.api.errors import ClickHouseError, IncompatibleColumns, NotImplementedInModel, QueryWasCancelled
+from replica.api.fault_points import ConnectionDropped
+from replica.schema import TableSchema
+
+
+class NativeQuery:
+    def __init__(self, service: Service, session: Session, channel: Channel, revision: int, query: Query) -> None:
+        self._service = service
+        self._session = session
+        self._channel = channel
+        self._revision = revision
+        self._query = query
+        self._id = query.id or str(uuid.uuid4())
+        settings = {**session.context.settings, **query.settings}
+        self._compression = (settings.get("network_compression_method") or "LZ4") if query.is_compressed else ""
+        self._replaces = settings.get("replace_running_query", "").lower() in ("1", "true")
+        self._reported_ns = time.monotonic_ns()
+        self._expects_data = True  # the client has yet to send the empty block that ends its data
+        self._takes_blocks = self._is_read_only = self._is_cancelled_by_client = False
+        self.cancellation = Cancellation()
+
+    def run(self) -> None:
+        """Send the result or the error. Raises ClickHouseError if the connection cannot serve another query.
+
+        The query id is free before the client sees the last packet.
+        """
+        try:
+            last = self._execute() + server_packets.END_OF_STREAM
+        except ClickHouseError as error:
+            if self._expects_data or isinstance(error, ConnectionDropped):
+                raise
+            is_requested = self._is_cancelled_by_client and isinstance(error, QueryWasCancelled)
+            last = server_packets.END_OF_STREAM if is_requested else server_packets.exception(error)
+        self._channel.send(last)
+
+    def check_client(self) -> None:
+        """From any thread, cancel the query on a Cancel packet, and a read-only one on a disconnect."""
+        if self._expects_data or self._is_cancelled_by_client:
+            return
+        byte = self._channel.peek()
+        if self._takes_blocks:  # checked after peeking, because the byte may then belong to a block
+            return
+        if byte == bytes([ClientPacket.CANCEL]) or (byte == b"" and self._is_read_only):
+            self._is_cancelled_by_client = bool(byte)  # after a half-close, the result must not look complete
+            self.cancellation.cancel()
+
+    def _execute(self) -> bytes:
+        """Return the packets that precede EndOfStream."""
+        if sum(1 for _ in self._received_blocks()):
+            raise NotImplementedInModel("External data is not supported: insert it into a Memory table")
+        if self._query.is_partial:
+            raise NotImplementedInModel("Only the stage `complete` is supported: query this server directly")
+        with self._service.queries.register(self._id, self.cancellation, replace=self._replaces):
+            response = run_request(self._request(), self._session, self._service.servers, self.cancellation)
+            self._is_read_only = response.is_read_only
+            if response.rows is not None:
+                return self._send_rows(response.rows)
+        if not self._takes_blocks:
+            return self._progress(response.summary)
+        events = server_packets.insert_events(self._revision)
+        return events + self._progress(response.summary) if events else b""  # old clients accept neither here
+
+    def _request(self) -> Request:
+        return Request(
+            source=io.BytesIO(self._query.text),
+            settings=self._query.settings,
+            parameters=self._query.parameters,
+            query_id=self._id,
+            user=self._service.credentials.user,
+            on_failed_insert=self._service.on_failed_insert,
+            client_blocks=ClientBlocks(self._request_blocks),
+        )
+
+    def _request_blocks(self, listed: TableSchema, table: TableSchema) -> BinaryIO:
+        self._takes_blocks = self._expects_data = True
+        header = Block.header((column.name, column.type.text) for column in listed.columns)
+        self._channel.send(server_packets.table_columns(table, self._revision), self._data(header))
+        return as_file(self._inserted_data(listed))
+
+    def _inserted_data(self, listed: TableSchema) -> Iterator[bytes]:
+        for block in self._received_blocks():
+            if sorted(column.name for column in block.columns) != sorted(listed.names):
+                raise IncompatibleColumns(
+                    f"Each block must have the columns of the INSERT: {', '.join(listed.names)}"
+                )
+            self._channel.send(server_packets.insert_events(self._revision))
+            if block.rows:
+                yield block.encoded()
+
+    def _received_blocks(self) -> Iterator[Block]:
+        """Yield blocks up to the one without columns. Raises QueryWasCancelled and the errors of bad packets."""
+        while self._expects_data:
+            match self._channel.next_packet():
+                case ClientPacket.DATA:
+                    block = read_data(self._channel.reader, self._revision, is_compressed=self._query.is_compressed)
+                    self._expects_data = bool(block.columns)
+                    if block.columns:
+                        yield block
+                case ClientPacket.PING:
+                    self._channel.send(server_packets.PONG)
+                case ClientPacket.CANCEL:
+                    self._expects_data, self._is_cancelled_by_client = False, True
+                    raise QueryWasCancelled("Query was cancelled by the client")
+                case other:
+                    raise unexpected_packet(other, "Data")
+
+    def _send_rows(self, result: QueryResult) -> bytes:
+        rows = blocks = size = 0
+        with closing(result_blocks(result)) as items:
+            for item in items:
+                self.check_client()
+                self.cancellation.check()
+                if isinstance(item, Summary):
+                    self._channel.send(self._progress(item))
+                    continue
+                kind, block = item
+                self._channel.send(self._data(block, kind))
+                if kind is ServerPacket.DATA and block.rows:
+                    rows, blocks = rows + block.rows, blocks + 1
+                    size += sum(len(column.data) for column in block.columns)
+        return server_packets.profile_info(rows, blocks, size) + self._data(Block())
+
+    def _data(self, block: Block, kind: ServerPacket = ServerPacket.DATA) -> bytes:
+        return server_packets.data(block, self._revision, self._compression, kind)
+
+    def _progress(self, added: Summary) -> bytes:
+        previous, self._reported_ns = self._reported_ns, time.monotonic_ns()
+        return server_packets.progress(added, self._reported_ns - previous, self._revision)

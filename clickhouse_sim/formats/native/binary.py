@@ -1,0 +1,128 @@
+"""Variable-length integers and strings (`VarInt.h`). Bytes that are not UTF-8 are kept as lone surrogates."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from replica.api.errors import CannotReadAllData, LimitExceeded, error_class
+
+IncorrectData = error_class(117, "INCORRECT_DATA")
+
+MAX_MESSAGE_BYTES = 2**30
+_MAX_TEXT_BYTES = 2**24
+
+
+def varints(*numbers: int) -> bytes:
+    data = bytearray()
+    for number in numbers:
+        while number > 0x7F:
+            data.append(number & 0x7F | 0x80)
+            number >>= 7
+        data.append(number)
+    return bytes(data)
+
+
+def strings(*texts: str) -> bytes:
+    encoded = (text.encode(errors="surrogateescape") for text in texts)
+    return b"".join(varints(len(data)) + data for data in encoded)
+
+
+class Reader:
+    """Reads messages from chunks, and takes a chunk only when the message needs more bytes.
+
+    Methods raise CannotReadAllData at the end of the chunks and LimitExceeded if the message exceeds its limit.
+    Memory is allocated for bytes that have arrived, never for a declared size.
+    """
+
+    def __init__(self, chunks: Iterable[bytes], limit: int = MAX_MESSAGE_BYTES) -> None:
+        self._chunks = filter(None, chunks)
+        self._data = bytearray()
+        self._limit = limit
+        self.position = 0
+
+    def start_message(self, limit: int = MAX_MESSAGE_BYTES) -> None:
+        """Release the bytes that were read, and count from here."""
+        del self._data[: self.position]
+        self.position, self._limit = 0, limit
+
+    @property
+    def available(self) -> int:
+        return len(self._data) - self.position
+
+    def at_end(self) -> bool:
+        """Wait for the next byte, and return whether the chunks ended instead."""
+        if not self.available:
+            self._data += next(self._chunks, b"")
+        return not self.available
+
+    def require(self, size: int) -> None:
+        """Wait until `size` bytes are available."""
+        if self.position + size > self._limit:
+            raise LimitExceeded(f"A packet or block exceeds {self._limit:,} bytes: send smaller ones")
+        while len(self._data) < self.position + size:
+            if not (chunk := next(self._chunks, b"")):
+                raise CannotReadAllData("Cannot read all data: the last packet or block is incomplete")
+            self._data += chunk
+
+    def skip(self, size: int) -> None:
+        self.require(size)
+        self.position += size
+
+    def peek(self, size: int) -> bytes:
+        """Return up to `size` of the available bytes."""
+        return bytes(self._data[self.position : self.position + size])
+
+    def since(self, start: int) -> bytes:
+        """Return the bytes between an earlier position in this message and the current one."""
+        with memoryview(self._data) as view:
+            return bytes(view[start : self.position])
+
+    def read(self, size: int) -> bytes:
+        self.skip(size)
+        return self.since(self.position - size)
+
+    def byte(self) -> int:
+        self.skip(1)
+        return self._data[self.position - 1]
+
+    def uint64(self) -> int:
+        return int.from_bytes(self.read(8), "little")
+
+    def varint(self) -> int:
+        number = 0
+        for shift in range(0, 64, 7):
+            byte = self.byte()
+            number |= (byte & 0x7F) << shift
+            if byte < 0x80:
+                return number
+        raise IncorrectData("A variable-length integer has more than 10 bytes")
+
+    def string(self, limit: int = _MAX_TEXT_BYTES) -> str:
+        if (size := self.varint()) > limit:
+            raise LimitExceeded(f"A string of {size:,} bytes exceeds the limit of {limit:,}")
+        return self.read(size).decode(errors="surrogateescape")
+
+    def skip_strings(self, count: int) -> None:
+        while count:
+            self.require(count)  # each has at least its length
+            if count := count - self._skip_available_strings(count):
+                self.skip(self.varint())
+                count -= 1
+
+    def _skip_available_strings(self, count: int) -> int:
+        """Skip strings whose length has arrived and is below 16 KiB, and return their number. This loop is hot."""
+        data, at, skipped = self._data, self.position, 0
+        try:
+            for skipped in range(count):  # noqa: B007
+                if (size := data[at]) < 0x80:
+                    at += size + 1
+                elif (high := data[at + 1]) < 0x80:
+                    at += size - 0x80 + (high << 7) + 2
+                else:
+                    break
+            else:
+                skipped = count
+        except IndexError:
+            pass
+        self.skip(at - self.position)
+        return skipped

@@ -1,0 +1,75 @@
+"""Split a Native block into its columns and join them again (`NativeReader.cpp`, `NativeWriter.cpp`).
+
+A block's framing depends on the protocol revision. Files, HTTP and the SQL engine use revision 0.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+
+from clickhouse_sim.formats.native.binary import MAX_MESSAGE_BYTES, IncorrectData, Reader, strings, varints
+from clickhouse_sim.formats.native.layouts import skip_column
+from replica.api.errors import LimitExceeded
+from replica.protocol.quoting import abbreviated
+
+_WITH_SERIALIZATION_KIND = 54454
+_INFO = b"\x01\x00\x02\xff\xff\xff\xff\x00"  # is_overflows = false, bucket_num = -1
+_INFO_FIELD_BYTES = {1: 1, 2: 4}
+_MAX_COLUMNS = 1_000_000
+
+
+@dataclass(frozen=True, slots=True)
+class EncodedColumn:
+    name: str
+    type: str
+    data: bytes = b""
+
+
+@dataclass(frozen=True, slots=True)
+class Block:
+    columns: tuple[EncodedColumn, ...] = ()
+    rows: int = 0
+
+    @classmethod
+    def header(cls, columns: Iterable[tuple[str, str]]) -> Block:
+        """Return a block without rows, given the name and type of each column."""
+        return cls(tuple(EncodedColumn(*each) for each in columns))
+
+    def encoded(self, revision: int = 0) -> bytes:
+        kind = b"\x00" if revision >= _WITH_SERIALIZATION_KIND else b""
+        pieces = [_INFO if revision else b"", varints(len(self.columns), self.rows)]
+        for column in self.columns:
+            pieces += (strings(column.name, column.type), kind, column.data)
+        return b"".join(pieces)
+
+
+def read_block(reader: Reader, revision: int = 0) -> Block:
+    """Read exactly one block. Raises ClickHouseError, after which the reader's position is meaningless."""
+    while revision and (field := reader.varint()):
+        if field not in _INFO_FIELD_BYTES:
+            raise IncorrectData(f"Unknown field {field} in the information of a block")
+        reader.skip(_INFO_FIELD_BYTES[field])
+    columns, rows = reader.varint(), reader.varint()
+    if columns > _MAX_COLUMNS or rows > MAX_MESSAGE_BYTES:
+        raise LimitExceeded(f"A block of {columns:,} columns and {rows:,} rows is too large")
+    if rows and not columns:
+        raise IncorrectData(f"A block has {rows:,} rows but no columns")
+    return Block(tuple(_read_column(reader, rows, revision) for _ in range(columns)), rows)
+
+
+def blocks_in(document: bytes) -> Iterator[Block]:
+    """Yield the blocks of the engine's output."""
+    reader = Reader([document], sys.maxsize)
+    while not reader.at_end():
+        yield read_block(reader)
+
+
+def _read_column(reader: Reader, rows: int, revision: int) -> EncodedColumn:
+    name, type_text = reader.string(), reader.string()
+    if revision >= _WITH_SERIALIZATION_KIND and reader.byte():
+        raise IncorrectData(f"Column {abbreviated(name)} has a custom serialization, which needs a later revision")
+    start = reader.position
+    skip_column(reader, type_text, rows)
+    return EncodedColumn(name, type_text, reader.since(start))

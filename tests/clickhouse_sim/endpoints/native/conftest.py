@@ -1,0 +1,29 @@
+from contextlib import ExitStack
+
+import pytest
+from clickhouse_driver import Client
+
+from clickhouse_sim.testing import ThrowawayCluster
+from tests.support.http_cluster import HttpReplica
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with ThrowawayCluster(2) as started:
+        yield started
+
+
+@pytest.fixture
+def http(cluster):
+    return HttpReplica(cluster.url)
+
+
+@pytest.fixture
+def connect(cluster):
+    with ExitStack() as stack:
+        yield lambda **options: stack.enter_context(Client(cluster.host, cluster.native_port, **options))
+
+
+@pytest.fixture
+def client(connect):
+    return connect()
