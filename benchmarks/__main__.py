@@ -13,7 +13,7 @@ from benchmarks import machine
 from benchmarks.processes import NotMeasured
 from benchmarks.report import Row, show
 
-_NAMES = ("hash", "cli", "simulate", "dedupe", "broker", "insert", "http", "verify", "catch-up")
+_NAMES = ("hash", "cli", "simulate", "dedupe", "broker", "insert", "http", "native", "verify", "catch-up")
 
 
 @click.command()
@@ -90,6 +90,10 @@ def _bench(name: str, inserts: int, absent_for: int) -> Callable[[], list[Row]]:
             from benchmarks.http_interface import http_interface
 
             return lambda: http_interface(inserts)
+        case "native":
+            from benchmarks.native_protocol import native_protocol
+
+            return lambda: native_protocol(inserts)
         case "verify":
             from benchmarks.verification import verification
 

@@ -72,6 +72,9 @@ class OurPair:
     def http_port(self, replica: int) -> int:
         return int(self._endpoint(_NAMES[replica], "http").rpartition(":")[2])
 
+    def native_port(self, replica: int) -> int:
+        return int(self._endpoint(_NAMES[replica], "native").rpartition(":")[2])
+
     def rows(self, replica: int) -> int:
         with EndpointClient(self._endpoint(_NAMES[replica])) as client:
             parts = client.scan("system", "parts")

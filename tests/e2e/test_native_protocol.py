@@ -53,7 +53,7 @@ def test_a_client_reconnects_after_a_restart(chsim):
     assert host == "127.0.0.1"
     with Client(host, port, password=PASSWORD) as client:
         client.execute("SELECT 1")
-        chsim.records("stop", "r2")
+        chsim.records("kill", "r2")
         assert f"native {host}:{port}" in chsim.run("start", "r2").stderr
         assert client.execute("SELECT hostName()") == [("r2",)]
 

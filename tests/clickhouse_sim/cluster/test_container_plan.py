@@ -90,7 +90,7 @@ def test_the_folders_of_compose_name_the_same_cluster(kind: str) -> None:
         if member in host.replica_names:
             command = container_plan(host, member).command
             assert f"--zookeeper {command[command.index('--zookeeper') + 1]} " in text
-            assert text.count(" ".join(command[command.index("--http") :])) == host.replicas
+            assert " ".join(text.split()).count(" ".join(command[command.index("--http") :])) == host.replicas
 
 
 def test_compose_gives_keepers_the_same_configuration() -> None:
