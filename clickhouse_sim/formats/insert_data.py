@@ -11,8 +11,11 @@ import pyarrow as pa
 
 from clickhouse_sim.formats.batch import Batch, Document, Warn
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
+from clickhouse_sim.formats.chunked_file import as_file
 from clickhouse_sim.formats.column_names import Target
 from clickhouse_sim.formats.files import Reading, file_batches
+from clickhouse_sim.formats.native.block import Block
+from clickhouse_sim.formats.native.plain_columns import is_plain, plain_rows
 from clickhouse_sim.formats.settings import numeric_setting
 from clickhouse_sim.formats.squashing import clickhouse_blocks
 from clickhouse_sim.formats.staging import Staging
@@ -62,6 +65,23 @@ def read_insert_data(
     return _like_clickhouse(source, format, schema, listed, session)
 
 
+def read_native_blocks(
+    blocks: Iterator[Block], schema: TableSchema, listed: TableSchema, settings: Mapping[str, str]
+) -> Iterator[pa.Table]:
+    """As `read_insert_data` without `strict`, for Native data that is already split into blocks with rows."""
+    taken, size = [], 0
+    for block in blocks:
+        taken.append(block)
+        size += len(block.encoded())
+        if size > _UNCOMPRESSED_PIECES * _READ_BYTES or not is_plain(block, listed):
+            source = as_file(each.encoded() for each in chain(taken, blocks))
+            return _like_clickhouse(source, "Native", schema, listed, settings)
+    chunks = [plain_rows(block, listed) for block in taken]
+    if chunks and _is_queued(size, settings):
+        return iter([pa.Table.from_batches(chunks)])
+    return clickhouse_blocks(chunks, listed, settings)
+
+
 def listed_columns(schema: TableSchema, names: Sequence[str], settings: Mapping[str, str]) -> TableSchema:
     """Return the columns that an INSERT carries. Raises NoSuchColumnInTable, IllegalColumn and DuplicateColumn."""
     columns = tuple(map(schema.column, names)) or schema.ordinary.columns
@@ -92,13 +112,17 @@ def _like_clickhouse(
         connection.set(settings)
         staging = Staging(connection, compress=len(head) == _UNCOMPRESSED_PIECES)
         staging.load(chain(head, data), format, listed, schema)
-        is_small = size < numeric_setting(settings, "async_insert_max_data_size")
-        if not (is_small and numeric_setting(settings, "async_insert")):
+        if not _is_queued(size, settings):
             yield from clickhouse_blocks(staging.chunks(listed), listed, settings)
             return
         rows = staging.rows(listed)
     if rows.num_rows:  # a queued insert is one block, number 0
         yield rows
+
+
+def _is_queued(size: int, settings: Mapping[str, str]) -> bool:
+    is_small = size < numeric_setting(settings, "async_insert_max_data_size")
+    return is_small and bool(numeric_setting(settings, "async_insert"))
 
 
 def _batches(source: BinaryIO, format: str, target: Target, settings: Mapping[str, str]) -> Iterator[Batch]:

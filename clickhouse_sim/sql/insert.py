@@ -9,7 +9,8 @@ from typing import BinaryIO
 
 import pyarrow as pa
 
-from clickhouse_sim.formats.insert_data import listed_columns, read_insert_data
+from clickhouse_sim.formats.insert_data import listed_columns, read_insert_data, read_native_blocks
+from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.sql.columns import matched_columns
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query_settings import engine_settings
@@ -34,7 +35,7 @@ class ClientBlocks:
     `request` receives the inserted columns and all columns of the table.
     """
 
-    request: Callable[[TableSchema, TableSchema], BinaryIO]
+    request: Callable[[TableSchema, TableSchema], Iterator[Block]]
 
 
 @dataclass(frozen=True)
@@ -61,14 +62,15 @@ class InsertFormat(_Insert):
 
     def blocks(self, schema: TableSchema, separate_data: BinaryIO | ClientBlocks) -> Iterator[pa.Table]:
         """Parse the rows. Raises as `read_insert_data`."""
-        context, format, listed = self.context, self.format, self.listed(schema)
+        context, listed = self.context, self.listed(schema)
         settings = engine_settings(context.effective_settings)
         source = separate_data if self.data is None else io.BytesIO(self.data.encode("utf-8", "surrogateescape"))
         if isinstance(source, ClientBlocks):
-            source, format = source.request(listed_columns(schema, listed, settings), schema), "Native"
+            columns = listed_columns(schema, listed, settings)
+            return read_native_blocks(source.request(columns, schema), schema, columns, settings)
         return read_insert_data(
             source,
-            format,
+            self.format,
             schema,
             listed,
             settings,

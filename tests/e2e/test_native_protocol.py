@@ -54,7 +54,7 @@ def test_a_client_reconnects_after_a_restart(chsim):
     with Client(host, port, password=PASSWORD) as client:
         client.execute("SELECT 1")
         chsim.records("kill", "r2")
-        assert f"native {host}:{port}" in chsim.run("start", "r2").stderr
+        assert f"native {host}:{port}" in chsim.run("start", "r2", "--no-wait").stderr
         assert client.execute("SELECT hostName()") == [("r2",)]
 
 
@@ -75,12 +75,13 @@ def test_clickhouse_client(chsim, option):
     run("INSERT INTO c FORMAT CSV", data="1,a\n2,b\n")
     assert run("SELECT * FROM c ORDER BY k FORMAT CSV") == '1,"a"\n2,"b"\n'
     settings = (
-        "--insert_deduplicate=0",
+        "--insert_deduplicate=1",
         "--insert_quorum=0",
         "--max_execution_time=90",
         "--totals_auto_threshold=0.4",
     )
-    run("INSERT INTO c VALUES (1, 'a'), (2, 'b')", *settings, "--network_zstd_compression_level=2")
+    run("INSERT INTO c VALUES (1, 'c'), (2, 'd')", *settings, "--network_zstd_compression_level=2")
     assert run("SELECT k, count() FROM c GROUP BY k WITH TOTALS ORDER BY k") == "1\t2\n2\t2\n\n0\t4\n"
+    run("DROP TABLE c", "--readonly=1", status=164)
     run("DROP TABLE c")
     run("SELECT * FROM c", status=60)

@@ -11,7 +11,7 @@ from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
 from clickhouse_sim.endpoints.servers import OnLoop
-from clickhouse_sim.endpoints.streams import CHUNK_BYTES
+from clickhouse_sim.formats.chunked_file import CHUNK_BYTES
 from replica.api.errors import CannotReadAllData, ClickHouseError, NetworkError, SocketTimeout
 
 T = TypeVar("T")

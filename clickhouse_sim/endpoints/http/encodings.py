@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 
 import pyarrow as pa
 
-from clickhouse_sim.endpoints.streams import CHUNK_BYTES, as_file, chunks_of
+from clickhouse_sim.formats.chunked_file import CHUNK_BYTES, as_file, chunks_of
 from replica.api.errors import CannotDecompress, NotImplementedInModel
 
 ENCODINGS = ("zstd", "br", "lz4", "gzip", "deflate", "xz", "bz2")  # in ClickHouse's order of preference

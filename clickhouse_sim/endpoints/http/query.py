@@ -24,7 +24,7 @@ from clickhouse_sim.endpoints.http.errors import PLAIN_TEXT, error_response, err
 from clickhouse_sim.endpoints.http.parameters import Parameters
 from clickhouse_sim.endpoints.http.sessions import DEFAULT_TIMEOUT, NamedSessions
 from clickhouse_sim.endpoints.service import Service
-from clickhouse_sim.endpoints.streams import as_file, chunks_of
+from clickhouse_sim.formats.chunked_file import as_file, chunks_of
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.request import Request, Response, run_request
 from replica.api.errors import ClickHouseError, InvalidSessionTimeout, LimitExceeded

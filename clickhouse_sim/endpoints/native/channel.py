@@ -7,7 +7,7 @@ import socket
 import time
 from contextlib import suppress
 
-from clickhouse_sim.endpoints.streams import CHUNK_BYTES
+from clickhouse_sim.formats.chunked_file import CHUNK_BYTES
 from clickhouse_sim.formats.native.binary import MAX_MESSAGE_BYTES, Reader
 from replica.api.errors import NetworkError, SocketTimeout
 

@@ -7,15 +7,13 @@ import time
 import uuid
 from collections.abc import Iterator
 from contextlib import closing
-from typing import BinaryIO
 
 from clickhouse_sim.endpoints.native import server_packets
 from clickhouse_sim.endpoints.native.channel import Channel
 from clickhouse_sim.endpoints.native.client_packets import Query, read_data
 from clickhouse_sim.endpoints.native.protocol import ClientPacket, ServerPacket, unexpected_packet
-from clickhouse_sim.endpoints.native.results import result_blocks
+from clickhouse_sim.endpoints.native.results import insert_header, result_blocks
 from clickhouse_sim.endpoints.service import Service
-from clickhouse_sim.endpoints.streams import as_file
 from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.insert import ClientBlocks
@@ -95,13 +93,10 @@ class NativeQuery:
             client_blocks=ClientBlocks(self._request_blocks),
         )
 
-    def _request_blocks(self, listed: TableSchema, table: TableSchema) -> BinaryIO:
+    def _request_blocks(self, listed: TableSchema, table: TableSchema) -> Iterator[Block]:
         self._takes_blocks = self._expects_data = True
-        header = Block.header((column.name, column.type.text) for column in listed.columns)
+        header = insert_header(listed)
         self._channel.send(server_packets.table_columns(table, self._revision), self._data(header))
-        return as_file(self._inserted_data(listed))
-
-    def _inserted_data(self, listed: TableSchema) -> Iterator[bytes]:
         for block in self._received_blocks():
             if sorted(column.name for column in block.columns) != sorted(listed.names):
                 raise IncompatibleColumns(
@@ -109,7 +104,7 @@ class NativeQuery:
                 )
             self._channel.send(server_packets.insert_events(self._revision))
             if block.rows:
-                yield block.encoded()
+                yield block
 
     def _received_blocks(self) -> Iterator[Block]:
         """Yield blocks up to the one without columns. Raises QueryWasCancelled and the errors of bad packets."""

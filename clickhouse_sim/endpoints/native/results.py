@@ -1,15 +1,18 @@
-"""The result of a query as Native blocks."""
+"""The blocks that the server sends: the result of a query, and the header of an INSERT."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Generator, Iterator, Sequence
 from dataclasses import replace
+from functools import lru_cache
 
 from clickhouse_sim.endpoints.native.protocol import ServerPacket
+from clickhouse_sim.formats.native.aggregate_states import without_state_versions
 from clickhouse_sim.formats.native.block import Block, blocks_in
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.request import Summary
+from replica.schema import DataType, Kind, TableSchema
 from replica.sql_engine.engine import connect
 from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import create_table, describe
@@ -25,7 +28,7 @@ def result_blocks(result: QueryResult) -> Generator[Summary | tuple[ServerPacket
             header = Block.header((each.name, each.type) for block in blocks[:1] for each in block.columns)
             yield from ((ServerPacket.DATA, block) for block in (header, *blocks))
             return
-        columns = describe(connection, sql)
+        columns = [(name, without_state_versions(type_text)) for name, type_text in describe(connection, sql)]
         yield ServerPacket.DATA, Block.header(columns)
         has_extras = "WITH TOTALS" in sql or result.context.is_on("extremes")
         is_streamed = " FROM " in sql and not has_extras
@@ -34,6 +37,23 @@ def result_blocks(result: QueryResult) -> Generator[Summary | tuple[ServerPacket
             yield from ((ServerPacket.DATA, _as(columns, block)) for block in blocks_in(output.data) if block.rows)
         if has_extras:
             yield from _totals_and_extremes(connection, sql, columns)
+
+
+def insert_header(listed: TableSchema) -> Block:
+    return Block.header((column.name, _type_name(column.type)) for column in listed.columns)
+
+
+def _type_name(data_type: DataType) -> str:
+    is_opaque = any(each.kind is Kind.OPAQUE for each in data_type.walk())
+    return _as_the_engine_spells(data_type.text) if is_opaque else data_type.text
+
+
+@lru_cache(maxsize=256)
+def _as_the_engine_spells(type_text: str) -> str:
+    """Clients parse names such as `Dynamic(max_types=1)` strictly, and a table may spell them differently."""
+    with connect() as connection:
+        create_table(connection, "spelling", f"c {type_text}")
+        return without_state_versions(describe(connection, "SELECT c FROM spelling")[0][1])
 
 
 def _as(columns: Columns, block: Block) -> Block:

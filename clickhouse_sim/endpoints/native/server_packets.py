@@ -52,7 +52,8 @@ def progress(added: Summary, nanoseconds: int, revision: int) -> bytes:
 
 
 def profile_info(rows: int, blocks: int, size: int) -> bytes:
-    return varints(ServerPacket.PROFILE_INFO, rows, blocks, size, False, 0, False)  # no rows_before_limit
+    """No LIMIT is reported. Without the last flag, clickhouse-client 18.16 looks for one itself and crashes."""
+    return varints(ServerPacket.PROFILE_INFO, rows, blocks, size, False, 0, True)
 
 
 def table_columns(table: TableSchema, revision: int) -> bytes:

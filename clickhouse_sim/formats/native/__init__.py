@@ -1,1 +1,1 @@
-"""The framing of ClickHouse's Native format. The SQL engine reads and writes the values."""
+"""The framing of ClickHouse's Native format. The SQL engine writes all values, and reads all but plain ones."""

@@ -18,10 +18,17 @@ _FIELD_BYTES = 2**24 - 1  # the longest FixedString
 _BYTES_LEFT = re.compile(rf"Bytes read: (\d+)\. Bytes expected: {_FIELD_BYTES}\b")
 
 
-def skip_states(reader: Reader, type_text: str, count: int) -> None:
-    """Raises the errors of the engine and the reader."""
+def without_state_versions(type_text: str) -> str:
+    """Return a type as the engine names it in Native data, whose states are in version 0 of their encoding."""
+    return re.sub(r"\bAggregateFunction\(\d+, ", "AggregateFunction(", type_text)
+
+
+def skip_states(reader: Reader, arguments: str, count: int) -> None:
+    """Skip values of `AggregateFunction(arguments)`. Raises the errors of the engine and the reader."""
     if not count:
         return
+    version = "" if arguments[:1].isdigit() else "0, "  # in a table, the default would be the latest
+    type_text = f"AggregateFunction({version}{arguments})"
     data, size = b"", None
     while size is None:
         reader.require(len(data) + 1)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
+from itertools import repeat
 
 from replica.api.errors import CannotReadAllData, LimitExceeded, error_class
 
@@ -10,6 +12,7 @@ IncorrectData = error_class(117, "INCORRECT_DATA")
 
 MAX_MESSAGE_BYTES = 2**30
 _MAX_TEXT_BYTES = 2**24
+_STRINGS_AT_ONCE = 2**16
 
 
 def varints(*numbers: int) -> bytes:
@@ -103,26 +106,29 @@ class Reader:
         return self.read(size).decode(errors="surrogateescape")
 
     def skip_strings(self, count: int) -> None:
-        while count:
-            self.require(count)  # each has at least its length
-            if count := count - self._skip_available_strings(count):
-                self.skip(self.varint())
-                count -= 1
+        self.require(count)  # each has at least its length
+        for done in range(0, count, _STRINGS_AT_ONCE):
+            self.string_ends(min(_STRINGS_AT_ONCE, count - done))
 
-    def _skip_available_strings(self, count: int) -> int:
-        """Skip strings whose length has arrived and is below 16 KiB, and return their number. This loop is hot."""
-        data, at, skipped = self._data, self.position, 0
-        try:
-            for skipped in range(count):  # noqa: B007
+    def string_ends(self, count: int) -> list[int]:
+        """Skip strings, and return the position after each."""
+        ends: list[int] = []
+        while len(ends) < count:
+            self.skip(self.varint())
+            ends.append(self.position)
+            self._skip_available_strings(count - len(ends), ends)
+        return ends
+
+    def _skip_available_strings(self, count: int, ends: list[int]) -> None:
+        """Stop at a length that has not arrived or has more than two bytes. This loop is hot."""
+        data, at = self._data, self.position
+        with suppress(IndexError):
+            for _ in repeat(None, count):
                 if (size := data[at]) < 0x80:
                     at += size + 1
                 elif (high := data[at + 1]) < 0x80:
                     at += size - 0x80 + (high << 7) + 2
                 else:
                     break
-            else:
-                skipped = count
-        except IndexError:
-            pass
+                ends.append(at)
         self.skip(at - self.position)
-        return skipped

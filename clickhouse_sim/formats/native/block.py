@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+
+import numpy as np
 
 from clickhouse_sim.formats.native.binary import MAX_MESSAGE_BYTES, IncorrectData, Reader, strings, varints
 from clickhouse_sim.formats.native.layouts import skip_column
@@ -18,13 +20,17 @@ _WITH_SERIALIZATION_KIND = 54454
 _INFO = b"\x01\x00\x02\xff\xff\xff\xff\x00"  # is_overflows = false, bucket_num = -1
 _INFO_FIELD_BYTES = {1: 1, 2: 4}
 _MAX_COLUMNS = 1_000_000
+_MAX_STRING_ENDS = 2**21
 
 
 @dataclass(frozen=True, slots=True)
 class EncodedColumn:
+    """`string_ends` are the offsets after the values of a string column, if the reader kept them."""
+
     name: str
     type: str
     data: bytes = b""
+    string_ends: np.ndarray | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +41,7 @@ class Block:
     @classmethod
     def header(cls, columns: Iterable[tuple[str, str]]) -> Block:
         """Return a block without rows, given the name and type of each column."""
-        return cls(tuple(EncodedColumn(*each) for each in columns))
+        return cls(tuple(EncodedColumn(name, type_text) for name, type_text in columns))
 
     def encoded(self, revision: int = 0) -> bytes:
         kind = b"\x00" if revision >= _WITH_SERIALIZATION_KIND else b""
@@ -47,10 +53,10 @@ class Block:
 
 def read_block(reader: Reader, revision: int = 0) -> Block:
     """Read exactly one block. Raises ClickHouseError, after which the reader's position is meaningless."""
-    while revision and (field := reader.varint()):
-        if field not in _INFO_FIELD_BYTES:
-            raise IncorrectData(f"Unknown field {field} in the information of a block")
-        reader.skip(_INFO_FIELD_BYTES[field])
+    while revision and (number := reader.varint()):
+        if number not in _INFO_FIELD_BYTES:
+            raise IncorrectData(f"Unknown field {number} in the information of a block")
+        reader.skip(_INFO_FIELD_BYTES[number])
     columns, rows = reader.varint(), reader.varint()
     if columns > _MAX_COLUMNS or rows > MAX_MESSAGE_BYTES:
         raise LimitExceeded(f"A block of {columns:,} columns and {rows:,} rows is too large")
@@ -70,6 +76,10 @@ def _read_column(reader: Reader, rows: int, revision: int) -> EncodedColumn:
     name, type_text = reader.string(), reader.string()
     if revision >= _WITH_SERIALIZATION_KIND and reader.byte():
         raise IncorrectData(f"Column {abbreviated(name)} has a custom serialization, which needs a later revision")
-    start = reader.position
-    skip_column(reader, type_text, rows)
-    return EncodedColumn(name, type_text, reader.since(start))
+    start, ends = reader.position, None
+    if type_text in ("String", "Nullable(String)") and rows <= _MAX_STRING_ENDS:
+        reader.skip(0 if type_text == "String" else rows)
+        ends = np.fromiter(reader.string_ends(rows), np.int64, rows) - start
+    else:
+        skip_column(reader, type_text, rows)
+    return EncodedColumn(name, type_text, reader.since(start), ends)

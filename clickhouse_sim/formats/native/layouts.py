@@ -73,7 +73,7 @@ def _open(reader: Reader, data_type: Argument) -> Skip:
         case "SimpleAggregateFunction", (_, inner):
             return _open(reader, inner)
         case "AggregateFunction", (Text(arguments),):
-            return partial(skip_states, reader, f"AggregateFunction({arguments})")
+            return partial(skip_states, reader, arguments)
         case "Variant", alternatives:
             return _open_variant(reader, alternatives)
         case "Dynamic", _:

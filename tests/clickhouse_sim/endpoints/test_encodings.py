@@ -14,7 +14,7 @@ import pytest
 from benchmarks.clickhouse_server import ClickHouseServer
 from clickhouse_sim.endpoints.compressed_blocks import compress_blocks, decompress_blocks
 from clickhouse_sim.endpoints.http.encodings import ENCODINGS, decoded, encoded, preferred_encoding
-from clickhouse_sim.endpoints.streams import CHUNK_BYTES, as_file
+from clickhouse_sim.formats.chunked_file import CHUNK_BYTES, as_file
 from replica.api.errors import CannotDecompress, CannotReadAllData, ChecksumDoesntMatch
 from tests.support.http_cluster import HttpReplica
 

@@ -89,7 +89,9 @@ def test_forms_of_insert(client, http):
 def test_large_results_are_streamed(connect, method):
     client = connect(compression=True, settings={"network_compression_method": method, "max_block_size": 200_000})
     assert client.execute("SELECT number FROM numbers(500000)", columnar=True) == [tuple(range(500_000))]
-    assert (client.last_query.progress.rows, client.last_query.profile_info.blocks) == (500_000, 3)
+    assert (client.last_query.profile_info.rows, client.last_query.profile_info.blocks) == (500_000, 3)
+    client.execute("SELECT sum(number) FROM numbers(1000)")
+    assert client.last_query.progress.rows == 1000
 
 
 def test_kinds_of_result(client):
