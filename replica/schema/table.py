@@ -58,7 +58,7 @@ class Column:
         return f"{backquote(self.name)} " + "\t".join(map(escape, filter(None, fields)))
 
     @classmethod
-    def parse(cls, line: str) -> Column:
+    def parse(cls, line: str, *, escaped_type: bool = True) -> Column:
         """The column of such a line."""
         match = _COLUMN_LINE.fullmatch(line)
         if match is None:
@@ -68,7 +68,7 @@ class Column:
         if known is None:
             raise NotImplementedInModel(f"column {unescape(name)!r} has unsupported clauses: {unescape(clauses)!r}")
         kind, default, comment, codec, statistics, ttl, settings = map(unescape, known.groups(""))
-        data_type = parse_type(unescape(type_text))
+        data_type = parse_type(unescape(type_text) if escaped_type else type_text)
         rest = (unescape(comment[1:-1]), codec, ttl, statistics, settings)
         return cls(unescape(name), data_type, default or None, kind or "DEFAULT", *rest)
 
@@ -167,8 +167,8 @@ class TableSchema:
         return "".join(f"{line}\n" for line in lines)
 
     @classmethod
-    def parse(cls, text: str) -> TableSchema:
-        """The schema of such a text.
+    def parse(cls, text: str, *, escaped_types: bool = True) -> TableSchema:
+        """The schema of such a text. Unlike the znode, a part's `columns.txt` does not escape its types.
 
         Raises UnknownFormatVersion, CannotParseText, NotImplementedInModel for an unknown clause, and
         what `parse_type` raises.
@@ -179,7 +179,7 @@ class TableSchema:
         count = _COUNT_LINE.fullmatch(rest[0]) if rest else None
         if count is None or rest[-1] != "" or int(count.group(1)) != len(rest) - 2:
             raise CannotParseText(f"the column count does not match the lines of {text!r}")
-        return cls(tuple(Column.parse(line) for line in rest[1:-1]))
+        return cls(tuple(Column.parse(line, escaped_type=escaped_types) for line in rest[1:-1]))
 
 
 def _columns_of(definition: ColumnDefinition) -> list[Column]:

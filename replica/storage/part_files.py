@@ -270,7 +270,7 @@ def _stored_checksums(contents: dict[str, bytes]) -> PartChecksums:
 def _stored_schema(contents: dict[str, bytes]) -> TableSchema:
     text = _stored_text(contents, COLUMNS_FILE)
     try:
-        schema = TableSchema.parse(text)
+        schema = TableSchema.parse(text, escaped_types=False)
     except ClickHouseError as problem:
         raise CorruptedData(f"{COLUMNS_FILE}: {problem.message}") from problem
     if part_columns_text(schema) != text:

@@ -53,7 +53,10 @@ def test_every_type_is_selected_and_inserted(raw, http):
     answers = raw.exchange(query_packets(f"INSERT INTO {table} VALUES"), data_packet(block), END_OF_DATA)
     assert answers == [Block(), "end", header, "end"]
     http.sql(http.request(f"{select} FORMAT Native").data, query=f"INSERT INTO {table} FORMAT Native")  # a duplicate
-    assert http.request(f"SELECT * FROM {table}").data == http.request(select).data
+    comparable = ", ".join(  # the text of a state depends on its version
+        f"finalizeAggregation(c{at})" if each.startswith("Aggregate") else f"c{at}" for at, each in enumerate(SAMPLES)
+    )
+    assert http.sql(f"SELECT {comparable} FROM {table}") == http.sql(f"SELECT {comparable} FROM ({select})")
 
 
 def test_a_connection_survives_a_failed_query(raw):
