@@ -1,4 +1,4 @@
-"""A cluster: whoever coordinates it and its replicas, started, found, killed, cut off and stopped."""
+"""Start, find, kill, partition and stop the coordinator and replicas of a cluster."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ class Cluster:
     def start(self, member: str) -> Ready:
         """Start one member that does not run.
 
-        Raises ClusterError, and ClusterUnreachable for a replica when nobody coordinates.
+        Raises ClusterError, and ClusterUnreachable for a replica if no coordinator runs.
         """
         with self.folder.locked():
             self.folder.require_member(member)
@@ -131,7 +131,7 @@ class Cluster:
             return members.pause(member)
 
     def resume(self, member: str) -> int:
-        """Let a paused member go on; its pid. Raises ClusterError."""
+        """Resume a paused member and return its pid. Raises ClusterError."""
         with self.folder.locked():
             members = self._with_running(member)
             if members.state(member).condition is not Condition.PAUSED:
@@ -142,8 +142,8 @@ class Cluster:
         """Let nothing pass between two members any more, or between one and all others, until `heal`; the links that
         are cut now. Clients still reach both.
 
-        `coordinator` is whoever coordinates, all servers of an ensemble. It stays so when members go and come back.
-        Raises UnknownMember, and ClusterError where members run that cannot be cut off.
+        `coordinator` means all servers of an ensemble. The partition survives restarts. Raises UnknownMember, and
+        ClusterError if the backend cannot partition its members.
         """
         with self.folder.locked():
             settings = self.folder.settings()
@@ -217,7 +217,7 @@ class Cluster:
         return {state.name: state.endpoint for state in states if state.running}
 
     def coordinator_address(self) -> str:
-        """Where the coordination service is asked. Raises ClusterUnreachable when none of its members serves."""
+        """Return the coordinator's address. Raises ClusterUnreachable when none of its members serves."""
         settings = self.folder.settings()
         members = self._runtime(settings)
         if settings.coordinator_names == (COORDINATOR,):
@@ -332,7 +332,7 @@ def _runs(state: MemberState) -> bool:
 
 
 def _stop(settings: Settings, members: Runtime) -> list[str]:
-    """End all replicas together, after them whoever coordinates; the names of those that ran."""
+    """Stop all replicas, then the coordinator. Return the names of the members that were running."""
     return members.stop(settings.replica_names) + members.stop(settings.coordinator_names)
 
 

@@ -22,7 +22,7 @@ class EmbeddedCoordinator:
 
 @dataclass(frozen=True, slots=True)
 class OwnZooKeeper:
-    """So many ZooKeeper servers, an odd number, as processes of the cluster."""
+    """An odd number of ZooKeeper servers, run as processes of the cluster."""
 
     servers: int
 
@@ -32,7 +32,7 @@ class OwnZooKeeper:
 
 @dataclass(frozen=True, slots=True)
 class OwnKeeper:
-    """So many ClickHouse Keepers, an odd number, as containers of the cluster."""
+    """An odd number of ClickHouse Keepers, run as containers of the cluster."""
 
     servers: int
 
@@ -65,8 +65,8 @@ def coordination_of(settings: Settings) -> Coordination:
 
 
 def with_coordination(settings: Settings, chosen: Coordination) -> Settings:
-    """The settings with whoever was chosen; members of the cluster get ports that are free now, or in a network of
-    their own the usual ones. Raises ClusterError for what the backend cannot run or reach."""
+    """Return the settings with the chosen coordinator; members of the cluster get ports that are free now, or in a
+    network of their own the usual ones. Raises ClusterError for what the backend cannot run or reach."""
     if settings.backend is not Backend.PROCESS:
         return _in_a_network(settings, chosen)
     match chosen:

@@ -49,7 +49,7 @@ class ElsewhereRuntime:
         self._refuse()
 
     def state(self, member: str) -> MemberState:
-        """Whether somebody listens at its address."""
+        """Return whether its address accepts connections."""
         address = self.settings.endpoints[member]
         condition = Condition.SERVES if accepts_connections(address) else Condition.STOPPED
         return MemberState(member, condition, pid=None, endpoint=address, interserver="", log="")

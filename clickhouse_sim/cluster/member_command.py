@@ -7,7 +7,7 @@ from clickhouse_sim.cluster.settings import COORDINATOR, Settings
 
 
 def service_arguments(settings: Settings, member: str, data: str) -> list[str]:
-    """Those of our own coordinator or of a replica whose data lie in the folder `data`.
+    """Return the arguments of the built-in coordinator or of a replica, with its data in the folder `data`.
 
     Where it listens is the caller's to say; replicas begin with different servers of an ensemble.
     """

@@ -1,8 +1,7 @@
 """The process between the members of a cluster on this machine: a network that can be cut, which loopback is not.
 
-Each replica has an HTTP proxy here, by way of which it speaks to all others (CONNECT); so both ends of a connection
-are known. Where their link is cut, new connections are refused, and on open ones nothing moves until it is mended, as
-over a pulled cable.
+Each replica connects to the others through its own HTTP proxy (CONNECT), so both ends of a connection are known.
+Across a partition, new connections are refused and open ones stall until it heals.
 
     python -m clickhouse_sim.cluster.network_process FOLDER
 """

@@ -68,7 +68,7 @@ def spawn(
 ) -> ProcessId:
     """Start a command in a session of its own, its output appended to `log`; it outlives its parent.
 
-    It begins only after `note` was told of it: a parent that dies before leaves no process that nobody knows.
+    The process starts only after `note` has recorded it, so a parent that dies leaves no untracked process.
     """
     with log.open("ab") as output:
         process = subprocess.Popen(

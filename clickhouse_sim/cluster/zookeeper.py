@@ -1,7 +1,7 @@
-"""Apache ZooKeeper as the coordination service of a cluster: an existing one, or servers of our own.
+"""Apache ZooKeeper as the coordinator of a cluster: an existing one, or servers of our own.
 
 Our own are Debian's, unchanged: a Java process each, on loopback, with configuration and data in the folder of the
-cluster. One server stands alone; three elect a leader and go on without one of them.
+cluster. One server runs standalone; three elect a leader and tolerate the loss of one.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _RETRY_SECONDS = 0.2
 
 
 def free_ports(count: int) -> list[int]:
-    """Ports of loopback that nobody has at this moment, all different."""
+    """Return distinct loopback ports that are free now."""
     with contextlib.ExitStack() as held:
         listeners = [held.enter_context(socket.socket()) for _ in range(count)]
         for listener in listeners:
@@ -42,7 +42,7 @@ def local_address(client_ports: Sequence[int]) -> str:
 
 
 def configure(folders: Sequence[Path], client_ports: Sequence[int], session_timeout: float) -> None:
-    """Write each server's configuration into its folder; its data stay. Where they meet each other is drawn anew.
+    """Write each server's configuration, with new peer ports. Its data is kept.
 
     Sessions of `session_timeout` seconds are granted, which ZooKeeper otherwise keeps between 2 and 20 ticks.
     """
@@ -80,7 +80,7 @@ def _as_property(text: str) -> str:
 
 
 def server_command(folder: Path) -> list[str]:
-    """The command line of the server whose configuration lies in the folder; it logs to stderr.
+    """The command line of the server whose configuration is in the folder; it logs to stderr.
 
     Raises ClusterError when Java or ZooKeeper is not installed.
     """
@@ -133,7 +133,7 @@ def serves(address: str) -> bool:
 def prepare(address: str, seconds: float = 0.0) -> None:
     """See that a service answers there, and make the address's chroot where it is missing.
 
-    Who does not answer is asked again for so many seconds. Raises CoordinationError.
+    A server that does not respond is retried until the timeout. Raises CoordinationError.
     """
     hosts, slash, chroot = address.partition("/")
     deadline = time.monotonic() + seconds

@@ -49,7 +49,7 @@ class _Found:
 
 
 def run_block_id(request: FileInsert, ddl: Path, check: Check | None, renderer: Renderer) -> None:
-    """Tell the ids of the file's blocks, and where they are."""
+    """Print the ids of the file's blocks and where they are stored."""
     require_usable(request)
     definition = _definition(ddl)
     structure = TableStructure.from_definition(definition)
@@ -85,7 +85,7 @@ def _tell_checked(ids: list[tuple[int, BlockId]], address: str, root: str, rende
 
 
 def _tell_renumbered(missing: list[BlockId], address: str, root: str) -> None:
-    """Whoever read the file in more pieces gave its one block a greater number."""
+    """A server that read the file in more chunks gave its single block a higher number."""
     nodes = TableZnodes(root)
 
     async def look(session: Session) -> None:

@@ -142,7 +142,7 @@ def parts_listing(table: str | None, replica: str | None, folder: Path) -> Listi
     living = _living(cluster, replica) or dict([cluster.chosen_replica(replica)])
     known = {name: _tables_of(address) for name, address in living.items()}
     if table is not None and not _is_replicated(table, known.values()):
-        _engine(table, living.values())  # refuses a table that nobody has
+        _engine(table, living.values())  # refuses an unknown table
     rows = [
         (name, f"{part['database']}.{part['table']}", *(part[column] for column in _PART_COLUMNS))
         for name, address in living.items()

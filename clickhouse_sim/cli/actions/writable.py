@@ -26,7 +26,7 @@ _ANSWER_SECONDS = 2.0
 
 
 def wait_until_writable(cluster: Cluster, member: str) -> None:
-    """Return when every table of a member that has just started can be written; tell what it waits for.
+    """Wait until all tables of a newly started member are writable, and report the reason for waiting.
 
     Raises ClusterError when that is not so within the session timeout and a little more.
     """
@@ -73,7 +73,7 @@ def told_why_it_waits(cluster: Cluster, replica: str, address: str) -> Iterator[
 
 @contextmanager
 def blaming_the_coordinator(cluster: Cluster) -> Iterator[None]:
-    """Raises ClusterUnreachable instead of what failed in the block for want of a coordination service."""
+    """Raise ClusterUnreachable if the block fails because the coordinator is unavailable."""
     try:
         yield
     except _FOR_WANT_OF_A_SESSION as error:

@@ -20,10 +20,10 @@ class Branch:
 class Listing:
     """Rows under named columns.
 
-    `key` names the columns that tell a row from the others, all of them when empty. `spare` names the columns that
-    a narrow terminal may go without, the least missed first; where there are some, columns that say nothing go
-    before them. `null` is what people see where there is no value. `tree` is shown to people instead of a table.
-    `notes` are narrated, and so is `when_empty` if there is no row.
+    `key` names the columns that identify a row, all of them when empty. `spare` names the columns that a narrow
+    terminal may omit, least important first, after any empty columns. `null` is what people see where there is no
+    value. `tree` is shown to people instead of a table. `notes` are printed as messages, and so is `when_empty` if
+    there is no row.
     """
 
     columns: Sequence[str]

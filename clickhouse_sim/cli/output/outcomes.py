@@ -54,12 +54,12 @@ def narrate_deduplication(outcome: BlockOutcome) -> None:
 
 
 UNANSWERED = (NetworkError, Aborted, KeyboardInterrupt)
-"""How an insert ends while a block waits for its answer: the server dies or stops, or nobody waits any longer."""
+"""The errors that can interrupt the wait for a block's response."""
 
 
 @contextmanager
 def told_if_unanswered(number: int, rows: int, tell: Tell) -> Iterator[None]:
-    """While the block waits for its answer: if none comes, or nobody waits any longer, its status is *unknown*."""
+    """Wrap the wait for a response. If it is interrupted, the block's status is *unknown*."""
     try:
         yield
     except UNANSWERED as end:
@@ -94,7 +94,7 @@ def refuse_unstored(options: InsertOptions, outcome: BlockOutcome) -> None:
 
 
 def retry_advice(options: InsertOptions, outcome: BlockOutcome | None) -> str:
-    """What the same insert would do if it ran again, by an answer to it; without one only its settings tell."""
+    """Describe what a retry would do, from the outcome or, without one, from the settings."""
     if outcome is None:
         decisions = {"": str(deduplication_of(options, is_async=options.async_insert))}
     else:

@@ -58,7 +58,7 @@ class Renderer:
 
     @contextmanager
     def records(self) -> Iterator[Tell]:
-        """One document of things with the same values, each of them printed when it is told."""
+        """A document of records with the same fields, each printed as it arrives."""
         if self.is_pretty:
             yield lambda values, sentence: write(f"{printable(sentence)}\n")
             return

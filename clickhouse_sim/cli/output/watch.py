@@ -27,7 +27,7 @@ _Row = tuple[Any, ...]
 def show(look: Look, renderer: Renderer, watch: float | None) -> None:
     """Print what there is to see, once or every `watch` seconds.
 
-    What cannot be reached at the first look is an error; what cannot be reached later is told, and looked for again.
+    A connection failure is an error on the first refresh. Later it is displayed and retried.
     """
     if watch is None:
         renderer.listing(look())

@@ -10,7 +10,7 @@ from clickhouse_sim.ingest.partition_log.messages import PushStatus, Receipt
 
 @dataclass(frozen=True, slots=True)
 class Fused:
-    """`leaders` are the positions that go on; `leader_of[i]` says which of them, by its place there, `i` follows."""
+    """`leaders` are the positions that are sent; item `i` follows `leaders[leader_of[i]]`."""
 
     leaders: tuple[int, ...]
     leader_of: tuple[int, ...]

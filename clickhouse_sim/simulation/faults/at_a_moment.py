@@ -30,7 +30,7 @@ FULL_DISK = Strike("full disk", fill_disk, (0.01, 0.1, 1, 5))
 
 
 class AtAMoment:
-    """At one of `one_of` moments a replica is struck, within so many of the drawn `after` seconds.
+    """At one in `one_of` such moments, a fault hits the replica within a delay drawn from `after`.
 
     `moment` is what to call them. `heal` ends it: nothing strikes any more, and what lasts is over. `seen` counts.
     """

@@ -45,7 +45,7 @@ class Destruction:
 
     @contextmanager
     def leaving(self, name: str) -> Iterator[None]:
-        """While a replica leaves: what it has or still gets, and nobody else has when it is out, is gone."""
+        """Wrap the removal of a replica. Rows that no other replica has afterwards count as destroyed."""
         image = self._world.images[name]
         self._leaving[name] = {key for part in self._parts(image) for key in keys_in(image, part)}
         yield

@@ -47,7 +47,7 @@ class Faults:
         self.seen: Counter[str] = Counter()
 
     async def inject(self, count: int, pause_seconds: int) -> None:
-        """So many faults, at drawn replicas, with drawn pauses of up to `pause_seconds` before each."""
+        """Inject faults at random replicas, each after a random pause of up to `pause_seconds`."""
         for _ in range(count):
             await asyncio.sleep(self._drawn_seconds("pause before fault", pause_seconds))
             if self._enabled:

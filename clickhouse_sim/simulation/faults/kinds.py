@@ -84,7 +84,7 @@ def _bring_down(scene: Scene, name: str, *, lose_unsynced: bool) -> End | None:
 
 
 def _lose_writer(scene: Scene, name: str) -> End | None:
-    """For a while nobody can fetch what is written there; then the replica is gone, and its parts with it."""
+    """For a while the replica's new parts cannot be fetched; then it goes down with them."""
     if name not in scene.world.running:
         return None
     return _go_down_alone(scene, name, scene.chance.choose("seconds until a writer is lost", range(1, 10)))
@@ -124,7 +124,7 @@ def _cut_from_others(scene: Scene, name: str) -> list[End]:
 
 
 def _go_down_alone(scene: Scene, name: str, seconds: float) -> End:
-    """The coordination service is all that the replica reaches, and after so many seconds it is killed."""
+    """The replica can reach only the coordinator, and is killed after a delay."""
     ends = _cut_from_others(scene, name)
     going_down = asyncio.get_running_loop().call_later(seconds, lambda: _crash(scene, name))
 
@@ -143,7 +143,7 @@ _VERDICT_SECONDS = 4.0
 
 
 def _writer_comes_back(scene: Scene, name: str) -> End | None:
-    """Nobody gets a whole part for a while; then the replica and its session are gone.
+    """For a while no fetch completes; then the replica and its session end.
 
     It is back when the others have decided to give up what it alone has, but a moment before they are heard, and is
     slow to look what they did.
@@ -279,7 +279,7 @@ def _lose_multi_requests(scene: Scene, name: str) -> End:
 _COMMIT = "Create,Delete,Create,Create"  # of an insert: log entry, lock, an id, the part or one more id
 _MULTIS = (
     _COMMIT,
-    "Create,Delete",  # the same, or a part that nobody has yet
+    "Create,Delete",  # the same, or a part that no replica has yet
     "CheckNotExists,Create",  # a block number
     "Create,SetData",  # a pull of one entry, a merge that is assigned
     "Create,Create,SetData",  # a pull of two, the commit of a queue
@@ -323,7 +323,7 @@ def _cut_off_at_commit(scene: Scene, name: str) -> End:
 
 
 def _strike_at_commit(scene: Scene, name: str, strike: Callable[[], None], end: End) -> End:
-    """What strikes when the next commit has been applied, before anybody at the replica knows."""
+    """A fault that fires after the next commit is applied and before the replica gets the response."""
     lasting = [True]
     network = scene.world.network
     network.lose_next_reply(name, "Create,Delete", lambda: strike() if lasting else None)
@@ -489,7 +489,7 @@ _ALONE = (
     "cancelled statements",
 )
 KINDS_ALONE = tuple(kind for kind in KINDS if kind.name in _ALONE)
-"""What may go wrong where one server has nobody beside it and asks no coordination service."""
+"""The faults of a single server without a coordinator."""
 
 DESTRUCTIVE_KINDS = (FaultKind("lost disk", _lose_disk, None), FaultKind("rot", _rot))
 """What destroys data, now and then its last copy."""

@@ -24,17 +24,16 @@ _LONGEST_SECONDS = 8.0  # every session outlives it
 
 
 class LateBlock:
-    """Every other block number that is taken is such a one, if nobody stands still at that moment.
+    """This applies to every second block number, unless a process is paused at that moment.
 
-    Nobody stands still for long, so this may go on when everything else has healed; `end` lets everybody go on for
-    good.
+    Pauses are short, so they may continue after healing, until `end`.
     """
 
     def __init__(self, scene: Scene, table: TableZnodes) -> None:
         """`_late` is who stands still with the number `_lock`, as long as it does."""
         self._scene = scene
         self._table = table
-        self._context = copy_context()  # its timers run, whoever stands still
+        self._context = copy_context()  # its timers run while processes are paused
         self._clients: dict[int, str] = {}
         self._looks: set[tuple[int, int]] = set()
         self._late = ""
@@ -64,7 +63,7 @@ class LateBlock:
                     self._freed((partition, _number(lock)))
 
     def end(self) -> None:
-        """Everybody goes on, and nobody stands still any more."""
+        """Resume all processes and stop pausing them."""
         self._ended = True
         for name in sorted(self._still):
             self._go_on(name)

@@ -32,7 +32,7 @@ def door_of(replica: str) -> str:
 
 
 Answered = Callable[[InsertOptions, BlockOutcome], None]
-"""Is told of an insert at the moment when it is answered: what it asked for, and its outcome."""
+"""Called with the options and outcome of an insert when the server responds."""
 
 
 def answer_with(server: Server, answered: Answered = lambda options, outcome: None) -> Answer:

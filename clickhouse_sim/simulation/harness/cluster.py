@@ -121,7 +121,7 @@ class SimulatedCluster:
         self.start(name)
 
     def is_safe(self, name: str, path: str) -> bool:
-        """Whether a part lies there on the replica's disk, as its checksums say, that a loss of power would leave.
+        """Return whether the replica's disk has a durable part with valid checksums at the path.
 
         True while the replica is down.
         """
@@ -150,7 +150,7 @@ class SimulatedCluster:
         return await LocalCoordinator(self.world.service, _Instant(), "checker").connect()
 
     def queues(self) -> dict[str, list[QueuedEntry]]:
-        """What stands in the queue of the table on each replica that lives and has it."""
+        """Return the table's queue on each running replica that has it."""
         queues = {}
         for name in self.world.running:
             with contextlib.suppress(UnknownTable, BadArguments):  # one that is not replicated has no queue
@@ -241,7 +241,7 @@ def _give_identity(image: DiskImage, number: int) -> None:
 
 
 class _Instant(Delivery):
-    """The way of an observer to the coordination service."""
+    """An observer's fault-free connection to the coordinator."""
 
     def delay(self, message: Message) -> float | None:
         return CALM.quickest_seconds

@@ -20,7 +20,7 @@ from replica.protocol.znodes import TableZnodes
 
 @dataclass(frozen=True, slots=True)
 class ProtocolEvent:
-    """One event at `who` (a client of the coordination service); `entry` is its znode name where it is about one."""
+    """One event at `who` (a client of the coordinator); `entry` is its znode name where it is about one."""
 
     mark: Mark
     who: str
@@ -29,7 +29,7 @@ class ProtocolEvent:
 
 
 class ProtocolReader:
-    """Reads exchanges in order and tells what they mean for one table."""
+    """Translates coordinator exchanges, in order, into the events of one table."""
 
     def __init__(self, table: TableZnodes) -> None:
         self._table = table

@@ -19,7 +19,7 @@ from replica.protocol.znodes import TableZnodes
 from replica.scheduling.queue import QueuedEntry
 
 Queues = Callable[[], Mapping[str, Iterable[QueuedEntry]]]
-"""Tells what stands in the queue of each living replica at this moment."""
+"""Returns the current queue of each running replica."""
 
 
 class Event(NamedTuple):
@@ -68,7 +68,7 @@ class EntryLife:
 
 
 class Recording:
-    """Listens to one history. `now` tells virtual seconds, `trace_hash` the hash of the whole trace so far."""
+    """Records one run. `now` returns virtual seconds, `trace_hash` the hash of the whole trace so far."""
 
     def __init__(self, table: TableZnodes) -> None:
         self.now: Callable[[], float] = float

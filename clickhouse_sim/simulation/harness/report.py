@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Course:
-    """What can be told of a history at any moment, also of one that failed; as in `Report`."""
+    """The fields of `Report` that are available at any moment, also in a failed run."""
 
     simulated_seconds: float
     faults: dict[str, int]
@@ -21,12 +21,11 @@ class Report:
 
     `rates` are the shares of the kinds of faults that it had, and `faults` how many of each there were.
 
-    `trimmed_entries` were cut off the log; `lost_replicas` counts the times that one was marked lost, and cloned;
-    `stored_again` the parts of blocks that were stored once more because their ids had been forgotten meanwhile;
-    `rewritten_parts` were written anew without the rows that were there already.
-    `partition_entries` are those that dropped, attached or replaced something.
-    `lost_parts` were replaced by empty ones, and `missing_rows` were acknowledged and are gone for ever.
-    `sometimes` says how often each of the states in `sometimes.py` was reached.
+    `trimmed_entries` were trimmed from the log; `lost_replicas` counts the times that one was marked lost, and
+    cloned; `stored_again` the parts of blocks that were stored once more because their ids had been evicted
+    meanwhile; `rewritten_parts` were rewritten without the rows that were there already. `partition_entries` are
+    those that dropped, attached or replaced something. `lost_parts` were replaced by empty ones, and `missing_rows`
+    were acknowledged and are lost. `sometimes` says how often each of the states in `sometimes.py` was reached.
     """
 
     seed: int

@@ -28,7 +28,7 @@ Block = tuple[int, SourceToken]
 
 @dataclass(slots=True)
 class _Life:
-    """Of a view on one replica: when its CREATE and its DROP were first sent, and when they were carried out."""
+    """Of a view on one replica: when its CREATE and its DROP were first sent, and when they were executed."""
 
     creating: float
     created: float = inf
@@ -38,8 +38,8 @@ class _Life:
 
 @dataclass(slots=True)
 class _Attempt:
-    """To insert blocks. `until` is when it was answered that they are there, `latest` when it can still do something;
-    `told` are the tables behind views that have them by that answer."""
+    """One insert attempt. `until` is the time of its acknowledgement, `latest` the last time at which it can have
+    an effect, and `told` the view targets that the acknowledgement covers."""
 
     replica: str
     blocks: tuple[Block, ...]

@@ -104,7 +104,7 @@ class ViewShape:
         return (*(self.way_to(before) if before != DEFINITION.table else ()), last)
 
     def rows(self, target: str, times: Mapping[int, int]) -> Counter[Row]:
-        """What is in a target when blocks, by their numbers, have come in so many times."""
+        """Return the rows of a target, given how often each block was inserted."""
         made: Counter[Row] = Counter()
         for number, count in times.items():
             for row in self.targets[target](number):
@@ -166,7 +166,7 @@ SHAPES = (
         (("moved", _move("t")), ("counted", _count("t"))),
         MappingProxyType({"moved": _moved, "counted": _counted}),
     ),
-    # A view that makes another number of rows stands behind the Alias only: what comes before it must be told apart.
+    # A view that changes the row count is placed only behind the Alias, so that earlier rows stay identifiable.
     ViewShape(
         "through an alias",
         (("door", _move("t")), ("counted", _count("door"))),

@@ -164,7 +164,7 @@ def check_never_twice_on_a_ledger(record: DedupeRecord) -> None:
 
 
 def check_every_drop_is_known_to_the_ledger(record: DedupeRecord) -> None:
-    """What is dropped was accepted by somebody before, or its claim ended in an error."""
+    """A dropped event was accepted earlier, or its claim ended in an error."""
     accepted: set[int] = set()
     for each in record.decisions:
         if each.accepted:

@@ -160,7 +160,7 @@ class Books:
         self._check_acks()
 
     def _check_acks(self) -> None:
-        """In the end nobody waits for a message: each of an id that is not deleted was acknowledged, one by one."""
+        """At the end, every message whose id is not deleted has been acknowledged individually."""
         for name, log in self.stored.items():
             left = Counter(each.transaction_id for each in log[self.deleted.get(name, 0) :])
             for id, count in left.items():
@@ -171,7 +171,7 @@ class Books:
 
 
 class WatchedTransaction(SqliteTransaction):
-    """Tells what it does, once it is committed."""
+    """Reports its operations after the commit."""
 
     watched: list[tuple[object, ...]]
     names: dict[int, str]

@@ -70,7 +70,7 @@ def rows_of(keys: Sequence[int]) -> pa.Table:
 
 @dataclass
 class PartitionHistory:
-    """`unfinished`: the partitions that a statement was to drop or replace and of which nobody knows whether it did.
+    """`unfinished`: the partitions whose drop or replacement has an unknown status.
 
     Such a statement may have forgotten deduplication ids and then not dropped what they pointed to.
     """

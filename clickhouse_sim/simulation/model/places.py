@@ -18,7 +18,7 @@ ID_DIRECTORIES = tuple(str(kind) for kind in HashKind)
 
 
 class TableTransaction(NamedTuple):
-    """What one transaction did to the znodes of a table: each change with the place that `place` tells."""
+    """What one transaction did to the znodes of a table: each change classified by `place`."""
 
     zxid: int
     time_ms: int

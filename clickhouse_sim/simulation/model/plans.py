@@ -14,8 +14,8 @@ class Plan:
     """How much of everything a history has; the kinds of faults in `always` are in each.
 
     With `quorums` nearly all inserts wait for quorums of all kinds, and writers may be lost before these are reached;
-    with `no_quorums` none does, so one replica that is down holds nobody up. With `two_stops` an operator may hold
-    two actions of a replica at once, with `late_blocks` blocks come in while somebody looks for a merge over them.
+    with `no_quorums` none does, so one replica that is down blocks no insert. With `two_stops` an operator may stop
+    two actions of a replica at once, with `late_blocks` blocks arrive while a replica selects a merge over them.
     """
 
     clients: int = 2
@@ -41,11 +41,11 @@ class Plan:
 
     @property
     def loses_copies(self) -> bool:
-        """Whether a part may go from a replica without anybody having dropped it."""
+        """Whether a replica can lose a part that was not dropped."""
         return self.destruction or self.member_changes > 0
 
 
-# When all is done, the coordination service loses the table.
+# At the end, the table's znodes are deleted.
 TREE_LOST = Plan(blocks_per_client=8, faults=8, pause_seconds=5, tree_is_lost=True)
 
 # What takes hours with the default settings happens within minutes: the log is cut, ids are forgotten, and a replica

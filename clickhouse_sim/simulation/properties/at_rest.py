@@ -33,9 +33,9 @@ from replica.service.server import DEFAULT_DATABASE, Server
 class PropertiesAtRest:
     """Checks one history, as often as it comes to rest.
 
-    `settings_of` tells the settings that a replica was created with. `log` is there where partitions are dropped and
-    come back: then the log says which rows there are. `missing_rows` were acknowledged and had their last copy on a
-    disk that was destroyed, as of the last check.
+    `settings_of` returns the settings that a replica was created with. `log` gives the expected rows in plans with
+    partition commands. `missing_rows` were acknowledged and had their last copy on a disk that was destroyed, as of
+    the last check.
     """
 
     history: InsertHistory

@@ -70,7 +70,7 @@ class DeduplicationLedger:
                 self._forget(each, transaction.time_ms)
 
     def _forget(self, gone: _Seen, now_ms: int) -> None:
-        # A cleaner that had just looked takes one that was made anew meanwhile for the old one; requests may be late.
+        # Requests can be late, so cleanup may mistake a recreated id for the one that it read.
         just_anew = gone.is_anew and now_ms - gone.time_ms <= _LONGEST_REQUEST_MS
         if self._holds(gone, [*self._seen.values(), gone]) and not just_anew:
             self.too_early.append((gone.name, gone.part))
@@ -86,7 +86,7 @@ class DeduplicationLedger:
         return {name: each.part for name, each in sorted(self._seen.items())}
 
     def begin_anew(self) -> None:
-        """Undo `pause`, for a table that is made anew."""
+        """Undo `pause`, for a table that is created again."""
         self._is_paused = False
 
     @property

@@ -21,7 +21,7 @@ async def check_derived_once(name: str, server: Server, shape: ViewShape, seen: 
     """On one replica: what views must have seen is there once for each token, of other blocks at most what they can
     have seen.
 
-    The windows of the targets must hold all that was tried. The rows are derived anew from the blocks' numbers.
+    The windows of the targets must hold all that was tried. The rows are recomputed from the blocks' numbers.
     """
     for target in shape.targets:
         rows = (await server.scan(DEFAULT_DATABASE, target)).select(["k", "v", "n"]).to_pylist()

@@ -14,7 +14,7 @@ NAME = "a duplicate has an original"
 
 
 class DuplicatesHaveOriginals:
-    """`answered` is told of the outcomes that clients get."""
+    """`answered` receives the outcomes that clients get."""
 
     def __init__(self) -> None:
         self._committed: set[str] = set()

@@ -44,10 +44,10 @@ class Follower(Protocol):
 
 
 class FollowedProperties:
-    """All of them for one table `t`; `broken` is the first violation, of which `on_broken` is told at once.
+    """All of them for one table `t`; `broken` is the first violation, which calls `on_broken`.
 
-    `is_safe(replica, path)` says whether a whole part lies there, safe from a loss of power; True if it is down.
-    `disks_are_lost`: a replica may find parts gone that it had registered.
+    `is_safe(replica, path)` says whether an intact, durable part is there; True if it is down. `disks_are_lost`: a
+    replica may find parts gone that it had registered.
     """
 
     def __init__(
@@ -129,7 +129,7 @@ class FollowedProperties:
             self._keep(broken)
 
     def answered(self, options: InsertOptions, outcome: BlockOutcome) -> None:
-        """A replica tells what became of a block."""
+        """Record a replica's outcome for a block."""
         try:
             self._duplicates.answered(outcome)
             self._quorums.answered(options, outcome)

@@ -40,7 +40,7 @@ class LegalLog:
                 case ["quorum", "failed_parts", name], NodeCreated():
                     self._give_up(PartName.parse(name))
                 case ["block_numbers", partition_id], NodeDeleted():
-                    # FORGET PARTITION: its numbers begin anew, and with them the names of its parts.
+                    # FORGET PARTITION restarts block numbers, so part names are reused.
                     self._ranges = [each for each in self._ranges if each.partition_id != partition_id]
 
     def _add(self, znode: str, entry: LogEntry) -> None:

@@ -65,7 +65,7 @@ class Replay:
 
 
 class LogLedger:
-    """Follows every transaction; `history` tells what is inserted, `copied` which blocks come from another table."""
+    """Follows every transaction; `history` has the inserts, and `copied` the blocks from another table."""
 
     def __init__(
         self, table: TableZnodes, structure: TableStructure, history: InsertHistory, copied: Iterable[int]

@@ -76,7 +76,7 @@ class NothingIsAskedTwice:
         return len(pieces) == 4 and pieces[0] == "replicas" and pieces[2] == "queue"
 
     def _learn(self, session: int, request: ask.Multi | ask.Delete) -> None:
-        # Not of locks: whoever drops a partition takes that of an insert away, which learns it by its commit.
+        # Locks are exempt: DROP PARTITION removes an insert's lock, which the insert learns at commit.
         self._removed.update((session, path) for path in self._deleted(request) if self._is_queue_entry(path))
         for operation in request.operations if isinstance(request, ask.Multi) else ():
             match operation, place(self._table, operation.path):

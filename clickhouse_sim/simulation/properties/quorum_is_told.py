@@ -23,11 +23,11 @@ _KNOWN = (InsertStatus.STORED, InsertStatus.DUPLICATE)
 
 
 class QuorumIsTold:
-    """`answered` is told of the outcomes of inserts as they leave, and of what was asked for.
+    """`answered` receives the options and outcome of each insert.
 
-    `holders` follow every transaction before this does; `has_files(replica, part)` looks at the replica's disk. What
-    was dropped has no holders to look for. Where `disks_are_lost`, who found its part destroyed counts as well:
-    nobody else can know of it before, and from the look at one part of a block to the answer it may take seconds.
+    `holders` sees each transaction first; `has_files(replica, part)` checks the replica's disk. Dropped parts are
+    exempt. With `disks_are_lost`, a destroyed copy still counts: other replicas cannot know of the loss, and seconds
+    may pass between the check of a part and the response.
     """
 
     def __init__(

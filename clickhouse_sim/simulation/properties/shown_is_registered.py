@@ -17,7 +17,7 @@ NAME = "what is shown is registered"
 
 
 def check_shown(name: str, server: Server, table: TableZnodes, nodes: Mapping[str, Node]) -> None:
-    """`nodes` are those of the coordination service at this moment."""
+    """`nodes` are the coordinator's current znodes."""
     try:
         state = server.replicated_table(DEFAULT_DATABASE, "t").state
     except UnknownTable:

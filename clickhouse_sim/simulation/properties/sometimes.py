@@ -164,7 +164,7 @@ class Sometimes:
     # --- answers -------------------------------------------------------------------------------------------------
 
     def answered(self, options: InsertOptions, outcome: BlockOutcome) -> None:
-        """A client is told what became of its block; one part that was stored under two ids held two inserts."""
+        """Record an outcome. A part that was stored under two ids held two inserts."""
         for part in outcome.parts:
             if options.async_insert and part.status is InsertStatus.STORED and part.block_id:
                 first = self._stored.setdefault(part.part_name, part.block_id)
@@ -291,7 +291,7 @@ class Sometimes:
     # --- in the end ------------------------------------------------------------------------------------------------
 
     def told_at_once(self, unreachable: int) -> None:
-        """How often clients were told that so many replicas are not active."""
+        """Record how often inserts were refused for too few active replicas."""
         self._counts[QUORUM_UNREACHABLE] += unreachable
 
     def left_windows(self, ids: int) -> None:
@@ -299,7 +299,7 @@ class Sometimes:
         self._counts[FORGOTTEN] += ids
 
     def read(self, part_log: Iterable[PartEvent]) -> None:
-        """What a replica's part log tells of its present life."""
+        """Record the events in a replica's part log since its start."""
         for event in part_log:
             match event.type:
                 case PartEventType.NEW_PART:

@@ -285,7 +285,7 @@ class _PlainHistory:
         await self._cluster.server(SERVER).started.wait()
 
     async def _clean_up(self) -> None:
-        """Within so many seconds nothing is left over; it must also stay so."""
+        """Check that leftovers are removed within the time limit and do not return."""
         image, book = self._world.images[SERVER], self._followed.parts
         for _ in range(LONGEST_CONVERGENCE_SECONDS):
             await asyncio.sleep(1)

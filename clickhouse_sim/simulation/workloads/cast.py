@@ -39,14 +39,14 @@ from replica.runtime.environment import Chance
 class Cast:
     """Draws what the replicas differ in and which views there are; keeps the books that properties are held against.
 
-    `log` must be told of every transaction.
+    `log` must receive every transaction.
     """
 
     def __init__(self, plan: Plan, chance: Chance) -> None:
         self._plan = plan
         self._chance = chance
         self._definition = replace(DEFINITION, settings=dict(plan.table_settings))
-        # Nobody upgrades a replica that another operator may be taking away.
+        # Do not upgrade a replica that another operator may be removing.
         self._older = None if plan.member_changes else chance.choose("replica of an older release", (None, *REPLICAS))
         versions = chance.choose("versions of deduplication", STEPS_OF_AN_UPGRADE)
         self.versions = {name: str(chance.choose("version of deduplication", versions)) for name in REPLICAS}
@@ -112,7 +112,7 @@ class Cast:
             range(first, first + plan.blocks_per_client),
             plan.pause_seconds,
             self.inserts,
-            rows_twice=not plan.loses_copies,  # of two copies nobody could tell which one was destroyed
+            rows_twice=not plan.loses_copies,  # with two copies, the destroyed one is unidentifiable
             quorums=NO_QUORUM if plan.no_quorums else ALL_QUORUMS if plan.quorums else MOSTLY_NO_QUORUM,
         )
 
@@ -123,12 +123,12 @@ class Cast:
         )
 
     async def _intervene(self, cluster: SimulatedCluster, healed: asyncio.Event) -> None:
-        """The operator's statements; in the end nothing is held any more, and nobody is of an older release."""
+        """Run the operator's statements, then resume all stopped actions and upgrade the older replica."""
         plan, client = self._plan, cluster.client("operator")
         await intervene_now_and_again(
             client, self._chance, REPLICAS, plan.interventions, plan.pause_seconds, two_stops=plan.two_stops
         )
         await healed.wait()
-        if self._older is not None:  # its upgrade: it goes on where it had to stop
+        if self._older is not None:  # after the upgrade it resumes at the entry that it could not read
             await cluster.restart_with(self._older, self.settings_of(self._older))
         await let_everything_go(client, REPLICAS)

@@ -67,8 +67,8 @@ async def insert_blocks(
     """Insert the blocks one after another, each until it is acknowledged; now and then once more after that.
 
     With `rows_twice` a block may be inserted again under another token. What an insert waits for is drawn from
-    `quorums`. Asynchronously a block waits for those of other clients, so nobody knows beforehand which rows a part
-    can have.
+    `quorums`. Asynchronously a block waits for those of other clients, so the rows of a part are not known in
+    advance.
     """
     inserting = _Inserting(client, chance, replicas, history, rows_twice, quorums)
     left = list(numbers)

@@ -23,7 +23,7 @@ from replica.service.server import DEFAULT_DATABASE
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """`definition_of` tells how a replica of that name is created."""
+    """`definition_of` returns the definition for a replica's name."""
 
     cluster: SimulatedCluster
     client: SimulatedClient
@@ -32,7 +32,8 @@ class Membership:
     definition_of: Callable[[str], CreateTable]
 
     async def change(self, times: int, pause_seconds: int) -> None:
-        """So many times one leaves and joins, the next while this one may still clone; in the end all are there."""
+        """Repeatedly remove and add a replica, possibly while the last one still clones. All are present at the
+        end."""
         for _ in range(times):
             await self._pause(pause_seconds)
             name = self.chance.choose("replica that leaves", self._dispensable())

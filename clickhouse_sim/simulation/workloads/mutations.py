@@ -76,7 +76,7 @@ class MutationWorkload:
         scripts: list[list[Command]] = [[OptimizeTable(*_TABLE)], [OptimizeTable(*_TABLE, final=True)]] * 2
         if self.plan.merging is not None:
             scripts += [[Mutate(*_TABLE, MATERIALIZE_TTL)]] * 3
-        if self.plan.destruction:  # it could not be told whether the last copy of a detached row was destroyed
+        if self.plan.destruction:  # the model cannot track destroyed copies of detached rows
             return scripts
         attach = AttachPartition(*_TABLE, partition)
         scripts += [[attach], [DropPartition(*_TABLE, partition, detach=True), attach]]

@@ -46,7 +46,7 @@ _SECOND_STOPS = ((), *((action,) for action in _ACTIONS))
 async def optimize_now_and_again(
     client: SimulatedClient, chance: Chance, replicas: list[str], times: int, pause_seconds: int
 ) -> None:
-    """So many OPTIMIZEs; that one fails, or its answer is lost, is nothing to worry about."""
+    """Run OPTIMIZE at random times, ignoring errors."""
     for _ in range(times):
         await asyncio.sleep(chance.choose("pause before OPTIMIZE", range(1, pause_seconds * 10)) / 10)
         command = chance.choose("way to OPTIMIZE", _WAYS)
@@ -65,7 +65,7 @@ async def intervene_now_and_again(
     *,
     two_stops: bool = False,
 ) -> None:
-    """So many statements at drawn replicas; what was stopped or altered is put back later, if that arrives.
+    """Run statements on random replicas, and later try to undo each stop or change.
 
     With `two_stops` a second action may be stopped while the first is, and is let go after it.
     """

@@ -50,7 +50,7 @@ async def change_partitions(
     ledger: LogLedger,
     history: PartitionHistory,
 ) -> None:
-    """So many statements at drawn replicas; most of the parts that they name are there."""
+    """Run partition commands on random replicas. Most name parts that exist."""
     for _ in range(times):
         await asyncio.sleep(chance.choose("pause before a partition command", range(1, pause_seconds * 10)) / 10)
         command = _command(chance, ledger)
@@ -88,4 +88,4 @@ def _parts(ledger: LogLedger) -> list[str]:
     try:
         return sorted(map(str, ledger.replay().alive))
     except LogContradiction:
-        return []  # the check in the end tells
+        return []  # the final check decides

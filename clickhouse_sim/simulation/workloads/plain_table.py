@@ -59,7 +59,7 @@ async def change_partitions(
     ended: Callable[[Statement, bool], None],
     now: Callable[[], float],
 ) -> None:
-    """So many statements; `ended` is told of those that are answered, and whether they are done."""
+    """Run random statements. `ended` receives each that gets a response, and whether it succeeded."""
     for _ in range(times):
         await _pause(chance, pause_seconds)
         command = _command(chance, active_parts())
@@ -70,7 +70,7 @@ async def change_partitions(
             try:
                 await client.execute(server, command)
             except NetworkError:
-                continue  # it may still be carried out
+                continue  # it may still be executed
             except ClickHouseError:
                 ended(statement, False)
             else:
@@ -101,7 +101,7 @@ def _command(chance: Chance, active_parts: Sequence[str]) -> PartitionCommand | 
 async def change_window(
     client: SimulatedClient, chance: Chance, server: str, times: int, pause_seconds: int, windows: Sequence[int]
 ) -> None:
-    """So many times another of these windows, if that arrives."""
+    """Repeatedly try to switch to another of these windows."""
     for _ in range(times):
         await _pause(chance, 4 * pause_seconds)
         window = str(chance.choose("other window", windows))

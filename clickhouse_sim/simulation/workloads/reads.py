@@ -15,7 +15,7 @@ from replica.service.server import DEFAULT_DATABASE
 
 
 async def read_now_and_again(cluster: SimulatedCluster, chance: Chance, times: int, history: InsertHistory) -> None:
-    """So many SELECTs; a replica may refuse one, but not answer wrongly. Raises PropertyBroken."""
+    """Run SELECTs. A replica may refuse one, but not answer wrongly. Raises PropertyBroken."""
     client = cluster.client("reader")
     for _ in range(times):
         await asyncio.sleep(chance.choose("pause before a read", range(1, 50)) / 10)

@@ -21,7 +21,7 @@ async def change_views(
     shape: ViewShape,
     seen: SeenByViews,
 ) -> None:
-    """So many times: a view goes where it is, and comes where it is not. Each statement is repeated until done."""
+    """Repeatedly drop a view that exists or create one that does not, retrying each statement until it succeeds."""
     for _ in range(times):
         await asyncio.sleep(chance.choose("pause before a view changes", range(1, pause_seconds * 10)) / 10)
         view = chance.choose("view that changes", shape.droppable())

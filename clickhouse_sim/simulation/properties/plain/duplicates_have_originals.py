@@ -16,14 +16,14 @@ _LONGEST_ANSWER_SECONDS = 60
 
 
 def originals(part: PartOutcome) -> dict[str, str]:
-    """The parts that a client is told of, by the ids that are known by them; equal inserts of a batch share one."""
+    """Return the parts reported to a client, by their ids. Equal inserts of a batch share one."""
     if part.status is InsertStatus.DUPLICATE and not part.known_ids:
         return dict.fromkeys(part.block_id.split(","), part.duplicate_of)
     return dict(part.known_ids)
 
 
 def check_originals(book: LogBook, part: PartOutcome, now: float) -> None:
-    """A client is told what became of a part of its block."""
+    """Check the outcome of one part of a block."""
     for block_id, original in originals(part).items():
         if (block_id, original) not in book.came:
             raise PropertyBroken(

@@ -27,8 +27,8 @@ from replica.storage.file_names import DETACHED
 class FollowedTable:
     """One table in a folder of a disk image.
 
-    `keys_of_id` tells the rows that an id stands for, `window` how many ids the server remembers now. When something
-    breaks, `broken` says what, and `on_broken` is called once.
+    `keys_of_id` returns the rows that an id stands for, `window` how many ids the server remembers now. When
+    something breaks, `broken` says what, and `on_broken` is called once.
     """
 
     def __init__(
@@ -76,7 +76,7 @@ class FollowedTable:
         self._judge(self._begin_life)
 
     def answered(self, outcome: BlockOutcome) -> None:
-        """A client is told what became of its block."""
+        """Check the outcome that a client receives."""
         self._judge(lambda: self._hear(outcome.parts))
 
     def statement_ended(self, statement: Statement, *, done: bool) -> None:

@@ -15,14 +15,14 @@ NAME = "what a plain table acknowledged is kept, unless dropped"
 
 
 class KeptUnlessDropped:
-    """Parts go when another covers them, or when a statement takes them away, or before anybody was told of them."""
+    """A part may disappear only if it is covered, dropped by a statement, or not yet acknowledged."""
 
     def __init__(self, book: PartsBook, statements: Statements) -> None:
         self._book = book
         self._statements = statements
 
     def acknowledge(self, part: str, keys: Keys) -> None:
-        """A client is told that these rows are in a part of this name."""
+        """Record that these rows were acknowledged in this part."""
         copies = [copy for copy in self._book.named(part) if set(keys) <= set(copy.keys) and not copy.is_attached]
         if not copies:
             raise PropertyBroken(NAME, f"{part} with keys {keys} was acknowledged but never stored")
@@ -39,7 +39,7 @@ class KeptUnlessDropped:
             copy.dropped = True
 
     def crashed(self, missing: Iterable[Copy]) -> None:
-        """These were there before a crash, and nobody had dropped them."""
+        """These existed before a crash and were not dropped."""
         for copy in missing:
             copy.lost = not copy.dropped
             if copy.lost and copy.is_acknowledged:
@@ -50,7 +50,7 @@ class KeptUnlessDropped:
                 copy.dropped = False  # its statement died with the server
 
     def answered(self, statement: Statement) -> None:
-        """A statement that takes parts away is done: what came before it was asked is away, for good."""
+        """Record a finished drop: the parts that preceded it must never return."""
         if not isinstance(statement.command, DropPartition | DropPart):
             return
         for copy in self._book.copies:

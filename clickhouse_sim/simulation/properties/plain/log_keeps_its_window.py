@@ -24,7 +24,7 @@ class LogKeepsItsWindow:
         self._lost: set[_Entry] = set()
 
     def follow(self) -> Iterator[Line]:
-        """The new lines, after a look at what has become of the others."""
+        """Check the earlier lines and return the new ones."""
         before, after = self._book.files, self._book.read()
         self._book.files = after
         for number in before:
@@ -68,7 +68,7 @@ class LogKeepsItsWindow:
         self._check_told(lost)
 
     def tell(self, block_id: str, part: str) -> None:
-        """A client is told that this id came with this part."""
+        """Record that this id was acknowledged with this part."""
         self._told.add((block_id, part))
         if (block_id, part) not in self._book.came:
             raise PropertyBroken(NAME, f"id {block_id} of {part} was acknowledged without a log record")

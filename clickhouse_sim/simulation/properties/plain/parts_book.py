@@ -25,8 +25,8 @@ Keys = tuple[int, ...]
 class Copy:
     """Rows that came in once, at virtual `seconds`.
 
-    `dropped` says that a statement took them away; they may come back if it died on the way, but not `for_good`, once
-    it has answered. `lost` in a crash are those that nobody was told of.
+    `dropped` parts may return if their statement was interrupted, but not once it has responded (`for_good`). `lost`
+    parts disappeared in a crash before they were acknowledged.
     """
 
     part: PartName

@@ -13,7 +13,7 @@ _LATEST_ARRIVAL_SECONDS = 15
 
 @dataclass(eq=False, slots=True)
 class Statement:
-    """`answered` at virtual seconds, as done or not; None while nobody knows."""
+    """`answered` is the virtual time of the response, or None without one."""
 
     command: PartitionCommand
     asked: float
@@ -31,13 +31,13 @@ class Statement:
 
     @property
     def keeps(self) -> bool:
-        """Whether what it takes away lies in `detached/` afterwards."""
+        """Whether the removed parts are kept in `detached/`."""
         return isinstance(self.command, DropPartition | DropPart) and self.command.detach
 
 
 @dataclass
 class Statements:
-    """All of one history. One that nobody has answered ends with the life that it can have reached."""
+    """The statements of one run. One without a response ends with the last server process that it could reach."""
 
     all: list[Statement] = field(default_factory=list)
 
