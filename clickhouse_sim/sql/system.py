@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 from clickhouse_sim.sql.context import Context, name_at
+from clickhouse_sim.sql.query_settings import amount
 from replica.api.commands import (
     Action,
     DropReplica,
@@ -54,7 +55,7 @@ def _command(kind: str, tree: Node, context: Context) -> SystemCommand:
                 raise NotImplementedInModel(
                     f"SYNC REPLICA … {mode} FROM is not supported: omit FROM to wait for entries from all replicas"
                 )
-            return SyncReplica(database, table, mode)
+            return SyncReplica(database, table, mode, amount(context.settings.get("receive_timeout", "0")))
         case ["RESTART", "REPLICA"]:
             return RestartReplica(database, table)
         case ["RESTORE", "REPLICA"]:

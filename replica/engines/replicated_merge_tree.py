@@ -174,13 +174,13 @@ class ReplicatedTable:
         return await self.state.requests.wait_for(self._optimize(asked, command.alter_sync))
 
     async def _optimize(self, asked: Optimize, alter_sync: int) -> list[dict[str, str]]:
-        with self._told_as_keeper_exception("OPTIMIZE"):
+        with self._as_keeper_exception("OPTIMIZE"):
             assigned = await self.state.optimizer().optimize(asked)
             await self.state.puller().pull()  # what the queue does not know from here on was dropped
         if alter_sync:
             await self._wait_for([each.new_part for each in assigned if each.new_part is not None])
         if alter_sync == 2:
-            with self._told_as_keeper_exception("OPTIMIZE"):
+            with self._as_keeper_exception("OPTIMIZE"):
                 await wait_until_done(self.state, [Logged(*each.log_entry) for each in assigned if each.log_entry], 2)
         return [each.to_row() for each in assigned]
 
@@ -188,19 +188,19 @@ class ReplicatedTable:
         """Go by a definition that differs in its settings only."""
         self.state.change_settings(definition)
 
-    async def sync(self, mode: SyncMode) -> None:
+    async def sync(self, mode: SyncMode, timeout: float = 0) -> None:
         """SYSTEM SYNC REPLICA. Raises as `sync_replica`, and KeeperException."""
-        with self._told_as_keeper_exception("SYNC REPLICA"):
-            await self.state.requests.wait_for(sync_replica(self.state, mode))
+        with self._as_keeper_exception("SYNC REPLICA"):
+            await self.state.requests.wait_for(sync_replica(self.state, mode, timeout))
 
     async def alter_partition(self, command: PartitionCommand) -> None:
         """Carry out a statement about whole partitions or parts. Raises as `carry_out`, but KeeperException."""
-        with self._told_as_keeper_exception("ALTER"):
+        with self._as_keeper_exception("ALTER"):
             await self.state.requests.wait_for(carry_out(self.state, command))
 
     async def drop_replica(self, name: str) -> None:
         """SYSTEM DROP REPLICA. Raises BadArguments, TableWasNotDropped, TableIsReadOnly and KeeperException."""
-        with self._told_as_keeper_exception("DROP REPLICA"):
+        with self._as_keeper_exception("DROP REPLICA"):
             await self.state.requests.wait_for(drop_other_replica(self.state, name))
 
     async def wait_restored(self) -> None:
@@ -216,7 +216,7 @@ class ReplicatedTable:
             ) from None
 
     @contextlib.contextmanager
-    def _told_as_keeper_exception(self, what: str) -> Iterator[None]:
+    def _as_keeper_exception(self, what: str) -> Iterator[None]:
         try:
             yield
         except CoordinationError as problem:
@@ -241,7 +241,7 @@ class ReplicatedTable:
         """
         if not sequential_consistency:
             return await scan_parts(self.state, columns)
-        with self._told_as_keeper_exception("SELECT with select_sequential_consistency"):
+        with self._as_keeper_exception("SELECT with select_sequential_consistency"):
             settled = await settled_parts(self.state)
         return await scan_parts(self.state, columns, settled)
 

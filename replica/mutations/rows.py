@@ -64,7 +64,10 @@ class RowMutator:
         if ROW_EXISTS in columns:
             updated = updated.filter(columns[ROW_EXISTS].to_numpy() != 0)
         rows = self._with_dependents(updated, dict(command.assignments))
-        return conform(rows, self.schema.stored) if self.schema.nested_siblings else rows  # checks array sizes
+        for names in self.schema.nested_siblings:
+            if any(name in names for name, _ in command.assignments):
+                conform(rows.select([name for name in names if name in columns]), self.schema)  # checks array sizes
+        return rows
 
     def _clear(self, rows: pa.Table, names: list[str]) -> pa.Table:
         return self._with_dependents(complete(rows.drop_columns(names), self.schema), names)

@@ -21,8 +21,8 @@ _LIGHTWEIGHT_TYPES = frozenset(
 _NAMED_IN_ERRORS = 5
 
 
-async def sync_replica(state: TableState, mode: SyncMode) -> None:
-    """Wait as the mode says, `receive_timeout` at most.
+async def sync_replica(state: TableState, mode: SyncMode, timeout: float = 0) -> None:
+    """Wait as the mode specifies, for at most `timeout` or else `receive_timeout`.
 
     Raises TableIsReadOnly, TimeoutExceeded with what is still waited for, and what the pull raises.
     """
@@ -30,7 +30,7 @@ async def sync_replica(state: TableState, mode: SyncMode) -> None:
     await state.puller().pull()
     if mode is SyncMode.PULL:
         return
-    queue, seconds = state.queue, state.server.settings.receive_timeout
+    queue, seconds = state.queue, timeout or state.server.settings.receive_timeout
     remaining = everything(queue) if mode is SyncMode.STRICT else those_of_now(queue, mode)
     try:
         async with asyncio.timeout(seconds):

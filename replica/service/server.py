@@ -218,7 +218,7 @@ class Server:
                     table.state.switch(command.action, stop=command.stop)
                 return []
             case SyncReplica():
-                await self.replicated_table(command.database, command.table).sync(command.mode)
+                await self.replicated_table(command.database, command.table).sync(command.mode, command.timeout)
                 return []
             case DropReplica(table=""):
                 await self.started.wait()

@@ -52,11 +52,12 @@ class SyncMode(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class SyncReplica:
-    """SYSTEM SYNC REPLICA: no rows."""
+    """SYSTEM SYNC REPLICA. A `timeout` of 0 means the server's `receive_timeout`."""
 
     database: str
     table: str
     mode: SyncMode = SyncMode.DEFAULT
+    timeout: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)

@@ -62,3 +62,10 @@ def test_a_lost_response_says_where_to_look(cluster, monkeypatch):
     with pytest.raises(NetworkError, match=r"(?i)unknown.*system\.mutations"):
         cluster.sql("ALTER TABLE t UPDATE v = v + 1 WHERE 1 SETTINGS mutations_sync = 1")
     assert cluster.sql(ROWS) == [(1, 2), (2, 3)]
+
+
+def test_only_an_updated_nested_column_needs_equal_lengths(cluster):
+    cluster.sql("ALTER TABLE t ADD COLUMN n.x Array(UInt8) DEFAULT [1], ADD COLUMN n.y Array(UInt8) DEFAULT [1, 2]")
+    cluster.sql("ALTER TABLE t UPDATE v = 0 WHERE 1 SETTINGS mutations_sync = 1")
+    with pytest.raises(ClickHouseError, match="equal lengths"):
+        cluster.sql("ALTER TABLE t UPDATE `n.x` = [5] WHERE 1 SETTINGS mutations_sync = 1")

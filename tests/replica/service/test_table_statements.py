@@ -191,3 +191,10 @@ def test_drop_replica_removes_an_inactive_replica_in_its_scope(cluster, scope, l
     cluster.sql("DETACH TABLE a; DETACH TABLE b", replica="r2")
     cluster.sql(f"SYSTEM DROP REPLICA 'r2' {scope}; SYSTEM RESTART REPLICAS", replica="r1")
     assert [n for (n,) in cluster.sql("SELECT total_replicas FROM system.replicas", replica="r1")] == left
+
+
+def test_sync_replica_uses_the_timeout_of_the_session(cluster):
+    create(cluster, "a", REPLICATED)
+    cluster.sql("SYSTEM STOP REPLICATED SENDS a; INSERT INTO a VALUES (1)", replica="r2")
+    with pytest.raises(ClickHouseError, match=r"not done after 0\.1 s"):
+        cluster.sql("SET receive_timeout = 0.1; SYSTEM SYNC REPLICA a", replica="r1")
