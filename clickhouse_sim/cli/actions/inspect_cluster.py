@@ -108,7 +108,7 @@ def _local_queues(cluster: Cluster, table: str | None, replica: str | None, rate
     queried = {(each.zookeeper_path, each.replica_name) for own in known.values() for each in own}
     queues = _queues(tables, replica)
     for found, each in queues:
-        if (found.path, each.name) not in queried and replica not in living:
+        if (found.path, each.name) not in queried:
             rows += queue_rows(found, each)
             notes.append(queue_note(found, each, _process_state(cluster, found, each)))
     notes += [*_lacking(known, table, replica), *unread]
@@ -254,8 +254,7 @@ def _queues(tables: list[Table], replica: str | None) -> list[tuple[Table, Repli
 
 def _process_state(cluster: Cluster, table: Table, replica: Replica) -> str:
     """Return nothing for a replica of another cluster on the same ZooKeeper, even if a member has its name."""
-    is_clickhouse = "scheme: http" in table.node(f"replicas/{replica.name}/host").text
-    if is_clickhouse or replica.name not in cluster.folder.settings().replica_names:
+    if not table.is_chsim(replica) or replica.name not in cluster.folder.settings().replica_names:
         return ""
     if cluster.member(replica.name).condition is Condition.PAUSED:
         return "is paused"

@@ -107,8 +107,11 @@ def _http_reports(servers: list[HttpServer]) -> list[ServerReport]:
 
 
 def _local_reports(cluster: Cluster) -> list[ServerReport]:
-    reports = []
-    for name, address in cluster.living_replicas().items():
+    living = cluster.living_replicas()
+    reports = [
+        ServerReport(name, is_down=True) for name in cluster.folder.settings().replica_names if name not in living
+    ]
+    for name, address in living.items():
         try:
             reports.append(server_report(name, {table: system_rows(address, table) for table in COLUMNS}))
         except ClickHouseError as error:

@@ -102,3 +102,29 @@ def snapshot(table: str | None, output: Path, origin: Origin) -> None:
     from clickhouse_sim.cli.actions.diagnose import write_snapshot
 
     write_snapshot(table, output, origin)
+
+
+@click.command()
+@table_argument
+@click.option("--port", type=click.IntRange(0, 65535), default=0, help="Port on 127.0.0.1. Default: a free one.")
+@click.option(
+    "--refresh",
+    type=FiniteRange(0.1, 3600),
+    metavar="SECONDS",
+    help="Time between reads. Default: 1, or 10 with --zookeeper.",
+)
+@_stuck_after
+@source_options
+@clickhouse_option
+def ui(table: str | None, port: int, refresh: float | None, stuck_after: float, origin: Origin) -> None:
+    """Show the log, queues, parts and znodes in a browser.
+
+    \b
+    chsim ui
+    chsim ui --snapshot incident.jsonl.gz
+
+    Prints the URL of a read-only page and serves it until Ctrl-C.
+    """
+    from clickhouse_sim.cli.actions.ui import serve_page
+
+    serve_page(table, port, refresh, stuck_after, origin)

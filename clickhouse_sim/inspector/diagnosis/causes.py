@@ -78,7 +78,12 @@ def replica_cause(replica: Replica) -> Cause | None:
             root += " Its is_active znode may belong to a previous session that has yet to expire."
         return Cause("replica-readonly", Verdict.STUCK, name, root)
     if not replica.is_active:
-        return Cause("replica-inactive", Verdict.STUCK, name, f"{name} is not active: it has no ZooKeeper session.")
+        reason = (
+            "it is stopped or paused, and its session will expire"
+            if replica.session
+            else "it has no ZooKeeper session"
+        )
+        return Cause("replica-inactive", Verdict.STUCK, name, f"{name} is not active: {reason}.")
     return None
 
 

@@ -31,6 +31,7 @@ _CHECKS = (
     part_checks.part_counts,
     table_checks.locks,
     table_checks.quorums,
+    table_checks.unknown_ages,
     table_checks.growth,
 )
 

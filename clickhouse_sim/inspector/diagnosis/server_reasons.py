@@ -12,6 +12,7 @@ from clickhouse_sim.inspector.sources.snapshot import Row
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 
+NO_SOURCE = "No active replica has"
 _STUCK_TRIES = 10
 
 _STOPPED = {
@@ -52,7 +53,8 @@ def reported_cause(replica: str, entry_type: str, row: Row, is_overdue: bool) ->
     """Return the cause according to the server, or None if it gives none."""
     text, is_exception = latest_reason(row)
     shown = abbreviated(text.strip().partition("\n")[0], 400).rstrip(".")
-    keeps_failing = is_exception and row["num_tries"] >= _STUCK_TRIES
+    # A healthy replica gets this exception many times while another one is still merging the part.
+    keeps_failing = is_exception and row["num_tries"] >= _STUCK_TRIES and NO_SOURCE not in text
     stopped, throttled = _kind(_STOPPED, text), _kind(_THROTTLED, text)
     if row["is_currently_executing"] and (stopped or throttled or not keeps_failing):
         return Cause("executing", Verdict.WAITING, replica, f"{replica} is executing it.")

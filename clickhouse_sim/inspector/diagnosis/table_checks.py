@@ -66,6 +66,14 @@ def quorums(waits: Waits) -> Iterator[Finding]:
             yield finding(Severity.ERROR, "quorum-pending", table, "", " ".join(evidence))
 
 
+def unknown_ages(waits: Waits) -> Iterator[Finding]:
+    table = waits.table
+    mutations = [each for progress in waits.mutations.values() for each in progress.unfinished]
+    pending = {"locks": table.locks, "quorum inserts": table.quorums, "mutations": mutations}
+    if table.snapshot.is_time_estimated and (names := listed(name for name in pending if pending[name])):
+        yield finding(Severity.UNKNOWN, "age-unknown", table, "", f"There are pending {names} of unknown age.")
+
+
 def growth(waits: Waits) -> Iterator[Finding]:
     table = waits.table
     used = {part.partition_id for replica in table.replicas for part in replica.parts}

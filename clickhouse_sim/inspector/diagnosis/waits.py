@@ -16,7 +16,7 @@ from clickhouse_sim.inspector.diagnosis.causes import (
 )
 from clickhouse_sim.inspector.diagnosis.mutations import MutationProgress
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue
-from clickhouse_sim.inspector.diagnosis.server_reasons import reported_cause
+from clickhouse_sim.inspector.diagnosis.server_reasons import NO_SOURCE, reported_cause
 from clickhouse_sim.inspector.diagnosis.wording import duration, label, listed
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Mutation, Replica, Table
@@ -82,7 +82,7 @@ class Waits:
             root = f"The entry cannot be decoded: {entry.problem}."
             return reported or Cause("unreadable", Verdict.UNKNOWN, replica.name, root)
         derived = self._dependency(replica, entry, entry.entry)
-        is_symptom = reported is None or reported.kind == "postponed" or "No active replica has" in reported.root
+        is_symptom = reported is None or reported.kind == "postponed" or NO_SOURCE in reported.root
         if derived and (is_symptom or derived.kind in _DATA_IS_MISSING):
             return derived
         if reported and reported.kind == "other-replica-merges":

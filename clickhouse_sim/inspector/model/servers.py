@@ -36,6 +36,7 @@ def attach_servers(tables: list[Table], reports: list[ServerReport]) -> None:
     for state in (state for report in reports for state in server_states(report)):
         by_path[_path(state), state.status["replica_name"]] = state
         by_name[state.table_name, state.status["replica_name"]].append(state)
+    down = {report.name for report in reports if report.is_down}
     paths = {table.path for table in tables}
     for table in tables:
         for replica in table.replicas:
@@ -47,6 +48,8 @@ def attach_servers(tables: list[Table], reports: list[ServerReport]) -> None:
             replica.server = by_path.get((table.path, replica.name)) or next(rerooted, None)
             if replica.server:
                 replica.table_name = replica.server.table_name
+            elif replica.name in down and table.is_chsim(replica):
+                replica.is_active = False
 
 
 def _path(state: ServerState) -> str:

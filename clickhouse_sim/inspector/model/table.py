@@ -121,5 +121,9 @@ class Table:
     def age(self, time: float) -> float:
         return max(0, self.snapshot.time - time)
 
+    def is_chsim(self, replica: Replica) -> bool:
+        """A ClickHouse replica on the same ZooKeeper can have the name of a local member."""
+        return "scheme: http" not in self.node(f"replicas/{replica.name}/host").text
+
     def holders(self, part: PartName) -> list[Replica]:
         return [replica for replica in self.replicas if replica.has(part)]

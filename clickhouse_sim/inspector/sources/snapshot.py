@@ -34,6 +34,7 @@ class ServerReport:
     name: str
     rows: dict[str, list[Row]] = field(default_factory=dict)
     error: str = ""
+    is_down: bool = False  # known only for members of the local cluster
 
 
 @dataclass(slots=True)

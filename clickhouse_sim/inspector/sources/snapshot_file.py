@@ -87,7 +87,11 @@ def _own(header: Row, content: Iterable[Any]) -> Snapshot:
     snapshot = Snapshot(
         milliseconds(header, "time") / 1000,
         servers=[
-            replace(server_report(str(each["name"]), each["rows"]), error=str(each["error"]))
+            replace(
+                server_report(str(each["name"]), each["rows"]),
+                error=str(each["error"]),
+                is_down=bool(each["is_down"]),
+            )
             for each in header["servers"]
         ],
         unsearched={path: str(reason) for path, reason in header["unsearched"].items()},

@@ -90,6 +90,7 @@ FINDINGS = {
 
 HEALTHY = {
     "idle": Tree(),
+    "retried until merged": Tree(age=5).behind(last_exception="No active replica has part", num_tries=12),
     "quorum insert": locked(Tree(age=1)).behind().put("quorum/status", QUORUM),
     "new mutation": Tree(age=1).mutation(),
     "finished mutation": Tree(replicas=["r1"]).mutation().put("replicas/r1/mutation_pointer", "0000000000"),

@@ -12,11 +12,15 @@ from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.slow
 
+# These servers were killed and wait for their old session to expire before they load their queues.
+RESTARTING = {("09-killed-restarted-at-once/2", "r3"), ("13-mixed/3", "r3")}
+
 # What the scenarios did, by the message that it led to.
 CAUSED_BY = {
     "merges and mutations are cancelled": {"merges-stopped"},
     "Fetching of part was cancelled": {"fetches-stopped"},
     "No active replica has part": {"fetches-stopped"},
+    "for the same part is being processed": {"fetches-stopped"},
     "Host not found": {"source-unreachable"},
     "Connection re": {"source-unreachable", "part-on-inactive-replica"},
     "Cannot read all data": {"source-unreachable"},
@@ -31,8 +35,8 @@ def reported_entries(name):
     alone, informed = Diagnosis(recorded(name, with_servers=False)), Diagnosis(recorded(name))
     for bare, full in zip(alone.waits, informed.waits, strict=True):
         for twin, replica in zip(bare.table.replicas, full.table.replicas, strict=True):
-            if (name, replica.name) == ("09-killed-restarted-at-once/2", "r3"):  # it waits for its old session to end
-                assert {full.cause(replica, entry).kind for entry in replica.queue} == {"not-loaded"}
+            if (name, replica.name) in RESTARTING:
+                assert {full.cause(replica, entry).verdict for entry in replica.queue} <= {"unknown"}
             elif replica.server:
                 rows = moments()[name]["servers"][replica.server.server]["replication_queue"]
                 rows = {

@@ -82,6 +82,11 @@ def test_an_incomplete_export_is_unknown(omitted, tmp_path):
     assert chsim("check", "--snapshot", tmp_path / "x").exit_code == 3
 
 
+def test_a_mutation_in_an_undated_export_is_unknown(tmp_path):
+    (tmp_path / "x").write_text(json.dumps(exported(Tree().mutation())))
+    assert [each["kind"] for each in records("check", "--snapshot", tmp_path / "x")] == ["age-unknown"]
+
+
 DAMAGED = {
     "is empty": b"",
     "has no znodes": b"[]",

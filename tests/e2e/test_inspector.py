@@ -1,0 +1,59 @@
+"""`chsim why` and `check` on a running local cluster."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from clickhouse_sim.cluster.cluster import Cluster
+from clickhouse_sim.cluster.folder import ClusterFolder
+from tests.support.http_cluster import http_cluster, wait_until
+from tests.support.inspected import chsim, records
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("inspected")
+    with http_cluster(folder) as (_, r1, r2):
+        yield folder, r1, r2
+
+
+def test_a_healthy_table_under_load_gets_no_finding(cluster):
+    folder, r1, r2 = cluster
+    table = r1.create()
+
+    def load():
+        for number in range(30):
+            (r1, r2)[number % 2].sql(f"INSERT INTO {table} VALUES ({number}, '')", async_insert=0)
+            if number % 10 == 5:
+                r1.sql(f"ALTER TABLE {table} DELETE WHERE k = {number}")
+
+    with ThreadPoolExecutor() as pool:
+        loading, is_done = pool.submit(load), False
+        while not is_done:
+            is_done = loading.done()
+            assert records("check", table, "--dir", folder) == []
+        loading.result()
+
+
+def test_the_printed_remedy_works(cluster):
+    folder, r1, r2 = cluster
+    table = r1.create()
+    why = "why", table, "--zookeeper", Cluster(ClusterFolder(folder)).coordinator_address(), "--clickhouse", r2.url
+    r2.sql(f"SYSTEM STOP FETCHES {table}")
+    r1.sql(f"INSERT INTO {table} VALUES (1, '')")
+    wait_until(lambda: [each["cause"] for each in records(*why)] == ["fetches-stopped"])
+    r2.sql(records(*why)[0]["remedy"].removeprefix("Run on r2: "))
+    wait_until(lambda: records(*why) == [])
+
+
+def test_a_killed_replica_is_reported_before_its_session_expires(cluster):
+    folder, r1, _ = cluster
+    table = r1.create()
+    chsim("kill", "r2", "--dir", folder)
+    r1.sql(f"INSERT INTO {table} VALUES (1, '')")
+    assert [(each["kind"], each["replica"]) for each in records("check", table, "--dir", folder)] == [
+        ("replica-inactive", "r2")
+    ]
+    assert chsim("queue", table, "--replica", "r2", "--dir", folder).stderr.startswith("Not all replicas are active")
