@@ -6,8 +6,10 @@ from collections.abc import Iterable
 from html import escape
 from importlib.resources import files
 
-from clickhouse_sim.verify.report import Difference, Report, Run
+from clickhouse_sim.timeline import sequence
+from clickhouse_sim.verify.report import Difference, Report, Run, Step
 from clickhouse_sim.verify.text_report import conclusion, headline
+from clickhouse_sim.verify.trial import PROGRAM
 
 
 def html_page(report: Report) -> str:
@@ -23,7 +25,7 @@ def html_page(report: Report) -> str:
 <meta name="viewport" content="width=device-width">
 <meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">
 <title>chsim verify: {report.verdict}</title>
-<style>{files(__package__).joinpath("report.css").read_text()}</style>
+<style>{files(__package__).joinpath("report.css").read_text()}{sequence.sequence_style()}</style>
 <h1 class="exit-{report.verdict.exit_code}">{escape(conclusion(report))}</h1>
 <p><code>{escape(report.command)}</code></p>
 {_each("p", [headline(report), *report.notes])}
@@ -41,14 +43,19 @@ def _badge(run: Run, anchor: str) -> str:
 
 def _details(run: Run, anchor: str, *, is_open: bool) -> str:
     assert run.cause is not None
-    steps = _each("li", (f"{step.source} → {step.target}: {step.text}" for step in run.steps))
+    steps = sequence.sequence_html(list(map(_step, run.steps)), PROGRAM)
     output = f"<h3>End of the program's output</h3><pre>{escape(run.output)}</pre>" * bool(run.output)
     return f"""<details{" open" * is_open}><summary>{escape(run.name)}: {run.verdict}</summary>
 <p id="{anchor}"><b>Cause.</b> {escape(run.cause.explanation)}</p>
 <p><b>Remedy.</b> {escape(run.cause.remedy)}</p>
-{"".join(map(_difference, run.differences))}<ol>{steps}</ol>{output}
+{"".join(map(_difference, run.differences))}{steps}{output}
 <h3>Repeat this run</h3><pre>{escape(run.repeat)}</pre></details>
 """
+
+
+def _step(step: Step) -> sequence.Step:
+    actors = f"Fault on {step.source}" if step.kind == "fault" else f"{step.source} to {step.target}"
+    return sequence.Step(step.source, step.target, f"Insert {step.insert}. {actors}: {step.text}", step.kind)
 
 
 def _difference(found: Difference) -> str:

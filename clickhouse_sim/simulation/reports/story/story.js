@@ -1,118 +1,160 @@
-// Draws `story`: lanes from top to bottom, virtual time from left to right.
-const NAMES = 110, ROW = 9, GAP = 14, TOP = 30;
-const scroll = document.getElementById("scroll");
-const svg = document.getElementById("lanes");
-const says = document.getElementById("says");
-const zoom = document.getElementById("zoom");
-let scale = 1;  // pixels a second
-let pinned = false;
-let shownMoment = null;
+// Draws the overview of `story` in virtual time, and shows the steps of the chosen request or part.
+const ROW = 16, THIN_ROW = 3, LABELLED_ROWS = 3, GAP = 6, TOP = 26, MARGIN = 130;
+const [scroll, svg, names, zoom, choice] = ["scroll", "lanes", "names", "zoom", "subject"].map(id => document.getElementById(id));
+const steps = [...document.querySelectorAll(".sequence li")];
+const ruler = Object.assign(document.createElement("canvas").getContext("2d"), {font: "11px system-ui, sans-serif"});
+let scale = 1;  // pixels per second
+let chosenStep = null;
 
-const x = seconds => NAMES + seconds * scale;
+const x = seconds => 4 + seconds * scale;
+const textWidth = text => ruler.measureText(text).width + 8;
 
-function shape(kind, attributes, text) {
+function shape(parent, kind, attributes, text) {
   const element = document.createElementNS("http://www.w3.org/2000/svg", kind);
   for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, value);
   if (text !== undefined) element.textContent = text;
-  svg.append(element);
+  parent.append(element);
   return element;
 }
 
-// Hovering shows the details; a click pins them so that they can be copied.
-function telling(element, text) {
-  element.addEventListener("mouseenter", () => { if (!pinned) says.textContent = text; });
-  element.addEventListener("click", event => {
-    event.stopPropagation();
-    says.textContent = text;
-    pin(true);
-  });
+function clickable(details, action) {
+  const group = shape(svg, "g", {});
+  shape(group, "title", {}, details);
+  group.addEventListener("click", action);
+  return group;
 }
 
-function pin(held) {
-  pinned = held;
-  says.classList.toggle("pinned", held);
-}
-
-// Bars that overlap in time go to rows of their own.
-function rowsOf(bars) {
-  const ends = [];
-  return bars.map(bar => {
-    const end = bar.to ?? story.end;
-    let row = ends.findIndex(free => free <= bar.from);
-    if (row < 0) row = ends.length;
-    ends[row] = end;
-    return row;
-  });
-}
-
-function drawBar(bar, top) {
-  const end = bar.to ?? story.end;
-  const box = {x: x(bar.from), y: top, width: Math.max(2, (end - bar.from) * scale), height: ROW - 2};
-  const when = `${bar.from.toFixed(3)} to ${bar.to === null ? "the end" : bar.to.toFixed(3)} s\n`;
-  telling(shape("rect", {...box, class: bar.kind}), when + bar.says);
-  for (const [from, to] of bar.inner) {
-    const width = Math.max(1, ((to ?? story.end) - from) * scale);
-    telling(shape("rect", {...box, x: x(from), width, class: "attempt"}), when + bar.says);
+// Distributes items, sorted by `left`, over rows in which they do not overlap.
+function packed(items) {
+  const rows = [];
+  for (const item of items) {
+    const row = rows.find(each => each.at(-1).right <= item.left);
+    if (row) row.push(item); else rows.push([item]);
   }
+  return rows;
 }
 
-// Returns where the marks of each lane go, and where the last lane ends.
+// Equal faults that are too close for separate labels share one, with a count.
+function faultLabels() {
+  const labels = [], latest = new Map();
+  for (const {step, label, who} of story.faults) {
+    const text = story.lanes.some(lane => lane.who === who) ? `${who} ${label}` : label;
+    const left = x(story.times[step]);
+    if (!(latest.get(text)?.right > left)) {
+      labels.push({text, left, right: left + textWidth(`${text} ×000`), steps: []});
+      latest.set(text, labels.at(-1));
+    }
+    latest.get(text).steps.push(step);
+  }
+  return labels;
+}
+
+function drawFaults(y) {
+  for (const row of packed(faultLabels())) {
+    for (const fault of row) {
+      const details = fault.steps.slice(0, 10).map(step => steps[step].lastChild.textContent).join("\n");
+      const group = clickable(details, () => reveal(fault.steps[0]));
+      shape(group, "rect", {x: fault.left, y, width: 2, height: ROW - 2, class: "fault"});
+      const count = fault.steps.length > 1 ? ` ×${fault.steps.length}` : "";
+      shape(group, "text", {x: fault.left + 4, y: y + 11, class: "fault"}, fault.text + count);
+    }
+    y += ROW;
+  }
+  return y;
+}
+
+// `room` is the space for the label: up to the next bar.
+function drawBar(bar, y, height, room) {
+  const when = `${bar.from.toFixed(3)} s to ${bar.to === null ? "the end" : `${bar.to.toFixed(3)} s`}`;
+  const group = clickable(`${when}\n${bar.says}`, () => choose(bar.subject));
+  group.classList.toggle("chosen", bar.subject === choice.value);
+  const box = (from, to) => ({x: x(from), y, width: Math.max(2, x(to ?? story.end) - x(from)), height: height - 1});
+  shape(group, "rect", {...box(bar.from, bar.to), class: bar.kind});
+  for (const [from, to] of bar.inner) shape(group, "rect", {...box(from, to), class: "attempt"});
+  const label = height === ROW && [bar.label, bar.label.split(" ")[0]].find(text => textWidth(text) <= room);
+  if (label) shape(group, "text", {x: bar.left + 4, y: y + 11, class: "label"}, label);
+}
+
+function drawBars(bars, y) {
+  packed(bars.map(bar => ({...bar, left: x(bar.from), right: x(bar.to ?? story.end)}))).forEach((row, depth) => {
+    const height = depth < LABELLED_ROWS ? ROW : THIN_ROW;
+    row.forEach((bar, index) => drawBar(bar, y, height, (row[index + 1]?.left ?? Infinity) - bar.left));
+    y += height;
+  });
+  return y;
+}
+
 function drawLanes() {
-  const places = {};
   let y = TOP;
-  for (const lane of story.lanes) {
-    const rows = rowsOf(lane.bars);
-    shape("line", {x1: 0, x2: x(story.end), y1: y - 4, y2: y - 4, class: "lane"});
-    shape("text", {x: 6, y: y + ROW, class: lane.who ? "who" : ""}, lane.name);
-    lane.bars.forEach((bar, index) => drawBar(bar, y + rows[index] * ROW));
-    if (lane.who) places[lane.who] = y + ROW - 1;
-    y += ROW * (1 + Math.max(0, ...rows)) + GAP;
+  for (const lane of [{name: "faults", who: "faults"}, ...story.lanes]) {
+    shape(svg, "line", {x1: 0, x2: "100%", y1: y - 3, y2: y - 3, class: "lane"});
+    shape(names, "text", {x: lane.who ? 6 : 16, y: y + 11, class: lane.who ? "who" : ""}, lane.name);
+    y = Math.max(y + ROW, lane.bars ? drawBars(lane.bars, y) : drawFaults(y)) + GAP;
   }
-  return [places, y];
+  return y;
 }
 
-function drawTime(bottom) {
+function drawMoment(seconds, kind) {
+  shape(svg, "line", {x1: x(seconds), x2: x(seconds), y1: 18, y2: "100%", class: kind});
+}
+
+function drawTime() {
   const step = [0.01, 0.1, 1, 5, 10, 30, 60, 120, 300, 600, 1800, 3600].find(each => each * scale > 60) ?? 7200;
   for (let at = 0; at <= story.end; at += step) {
-    shape("text", {x: x(at), y: 14}, `${+at.toFixed(2)} s`);
-    shape("line", {x1: x(at), x2: x(at), y1: 18, y2: bottom, class: "lane"});
-  }
-  if (shownMoment !== null) {
-    shape("line", {x1: x(shownMoment), x2: x(shownMoment), y1: 18, y2: bottom, class: "moment"});
+    shape(svg, "text", {x: x(at), y: 14}, `${+at.toFixed(2)} s`);
+    drawMoment(at, "lane");
   }
 }
 
-function drawMarks(places) {
-  for (const mark of story.marks) {
-    const at = {x: x(mark.at) - 3, y: places[mark.who] ?? places.world, class: mark.fault ? "mark fault" : "mark"};
-    telling(shape("text", at, mark.mark), `${mark.at.toFixed(3)} s  ${mark.who}\n${mark.what}`);
-  }
-}
-
-// Zooms as the slider says, with the given moment in the middle of what is seen.
-function draw(middle) {
-  const seen = scroll.clientWidth - NAMES - 20;
-  scale = seen / (Math.max(story.end, 0.001) * Math.pow(0.001, zoom.value / 100));
+// Keeps the chosen step, or the middle of the view, in the middle.
+function draw() {
+  const middle = story.times[chosenStep] ?? (scroll.scrollLeft + scroll.clientWidth / 2) / scale;
+  scale = Math.max(scroll.clientWidth - MARGIN - 6, 300) / (Math.max(story.end, 0.001) * 0.001 ** (zoom.value / 100));
   svg.replaceChildren();
-  const [places, bottom] = drawLanes();
-  drawTime(bottom);
-  drawMarks(places);
-  svg.setAttribute("width", x(story.end) + 20);
-  svg.setAttribute("height", bottom);
+  names.replaceChildren();
+  drawTime();
+  const bottom = drawLanes();
+  if (chosenStep !== null) drawMoment(middle, "moment");
+  svg.setAttribute("width", x(story.end) + MARGIN);
+  for (const each of [svg, names]) each.setAttribute("height", bottom);
   scroll.scrollLeft = x(middle) - scroll.clientWidth / 2;
-  document.getElementById("span").textContent = `${story.end.toFixed(1)} s of virtual time`;
 }
 
-const middleSeen = () => (scroll.scrollLeft + scroll.clientWidth / 2 - NAMES) / scale;
-
-zoom.addEventListener("input", () => draw(shownMoment ?? middleSeen()));
-window.addEventListener("resize", () => draw(middleSeen()));
-svg.addEventListener("click", () => pin(false));
-for (const row of document.querySelectorAll("tr[data-at]")) {
-  row.addEventListener("click", () => {
-    shownMoment = Number(row.dataset.at);
-    draw(shownMoment);
-    scroll.scrollIntoView({block: "nearest"});
-  });
+function mark(step) {
+  steps[chosenStep]?.classList.remove("chosen");
+  chosenStep = step;
+  steps[step]?.classList.add("chosen");
+  draw();
 }
-draw(0);
+
+function show(subject) {
+  const shown = new Set(subject.steps);
+  steps.forEach((step, index) => { step.hidden = !shown.has(index); });
+  choice.value = subject.key;
+  mark(subject.group === "Run" ? null : subject.steps[0]);
+}
+
+function choose(key) {
+  const subject = story.subjects.find(each => each.key === key);
+  if (!subject) return;
+  show(subject);
+  document.getElementById("steps").scrollIntoView({block: "nearest"});
+}
+
+function reveal(step) {
+  choose("all");
+  mark(step);
+  steps[step].scrollIntoView({block: "center"});
+}
+
+for (const label of ["Run", "Inserts", "Parts", "Other requests"]) {
+  const group = Object.assign(document.createElement("optgroup"), {label});
+  group.append(...story.subjects.filter(each => each.group === label).map(each => new Option(each.label, each.key)));
+  if (group.children.length) choice.append(group);
+}
+steps.forEach((step, index) => step.addEventListener("click", () => mark(index)));
+choice.addEventListener("change", () => choose(choice.value));
+zoom.addEventListener("input", draw);
+window.addEventListener("resize", draw);
+document.getElementById("span").textContent = `${story.end.toFixed(1)} s of virtual time.`;
+show(story.subjects[0]);

@@ -102,9 +102,9 @@ def test_the_page_says_that_nothing_went_wrong_only_where_nothing_did(
     verdict = Verdict(ending, "a promise", "not kept") if ending is Ending.BROKEN else Verdict(ending)
     write_run(tmp_path / "run", "seed 1", (1, "standard"), Tape(1), verdict, Recording(TABLE))
     page = (tmp_path / "run" / "story.html").read_text()
-    assert f'<tbody class="{said}">' in page
+    assert f'<em class="{said}">' in page
     assert ("a promise: not kept" in page) == (ending is Ending.BROKEN)
-    assert "tbody.held::after" in page
+    assert ("No invariant was violated." in page) == (ending is Ending.HELD)
 
 
 async def test_who_stops_waiting_has_not_been_answered() -> None:

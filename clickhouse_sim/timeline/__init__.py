@@ -1,0 +1,1 @@
+"""The list of steps with a sequence diagram, shared by the simulator and `chsim verify`."""
