@@ -19,6 +19,10 @@ _INPUT = (
     "input_format_column_name_matching_mode = 'match_case', input_format_arrow_case_insensitive_column_matching = 0, "
     "input_format_binary_read_json_as_string = 0, input_format_null_as_default = 0, max_insert_threads = 1"
 )
+_DESCRIBE = (
+    "print_pretty_type_names = 0, describe_include_subcolumns = 0, max_result_rows = 0, max_result_bytes = 0, "
+    "extremes = 0"
+)
 _OUTPUT = (
     "output_format_arrow_string_as_string = 0, output_format_arrow_compression_method = 'none', "
     "output_format_arrow_fixed_string_as_fixed_byte_array = 1, "
@@ -63,7 +67,7 @@ def arrow_stream(rows: pa.Table) -> memoryview:
 
 def describe(connection: Connection, select: str) -> list[tuple[str, str]]:
     """Return the name and type of each column of a SELECT."""
-    sql = f"DESCRIBE ({select}) SETTINGS print_pretty_type_names = 0"
+    sql = f"DESCRIBE ({select}) SETTINGS {_DESCRIBE}"
     lines = connection.query(sql, "JSONCompactEachRow").text.split("\n")
     return [(name, data_type) for name, data_type, *_ in map(json.loads, filter(None, lines))]
 

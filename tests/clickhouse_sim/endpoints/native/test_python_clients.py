@@ -103,6 +103,11 @@ def test_kinds_of_result(client):
     assert client.execute(totals, settings={"extremes": 1}) == [(0, 2), (1, 1), (None, 3), (0, 1), (1, 2)]
 
 
+@pytest.mark.parametrize("setting", ["max_result_rows", "limit", "describe_include_subcolumns"])
+def test_settings_do_not_change_the_header(client, setting):
+    assert client.execute("SELECT [1], 2, 3", settings={setting: 1}) == [([1], 2, 3)]
+
+
 def test_server_side_parameters(connect):
     client, values = connect(settings={"server_side_params": True}), {"s": "it's\t\\ é", "n": 7}
     assert client.execute("SELECT {s:String}, {n:UInt8}", values) == [tuple(values.values())]
