@@ -7,11 +7,13 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from rich import box
 from rich.console import Console
 from rich.table import Table
 
 ROUNDS = 7
 _WIDTH = 120
+_UNWRAPPED = 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,15 +29,29 @@ class Row:
     theirs: str = ""
     ratio: float | None = None
     larger_is_better: bool | None = None
+    target: float | None = None  # for the ratio
+
+    @property
+    def verdict(self) -> str:
+        if self.target is None or self.ratio is None:
+            return ""
+        met = self.ratio >= self.target if self.larger_is_better else self.ratio <= self.target
+        return f"{self.target:g}, {'met' if met else 'missed'}"
 
 
 def compared(
-    what: str, ours: float, beside: str, theirs: float | None, form: str, larger_is_better: bool | None = None
+    what: str,
+    ours: float,
+    beside: str,
+    theirs: float | None,
+    form: str,
+    larger_is_better: bool | None = None,
+    target: float | None = None,
 ) -> Row:
     """A row of two figures in one format, as `{:,.1f} s`; of ours alone when there is none of theirs."""
     if theirs is None:
         return Row(what, form.format(ours))
-    return Row(what, form.format(ours), beside, form.format(theirs), ours / theirs, larger_is_better)
+    return Row(what, form.format(ours), beside, form.format(theirs), ours / theirs, larger_is_better, target)
 
 
 def in_turns(
@@ -61,9 +77,20 @@ def in_turns(
 
 def show(rows: Sequence[Row], machine: str) -> None:
     """The table, on standard output."""
-    table = Table("benchmark", "result", "baseline", "baseline result", "ratio", "better", title=machine)
+    table = Table(
+        "benchmark",
+        "result",
+        "baseline",
+        "baseline result",
+        "ratio",
+        "better",
+        "target",
+        title=machine,
+        box=box.MARKDOWN,
+    )
     for row in rows:
         ratio = "" if row.ratio is None else f"{row.ratio:,.2f}"
         better = {True: "higher", False: "lower", None: ""}[row.larger_is_better]
-        table.add_row(row.what, row.ours, row.beside, row.theirs, ratio, better)
-    Console(width=max(_WIDTH, Console().width)).print(table)
+        table.add_row(row.what, row.ours, row.beside, row.theirs, ratio, better, row.verdict)
+    console = Console()
+    Console(width=max(_WIDTH, console.width) if console.is_terminal else _UNWRAPPED).print(table)

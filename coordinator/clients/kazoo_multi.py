@@ -11,7 +11,7 @@ from coordinator import api
 from coordinator.api import ANY_VERSION, Operation, Result
 from coordinator.core.requests import CreateFlag, ErrorCode
 from coordinator.primitives.acl import OPEN_TO_ALL
-from coordinator.wire.jute import Reader, Writer
+from coordinator.wire.jute import MULTI_HEADER, Reader, Writer
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class MultiRecord:
         writer = Writer()
         for operation in self._operations:
             _write_operation(writer, operation, self._full_path(operation.path))
-        return writer.int32(-1).boolean(True).int32(-1).finish()
+        return writer.raw(MULTI_HEADER.pack(-1, True, -1)).finish()
 
     def deserialize(self, data: bytes, offset: int) -> list[list[Result] | MultiFailure]:
         """The outcome, in a list: kazoo goes through whatever a multi's answer is read as."""
@@ -43,7 +43,7 @@ class MultiRecord:
         results: list[Result] = []
         failure: MultiFailure | None = None
         while True:
-            kind, done, _ = reader.int32(), reader.boolean(), reader.int32()
+            kind, done, _ = reader.unpack(MULTI_HEADER)
             if done:
                 return [results if failure is None else failure]
             if kind != -1:
@@ -85,7 +85,7 @@ def _write_operation(writer: Writer, operation: Operation, path: str) -> None:
 
 
 def _write_header(writer: Writer, kind: int) -> Writer:
-    return writer.int32(kind).boolean(False).int32(-1)
+    return writer.raw(MULTI_HEADER.pack(kind, False, -1))
 
 
 def _read_result(kind: int, reader: Reader) -> Result:

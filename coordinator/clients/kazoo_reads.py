@@ -11,7 +11,7 @@ from kazoo.protocol.serialization import GetData
 from coordinator.api import CoordinationError, NoNode, RequestRefused, Stat
 from coordinator.core.requests import ErrorCode, client_error
 from coordinator.primitives.shielded import shielded
-from coordinator.wire.jute import Reader, Writer
+from coordinator.wire.jute import MULTI_HEADER, Reader, Writer
 from coordinator.wire.sizes import EMPTY_MULTI_BYTES
 
 _MAX_PATHS = 100
@@ -33,14 +33,14 @@ class MultiReadRecord:
     def serialize(self) -> bytes:
         writer = Writer()
         for path in self._paths:
-            writer.int32(GetData.type).boolean(False).int32(-1).string(self._full_path(path)).boolean(False)
-        return writer.int32(-1).boolean(True).int32(-1).finish()
+            writer.raw(MULTI_HEADER.pack(GetData.type, False, -1)).string(self._full_path(path)).boolean(False)
+        return writer.raw(MULTI_HEADER.pack(-1, True, -1)).finish()
 
     def deserialize(self, data: bytes, offset: int) -> list[_Outcome]:
         reader = Reader(data, offset)
         outcomes: list[_Outcome] = []
         for path in self._paths:
-            kind, _, code = reader.int32(), reader.boolean(), reader.int32()
+            kind, _, code = reader.unpack(MULTI_HEADER)
             if kind == -1:  # ZooKeeper repeats an error code as the body; Keeper does not
                 code = reader.int32()
             if code == ErrorCode.OK:

@@ -19,24 +19,28 @@ from coordinator.core.sessions import ServiceSession, SessionTable
 from coordinator.core.tree import Caller, Change, Node, OperationRefused, Tree
 from coordinator.core.watches import Notification, Watches, WatchTable
 from coordinator.primitives.acl import Identity, digest_identity, without_digest
+from coordinator.primitives.records import record
 
 MAX_MULTI_READ_BYTES = 16 << 20
 """Limit of one multi-read result. Without it, a 1 MB request could ask for a 60 GB response."""
 
+_READS = (ask.GetData, ask.MultiRead, ask.GetChildren, ask.Exists)
+_WRITES = (ask.Create, ask.Delete, ask.SetData, ask.SetAcl, ask.Check, ask.CheckNotExists)
 
-@dataclass(frozen=True, slots=True)
+
+@record
 class SessionOpened:
     session_id: int
     password: bytes
     timeout_ms: int
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class SessionClosed:
     session_id: int
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Transaction:
     """The changes of one zxid, in replay order."""
 
@@ -45,7 +49,7 @@ class Transaction:
     changes: tuple[Change | SessionOpened | SessionClosed, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class State:
     """The whole durable state at one zxid; `nodes` are shared, immutable values."""
 
@@ -61,6 +65,15 @@ class Peer:
     number: int
     session_id: int
     identities: tuple[Identity, ...]
+    caller: Caller = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.caller = Caller(self.session_id, self.identities)
+
+    def add_identity(self, identity: Identity) -> None:
+        if identity not in self.identities:
+            self.identities += (identity,)
+            self.caller = Caller(self.session_id, self.identities)
 
 
 class Step(NamedTuple):
@@ -72,7 +85,7 @@ class Step(NamedTuple):
     ends_connection: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Attached:
     """A connection got its session. `displaced` is the connection that had it before."""
 
@@ -82,7 +95,7 @@ class Attached:
     displaced: Peer | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Ended:
     """A session is over; `peer` is the connection it had, if any."""
 
@@ -183,16 +196,15 @@ class Processor:
 
     def handle(self, peer: Peer, request: ask.Request, now_ms: int, time_ms: int) -> Step:
         """Serve one request. Every request renews the session."""
-        if self.sessions.get(peer.session_id) is None:
+        if not self.sessions.touch(peer.session_id, now_ms):
             return Step(Reply(self.zxid, ErrorCode.SESSION_EXPIRED), ends_connection=True)
-        self.sessions.touch(peer.session_id, now_ms)
-        caller = Caller(peer.session_id, peer.identities)
+        caller = peer.caller
         try:
+            if isinstance(request, _READS):
+                return Step(Reply(self.zxid, ErrorCode.OK, self._read(peer, request, caller)))
+            if isinstance(request, _WRITES):
+                return self._write(request, caller, time_ms)
             match request:
-                case ask.GetData() | ask.GetChildren() | ask.Exists():  # most of what is asked
-                    return Step(Reply(self.zxid, body=self._read(peer, request, caller)))
-                case ask.Create() | ask.Delete() | ask.SetData() | ask.SetAcl() | ask.Check() | ask.CheckNotExists():
-                    return self._write(request, caller, time_ms)
                 case ask.Multi(operations):
                     return self._multi(operations, caller, time_ms)
                 case ask.SetWatches():
@@ -232,19 +244,21 @@ class Processor:
             return Step(Reply(self.zxid, body=body))
         self.zxid += 1
         transaction = Transaction(self.zxid, time_ms, tuple(changes))
-        return Step(Reply(self.zxid, body=body), self.watches.fire(changes), transaction)
+        return Step(Reply(self.zxid, ErrorCode.OK, body), self.watches.fire(changes), transaction)
 
     def _read(self, peer: Peer, request: ask.Request, caller: Caller) -> ask.Body | None:
         match request:
+            case ask.GetData():
+                data, stat = self.tree.data(request.path, caller)
+                if request.watch:
+                    self.watches.data.add(peer.number, request.path)
+                return ask.Data(data, stat)
+            case ask.MultiRead():
+                return self._multi_read(request.operations, caller)
             case ask.Exists(path, watch):
                 if watch and "\0" not in path:
                     self.watches.data.add(peer.number, path)
                 return self.tree.stat(path)
-            case ask.GetData(path, watch):
-                data, stat = self.tree.data(path, caller)
-                if watch:
-                    self.watches.data.add(peer.number, path)
-                return ask.Data(data, stat)
             case ask.GetChildren(path, watch, with_stat):
                 names, stat = self.tree.children(path, caller)
                 if watch:
@@ -261,8 +275,6 @@ class Processor:
                 return ask.Path(path)
             case ask.WhoAmI():
                 return ask.Identities(tuple(without_digest(who) for who in peer.identities if who.scheme != "world"))
-            case ask.MultiRead(operations):
-                return self._multi_read(operations, caller)
             case ask.AddWatch(path, recursive):
                 self._add_watch(peer, path, recursive=recursive)
                 return ask.Number(ErrorCode.OK)  # ZooKeeper repeats the error code as the body
@@ -292,9 +304,7 @@ class Processor:
     def _authenticate(self, peer: Peer, request: ask.Auth) -> Step:
         match request.scheme:
             case "digest":
-                identity = digest_identity(request.credentials)
-                if identity not in peer.identities:
-                    peer.identities += (identity,)
+                peer.add_identity(digest_identity(request.credentials))
             case "ip" | "world":
                 pass
             case _:

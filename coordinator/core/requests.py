@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import IntEnum
 from typing import NamedTuple
 
 from coordinator import api
 from coordinator.primitives.acl import OPEN_TO_ALL, Acl, Identity
+from coordinator.primitives.records import record
 
 
 class ErrorCode(IntEnum):
@@ -65,7 +65,7 @@ class CreateFlag(IntEnum):
     CONTAINER = 4
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Create:
     path: str
     data: bytes | None
@@ -75,33 +75,33 @@ class Create:
     container: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Delete:
     path: str
     version: int
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class SetData:
     path: str
     data: bytes | None
     version: int
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class SetAcl:
     path: str
     acl: tuple[Acl, ...]
     version: int
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Check:
     path: str
     version: int
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class CheckNotExists:
     """Fails if the node exists and `version` is -1 or its data version (Keeper's operation 501)."""
 
@@ -113,74 +113,74 @@ MultiOperation = Create | Delete | SetData | Check | CheckNotExists
 WriteOperation = MultiOperation | SetAcl
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Multi:
     operations: tuple[MultiOperation, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Exists:
     path: str
     watch: bool
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class GetData:
     path: str
     watch: bool
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class GetAcl:
     path: str
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class GetChildren:
     path: str
     watch: bool
     with_stat: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class MultiRead:
     """Several reads of one state. Each fails independently, and watch flags are ignored."""
 
     operations: tuple[GetData | GetChildren, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class GetEphemerals:
     prefix: str
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class GetAllChildrenNumber:
     path: str
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Sync:
     path: str
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Ping:
     pass
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Auth:
     scheme: str
     credentials: bytes
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class WhoAmI:
     pass
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class SetWatches:
     """Re-arm watches after a re-attach; those overtaken since `relative_zxid` fire at once."""
 
@@ -192,7 +192,7 @@ class SetWatches:
     recursive: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class AddWatch:
     """Set a persistent watch on a path, or on the path and all its descendants."""
 
@@ -200,7 +200,7 @@ class AddWatch:
     recursive: bool
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class RemoveWatches:
     """Forget watches (or only ask whether there are any): `kind` 1 children, 2 data, 3 any."""
 
@@ -209,17 +209,17 @@ class RemoveWatches:
     only_check: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class CloseSession:
     pass
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Malformed:
     """A known operation whose body cannot be read; answered with an error, the connection lives on."""
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Unimplemented:
     """An operation this service does not offer. `known` ones are ZooKeeper's own and do not end the connection."""
 
@@ -252,53 +252,53 @@ Request = (
 # --- answers -------------------------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Created:
     path: str
     stat: api.Stat
     with_stat: bool
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Data:
     data: bytes | None
     stat: api.Stat
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class AclList:
     acl: tuple[Acl, ...]
     stat: api.Stat
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Children:
     names: tuple[str, ...]
     stat: api.Stat
     with_stat: bool
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Paths:
     paths: tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Path:
     path: str
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Number:
     number: int
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Identities:
     identities: tuple[Identity, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Done:
     """The result of a delete or a check inside a multi; `request` says of which."""
 
@@ -308,12 +308,12 @@ class Done:
 WriteResult = Created | api.Stat | Done
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class MultiResults:
     results: tuple[WriteResult, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class MultiRefused:
     """A multi of `count` operations, of which the one at `index` was refused with `code`; none was done."""
 
@@ -322,7 +322,7 @@ class MultiRefused:
     code: ErrorCode
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class ReadResults:
     results: tuple[Data | Children | ErrorCode, ...]
 
@@ -357,7 +357,7 @@ class EventKind(IntEnum):
     CHILDREN_CHANGED = 4
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Event:
     """A notification of a change to a watched path."""
 

@@ -44,10 +44,12 @@ class SessionTable:
     def end(self, session_id: int) -> None:
         self._sessions.pop(session_id, None)
 
-    def touch(self, session_id: int, now_ms: int) -> None:
+    def touch(self, session_id: int, now_ms: int) -> bool:
+        """Renew a session. Return False if it has ended."""
         session = self._sessions.get(session_id)
         if session is not None:
             session.heard_ms = now_ms
+        return session is not None
 
     def expiry_ms(self, session: ServiceSession) -> int:
         return ((session.heard_ms + session.timeout_ms) // self.tick_ms + 1) * self.tick_ms

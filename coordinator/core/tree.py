@@ -11,7 +11,7 @@ of creates, whatever was created); 32-bit counters wrap.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import NamedTuple
 
 from coordinator.api import ANY_VERSION, Stat
@@ -33,12 +33,14 @@ from coordinator.core.requests import (
 from coordinator.primitives import acl as access
 from coordinator.primitives.acl import OPEN_TO_ALL, Acl, Identity, Permission
 from coordinator.primitives.features import KEEPER_NODES, belongs_to_keeper
-from coordinator.primitives.paths import ROOT, child_name, is_valid_path, parent_path
+from coordinator.primitives.paths import ROOT, is_valid_path, parent_path
+from coordinator.primitives.records import record
 
 CONTAINER_OWNER = -(2**63)
 """The `owner` of a container node, as in ZooKeeper's `EphemeralType`. Clients see 0."""
 
 _UNDELETABLE = (ROOT, "/zookeeper", "/zookeeper/quota", "/zookeeper/config")
+_from_fields = tuple.__new__  # builds a NamedTuple without a call of its constructor in Python
 
 
 class Node(NamedTuple):
@@ -67,7 +69,7 @@ class Caller(NamedTuple):
 # --- changes: what a transaction did ---------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class NodeCreated:
     path: str
     data: bytes | None
@@ -75,20 +77,20 @@ class NodeCreated:
     owner: int
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class NodeDeleted:
     path: str
     acl: tuple[Acl, ...] = field(default=OPEN_TO_ALL, compare=False, repr=False)
     """Decides which persistent watchers are notified. Not stored in the journal."""
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class DataSet:
     path: str
     data: bytes | None
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class AclSet:
     path: str
     acl: tuple[Acl, ...]
@@ -128,6 +130,7 @@ class Tree:
         results: list[WriteResult] = []
         changes: list[Change] = []
         undo: list[tuple[str, Node | None]] = []
+        last = len(operations) - 1  # nothing can fail after it
         for index, operation in enumerate(operations):
             try:
                 change = self._decide(operation, caller)
@@ -136,7 +139,8 @@ class Tree:
                     self._place(path, node)
                 raise OperationRefused(index, refusal) from None
             if change is not None:
-                undo.extend(self._before(change))
+                if index < last:
+                    undo.extend(self._before(change))
                 self.apply(change, zxid, time_ms)
                 changes.append(change)
             results.append(self._result(operation, change))
@@ -145,13 +149,11 @@ class Tree:
     def apply(self, change: Change, zxid: int, time_ms: int) -> None:
         """Apply a validated or replayed change."""
         match change:
-            case NodeCreated(path, data, acl, owner):
-                parent = self._nodes[parent_path(path)]
-                self._place(path, Node(data, acl, owner, zxid, zxid, zxid, time_ms, time_ms))
-                self._nodes[parent_path(path)] = parent._replace(creates=_int32(parent.creates + 1), pzxid=zxid)
-            case NodeDeleted(path):
-                self._place(path, None)
-                self._nodes[parent_path(path)] = self._nodes[parent_path(path)]._replace(pzxid=zxid)
+            case NodeCreated():
+                node = Node(change.data, change.acl, change.owner, zxid, zxid, zxid, time_ms, time_ms)
+                self._children_changed(self._place(change.path, node), zxid, 1)
+            case NodeDeleted():
+                self._children_changed(self._place(change.path, None), zxid, 0)
             case DataSet(path, data):
                 node = self._nodes[path]
                 self._nodes[path] = node._replace(
@@ -240,7 +242,7 @@ class Tree:
     # --- deciding: the checks, in ZooKeeper's order -------------------------------------------------------------
 
     def _decide(self, operation: WriteOperation, caller: Caller) -> Change | None:
-        if not isinstance(operation, Check | CheckNotExists) and belongs_to_keeper(operation.path):
+        if belongs_to_keeper(operation.path) and not isinstance(operation, Check | CheckNotExists):
             raise Refused(ErrorCode.BAD_ARGUMENTS, operation.path)
         match operation:
             case Create():
@@ -305,61 +307,63 @@ class Tree:
 
     def _readable(self, path: str, caller: Caller) -> Node:
         node = self._existing(path)
-        self._permit(node, Permission.READ, caller, path)
+        if node.acl is not OPEN_TO_ALL:
+            self._permit(node, Permission.READ, caller, path)
         return node
 
     def _permit(self, node: Node, permission: Permission, caller: Caller, path: str) -> None:
-        if node.acl != OPEN_TO_ALL and not access.permits(node.acl, permission, caller.identities):
+        if node.acl is not OPEN_TO_ALL and not access.permits(node.acl, permission, caller.identities):
             raise Refused(ErrorCode.NO_AUTH, path)
 
     # --- the nodes and what is derived from them ----------------------------------------------------------------
 
-    def _place(self, path: str, node: Node | None) -> None:
-        """Put a node (None: nothing) at the path, and keep children and ephemerals in step."""
+    def _place(self, path: str, node: Node | None) -> str:
+        """Put a node (None: nothing) at the path, keep children and ephemerals in step, and return the parent."""
+        parent, _, name = path.rpartition("/")
+        parent = parent or ROOT
         old = self._nodes.get(path)
         if old is not None and old.owner and (node is None or node.owner != old.owner):
             del self._ephemerals[old.owner][path]
             if not self._ephemerals[old.owner]:
                 del self._ephemerals[old.owner]
         if node is None:
-            del self._nodes[path], self._children[path]
-            del self._children[parent_path(path)][child_name(path)]
-            return
+            del self._nodes[path], self._children[path], self._children[parent][name]
+            return parent
         self._nodes[path] = node
         if node.owner:
             self._ephemerals.setdefault(node.owner, {})[path] = None
         self._children.setdefault(path, {})
         if path != ROOT:
-            self._children.setdefault(parent_path(path), {})[child_name(path)] = None
+            self._children.setdefault(parent, {})[name] = None
+        return parent
+
+    def _children_changed(self, path: str, zxid: int, created: int) -> None:
+        data, acl, owner, czxid, mzxid, _, ctime, mtime, version, aversion, creates = self._nodes[path]
+        fields = (data, acl, owner, czxid, mzxid, zxid, ctime, mtime, version, aversion, _int32(creates + created))
+        self._nodes[path] = _from_fields(Node, fields)
 
     def _before(self, change: Change) -> Iterable[tuple[str, Node | None]]:
         """The nodes that a change will replace; undoing puts them back in reverse."""
-        if isinstance(change, NodeCreated | NodeDeleted):
+        if isinstance(change, (NodeCreated, NodeDeleted)):
             parent = parent_path(change.path)
             return [(parent, self._nodes[parent]), (change.path, self._nodes.get(change.path))]
         return [(change.path, self._nodes[change.path])]
 
     def _result(self, operation: WriteOperation, change: Change | None) -> WriteResult:
-        if isinstance(operation, Delete | Check | CheckNotExists):
+        if isinstance(operation, (Delete, Check, CheckNotExists)):
             return Done(operation)
         assert change is not None, "every create and set is a change"
         stat = self._stat(change.path, self._nodes[change.path])
         return Created(change.path, stat, operation.with_stat) if isinstance(operation, Create) else stat
 
     def _stat(self, path: str, node: Node) -> Stat:
-        num_children = len(self._children[path])
-        return Stat(
-            czxid=node.czxid,
-            mzxid=node.mzxid,
-            ctime=node.ctime,
-            mtime=node.mtime,
-            version=node.version,
-            cversion=_int32(2 * node.creates - num_children),
-            aversion=node.aversion,
-            ephemeral_owner=0 if node.owner == CONTAINER_OWNER else node.owner,
-            data_length=len(node.data or b""),
-            num_children=num_children,
-            pzxid=node.pzxid,
+        data, _, owner, czxid, mzxid, pzxid, ctime, mtime, version, aversion, creates = node
+        children = len(self._children[path])
+        cversion = _int32(2 * creates - children) if creates or children else 0
+        owner = 0 if owner == CONTAINER_OWNER else owner
+        size = len(data) if data else 0
+        return _from_fields(
+            Stat, (czxid, mzxid, ctime, mtime, version, cversion, aversion, owner, size, children, pzxid)
         )
 
 

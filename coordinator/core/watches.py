@@ -25,6 +25,7 @@ class WatchTable:
 
     def __init__(self) -> None:
         self._watchers: dict[str, dict[int, None]] = {}
+        self.watched = self._watchers.keys()
         self._paths: dict[int, dict[str, None]] = {}
 
     def add(self, watcher: int, path: str) -> None:
@@ -81,6 +82,7 @@ class Watches:
         self.data_tables = (self.data, self.persistent_data, self.recursive_data)
         self.child_tables = (self.child, self.persistent_child, self.recursive_child)
         self.tables = self.data_tables + self.child_tables
+        self._persistently_watched = [each.watched for each in self.tables if each not in (self.data, self.child)]
         self._acl_of = acl_of
         self._identities_of = identities_of
 
@@ -90,8 +92,16 @@ class Watches:
 
     def fire(self, changes: Sequence[Change]) -> list[Notification]:
         """Return the events of an applied transaction in delivery order, and remove the one-shot watches."""
+        any_persistent = any(self._persistently_watched)
+        data, child = self.data.watched, self.child.watched
+        for change in changes:
+            path = change.path
+            if any_persistent or path in data or (child and (path in child or parent_path(path) in child)):
+                return self._notifications(changes, any_persistent)
+        return []
+
+    def _notifications(self, changes: Sequence[Change], any_persistent: bool) -> list[Notification]:
         notifications: list[Notification] = []
-        any_persistent = self.persistent_data or self.persistent_child or self.recursive_data or self.recursive_child
         # The ACLs of nodes that the rest of the transaction deletes, the next deletion last.
         deleted: dict[str, list[Sequence[Acl]]] = {}
         for change in reversed(changes):

@@ -34,4 +34,4 @@ KEEPER_NODES: dict[str, bytes] = {
 
 def belongs_to_keeper(path: str) -> bool:
     """Whether the path is one of the service's own, which no client may write."""
-    return path == KEEPER_ROOT or path.startswith(KEEPER_ROOT + "/")
+    return path.startswith(KEEPER_ROOT) and f"{path}/".startswith(f"{KEEPER_ROOT}/")

@@ -8,19 +8,14 @@ from functools import lru_cache
 ROOT = "/"
 
 # Java's view of the text: characters beyond the basic plane are surrogate pairs there, so they are refused too.
-_FORBIDDEN_CHARACTER = re.compile("[\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\uffff\U00010000-\U0010ffff]")
+_FORBIDDEN = "\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\uffff\U00010000-\U0010ffff"
+_PATH = re.compile(rf"(?:/(?!\.\.?(?:/|\Z))[^/{_FORBIDDEN}]+)+")  # no name is empty, "." or ".."
 
 
 @lru_cache(maxsize=4096)
 def is_valid_path(path: str) -> bool:
     """ZooKeeper's rule for the path of a node that is written."""
-    if path == ROOT:
-        return True
-    return (
-        path.startswith("/")
-        and all(name not in ("", ".", "..") for name in path[1:].split("/"))
-        and _FORBIDDEN_CHARACTER.search(path) is None
-    )
+    return path == ROOT or _PATH.fullmatch(path) is not None
 
 
 def is_valid_new_path(path: str, sequential: bool) -> bool:

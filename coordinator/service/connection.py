@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Iterator
+from contextlib import closing
 from typing import Protocol
 
 from coordinator.core.processor import Peer
@@ -13,7 +15,6 @@ from coordinator.wire.protocol import (
     ConnectRequest,
     FourLetterWord,
     Inbound,
-    NumberedRequest,
     ProtocolViolation,
 )
 
@@ -34,8 +35,8 @@ class Server(Protocol):
         """Give the connection its session, or refuse it."""
         ...
 
-    def serve(self, connection: Connection, peer: Peer, arrival: NumberedRequest) -> bool:
-        """Execute a request and queue its reply and events. Return False if the connection must close."""
+    def serve(self, connection: Connection, peer: Peer, arrivals: Iterator[Arrival]) -> bool:
+        """Execute requests until they run out or the connection must wait. Return False if it must close."""
         ...
 
     def answer_word(self, connection: Connection, word: str) -> None: ...
@@ -59,11 +60,12 @@ class Connection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._ready: list[bytes] = []
         self._ready_bytes = 0
-        self._has_more = False  # requests that have arrived and wait for their turn
+        self.has_more = False  # requests that have arrived and wait for their turn
+        self._next_turn: asyncio.Handle | None = None
         self._ending = False
         self._deaf = False  # ignore further input
         self._slow_reader = False
-        self._received = self._sent = 0
+        self.received = self._sent = 0
         self._established_ms = 0
         self._port = 0
 
@@ -97,15 +99,15 @@ class Connection(asyncio.Protocol):
 
     def _work(self) -> None:
         """Serve buffered requests until backpressure applies."""
-        if self._transport is None:
+        self.has_more, self._next_turn = False, None
+        if self._transport is None or self._deaf:
             return
         try:
-            for arrival in self._inbound.arrivals():
-                self._received += 1
-                self._take(arrival)
-                self._has_more = self._must_wait and not self._deaf
-                if self._deaf or self._has_more:
-                    break
+            with closing(self._inbound.arrivals()) as arrivals:
+                if self.peer is None and (first := next(arrivals, None)) is not None:
+                    self._open(first)
+                if self.peer is not None:
+                    self._deaf = not self._server.serve(self, self.peer, arrivals)
         except ProtocolViolation as violation:
             _log.info("%s: %s; closing the connection", self._address, violation)
             self._deaf = True
@@ -113,45 +115,39 @@ class Connection(asyncio.Protocol):
         self._server.flush()
         self._throttle()
 
-    def _take(self, arrival: Arrival) -> None:
-        match arrival:
-            case NumberedRequest() if self.peer is not None:
-                self._deaf = not self._server.serve(self, self.peer, arrival)
+    def _open(self, first: Arrival) -> None:
+        self.received += 1
+        match first:
             case ConnectRequest():
-                self._server.shake_hands(self, arrival)
+                self._server.shake_hands(self, first)
             case FourLetterWord(word):
                 self._server.answer_word(self, word)
-                self._deaf = True
-            case _:  # a request although the handshake was refused
-                self._deaf = True
+        self._deaf = self.peer is None
 
-    @property
-    def _must_wait(self) -> bool:
-        """Whether the client does not take its answers, or has too many to come."""
-        waiting_bytes = self.unanswered_bytes + self._ready_bytes
-        return (
-            self._slow_reader or self.unanswered > _MOST_UNANSWERED_FRAMES or waiting_bytes > _MOST_UNANSWERED_BYTES
-        )
+    def room(self) -> tuple[int, int]:
+        """Return how many more frames and bytes may be queued; negative if the client must read some first."""
+        frames = -1 if self._slow_reader else _MOST_UNANSWERED_FRAMES - self.unanswered
+        return frames, _MOST_UNANSWERED_BYTES - self.unanswered_bytes - self._ready_bytes
 
     def _throttle(self) -> None:
         if self._transport is None or self._transport.is_closing():
             return
-        if self._must_wait:
+        must_wait = min(self.room()) < 0
+        if must_wait or self.has_more:  # read no more than can be served
             self._transport.pause_reading()
-            return
-        self._transport.resume_reading()
-        if self._has_more:
-            self._has_more = False
-            asyncio.get_running_loop().call_soon(self._work)
+        else:
+            self._transport.resume_reading()
+        if self.has_more and not must_wait and self._next_turn is None:
+            self._next_turn = asyncio.get_running_loop().call_soon(self._work)
 
     # --- called by the server -----------------------------------------------------------------------------------
 
-    def write(self, frame: bytes | None) -> None:
-        """Queue a frame for the next flush. None closes the connection then."""
+    def write(self, frame: bytes | None, count: int = 1) -> None:
+        """Queue `count` joined frames for the next flush. None closes the connection then."""
         if frame is None:
             self._ending = True
         elif not self._ending:
-            self._sent += 1
+            self._sent += count
             self._ready.append(frame)
             self._ready_bytes += len(frame)
 
@@ -180,7 +176,7 @@ class Connection(asyncio.Protocol):
             session_id=0 if self.peer is None else self.peer.session_id,
             timeout_ms=self.timeout_ms,
             queued=self.unanswered,
-            received=self._received,
+            received=self.received,
             sent=self._sent,
             established_ms=now_ms - self._established_ms,
         )

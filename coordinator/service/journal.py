@@ -12,7 +12,6 @@ import os
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import NamedTuple
 
 from coordinator.core.processor import State, Transaction
 from coordinator.primitives.durability import sync_directory
@@ -35,9 +34,7 @@ __all__ = ["Journal", "JournalDamaged", "JournalInUse", "Recovered", "recover"]
 _PARTIAL = ".partial"
 
 
-class _Record(NamedTuple):
-    zxid: int
-    data: bytes
+_Record = tuple[int, bytes]  # zxid, encoded transaction
 
 
 class Journal:
@@ -53,6 +50,7 @@ class Journal:
         self._on_durable = on_durable
         self._on_failure = on_failure
         self._lock = _exclusive_lock(folder)
+        self._staged: list[_Record | State] = []
         self._gathered: list[_Record | State] = []
         self._closing = False
         self._ended = asyncio.Event()
@@ -78,15 +76,16 @@ class Journal:
         """Queue a transaction and return its size. It is durable when `durable` reaches the current `appended`."""
         data = record(encode_transaction(transaction))
         self.appended += 1
-        self._hand_over(_Record(transaction.zxid, data))
+        self._stage((transaction.zxid, data))
         return len(data)
 
     def snapshot(self, state: State) -> None:
         """Queue a snapshot. `state` must reflect exactly the transactions appended so far."""
-        self._hand_over(state)
+        self._stage(state)
 
     async def close(self) -> None:
         """Write the pending records, stop the thread and unlock the directory."""
+        self._hand_over()
         with self._change:
             self._closing = True
             self._change.notify()
@@ -95,10 +94,17 @@ class Journal:
             self._thread.join()
         os.close(self._lock)
 
-    def _hand_over(self, item: _Record | State) -> None:
+    def _stage(self, item: _Record | State) -> None:
+        """Collect the items of one iteration of the event loop, so that the writer thread is woken once."""
+        if not self._staged:
+            asyncio.get_running_loop().call_soon(self._hand_over)
+        self._staged.append(item)
+
+    def _hand_over(self) -> None:
         with self._change:
-            self._gathered.append(item)
+            self._gathered += self._staged
             self._change.notify()
+        self._staged.clear()
 
     # --- called by the writer thread ----------------------------------------------------------------------------
 
@@ -158,7 +164,7 @@ class _Writer:
     def _write(self, items: list[_Record | State]) -> None:
         group: list[_Record] = []
         for item in items:
-            if isinstance(item, _Record):
+            if isinstance(item, tuple):
                 group.append(item)
             else:
                 self._write_group(group)
@@ -168,9 +174,9 @@ class _Writer:
 
     def _write_group(self, group: list[_Record]) -> None:
         if group:
-            _write_all(self._file, b"".join(each.data for each in group))
+            _write_all(self._file, b"".join([data for _, data in group]))
             sync(self._file)
-            self._mark(group[-1].zxid)
+            self._mark(group[-1][0])
             self._loop.call_soon_threadsafe(self._journal.report_durable, len(group))
 
     def _mark(self, zxid: int) -> None:

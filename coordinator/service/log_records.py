@@ -12,10 +12,11 @@ from enum import IntEnum
 
 from coordinator.core.processor import SessionClosed, SessionOpened, State, Transaction
 from coordinator.core.tree import AclSet, Change, DataSet, Node, NodeCreated, NodeDeleted
-from coordinator.primitives.acl import OPEN_TO_ALL, Acl
 from coordinator.wire.jute import Reader, Truncated, Writer
 
 RECORD_HEADER = struct.Struct(">II")
+_TRANSACTION_HEADER = struct.Struct(">qqi")
+_NODE_NUMBERS = struct.Struct(">qqqqqqiii")  # the fields of a Node from `owner` on
 _PAYLOAD_BYTES = 1 << 20
 
 
@@ -56,7 +57,7 @@ def whole_records(data: bytes, offset: int) -> tuple[list[bytes], int]:
 
 
 def encode_transaction(transaction: Transaction) -> bytes:
-    writer = Writer().int64(transaction.zxid).int64(transaction.time_ms).int32(len(transaction.changes))
+    writer = Writer(_TRANSACTION_HEADER.pack(transaction.zxid, transaction.time_ms, len(transaction.changes)))
     for change in transaction.changes:
         _write_change(writer, change)
     return writer.finish()
@@ -73,8 +74,8 @@ def decode_transaction(payload: bytes) -> Transaction:
 
 def _write_change(writer: Writer, change: Change | SessionOpened | SessionClosed) -> None:
     match change:
-        case NodeCreated(path, data, acl, owner):
-            writer.int32(_Kind.CREATED).string(path).buffer(data).acl(acl).int64(owner)
+        case NodeCreated():
+            writer.int32(_Kind.CREATED).string(change.path).buffer(change.data).acl(change.acl).int64(change.owner)
         case NodeDeleted(path):
             writer.int32(_Kind.DELETED).string(path)
         case DataSet(path, data):
@@ -91,7 +92,7 @@ def _write_change(writer: Writer, change: Change | SessionOpened | SessionClosed
 def _read_change(reader: Reader) -> Change | SessionOpened | SessionClosed:
     match reader.int32():
         case _Kind.CREATED:
-            return NodeCreated(reader.string(), reader.buffer(), _shared_acl(reader), reader.int64())
+            return NodeCreated(reader.string(), reader.buffer(), reader.acl(), reader.int64())
         case _Kind.DELETED:
             return NodeDeleted(reader.string())
         case _Kind.DATA_SET:
@@ -151,28 +152,8 @@ def _read_session(reader: Reader) -> SessionOpened:
 
 
 def _write_node(writer: Writer, path: str, node: Node) -> None:
-    writer.string(path).buffer(node.data).acl(node.acl).int64(node.owner)
-    writer.int64(node.czxid).int64(node.mzxid).int64(node.pzxid).int64(node.ctime).int64(node.mtime)
-    writer.int32(node.version).int32(node.aversion).int32(node.creates)
+    writer.string(path).buffer(node.data).acl(node.acl).raw(_NODE_NUMBERS.pack(*node[2:]))
 
 
 def _read_node(reader: Reader) -> tuple[str, Node]:
-    return reader.string(), Node(
-        reader.buffer(),
-        _shared_acl(reader),
-        reader.int64(),
-        czxid=reader.int64(),
-        mzxid=reader.int64(),
-        pzxid=reader.int64(),
-        ctime=reader.int64(),
-        mtime=reader.int64(),
-        version=reader.int32(),
-        aversion=reader.int32(),
-        creates=reader.int32(),
-    )
-
-
-def _shared_acl(reader: Reader) -> tuple[Acl, ...]:
-    """Nearly every node is open to all: one tuple for all of those."""
-    acl = reader.acl()
-    return OPEN_TO_ALL if acl == OPEN_TO_ALL else acl
+    return reader.string(), Node(reader.buffer(), reader.acl(), *reader.unpack(_NODE_NUMBERS))

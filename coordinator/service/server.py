@@ -13,7 +13,7 @@ import os
 import signal
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from coordinator.core.processor import Ended, Peer, Processor, Transaction
@@ -25,6 +25,7 @@ from coordinator.service.journal import Journal, Recovered
 from coordinator.wire import four_letter
 from coordinator.wire.four_letter import ServerStatus
 from coordinator.wire.protocol import (
+    Arrival,
     ConnectRequest,
     NumberedRequest,
     encode_connect_response,
@@ -66,7 +67,7 @@ class CoordinatorServer:
         self._since_snapshot = self._log_bytes = self._tree_bytes = 0
         self._connections: dict[int, Connection] = {}  # by peer number
         self._open: dict[Connection, None] = {}
-        self._held: deque[tuple[int, Connection, bytes | None]] = deque()
+        self._held: deque[tuple[int, Connection, bytes | None, int]] = deque()
         self._unflushed: dict[Connection, None] = {}
         self._received = self._sent = self._ticks = 0
         self._listener: asyncio.Server | None = None
@@ -182,17 +183,33 @@ class CoordinatorServer:
             ),
         )
 
-    def serve(self, connection: Connection, peer: Peer, arrival: NumberedRequest) -> bool:
-        """Execute a request and queue its reply and events. Return False if the connection must close."""
-        self._received += 1
-        step = self._processor.handle(peer, arrival.request, self._now_ms(), _time_ms())
-        self._keep(step.transaction)
-        self._send_events(step.events)
-        self._send(connection, encode_reply(arrival.xid, arrival.request, step.reply))
-        if step.ends_connection:
+    def serve(self, connection: Connection, peer: Peer, arrivals: Iterator[Arrival]) -> bool:
+        """Execute requests until they run out or the connection must wait. Return False if it must close."""
+        now_ms, time_ms, handle = self._now_ms(), _time_ms(), self._processor.handle
+        frames_left, bytes_left = connection.room()
+        replies: list[bytes] = []
+        ends = False
+        try:
+            for arrival in arrivals:
+                assert isinstance(arrival, NumberedRequest)
+                reply, events, transaction, ends = handle(peer, arrival.request, now_ms, time_ms)
+                if transaction is not None:
+                    self._keep(transaction)
+                if events:  # they follow the earlier replies and precede this one
+                    self._send_replies(connection, replies)
+                    self._send_events(events)
+                replies.append(frame := encode_reply(arrival.xid, arrival.request, reply))
+                frames_left -= 1
+                bytes_left -= len(frame)
+                if ends or frames_left < 0 or bytes_left < 0:
+                    connection.has_more = not ends
+                    break
+        finally:
+            self._send_replies(connection, replies)
+        if ends:
             self._connections.pop(peer.number, None)
             self._send(connection, None)
-        return not step.ends_connection
+        return not ends
 
     def answer_word(self, connection: Connection, word: str) -> None:
         text = four_letter.answer(word, self._status())
@@ -215,7 +232,7 @@ class CoordinatorServer:
         self._log_bytes += self._journal.append(transaction)
         self._since_snapshot += 1
         # Comparing with the tree keeps a large tree from being rewritten for every few changes.
-        too_large = self._log_bytes >= max(self._snapshot_bytes, self._tree_bytes)
+        too_large = self._log_bytes >= self._snapshot_bytes and self._log_bytes >= self._tree_bytes
         # When several sessions expire in one tick, the state is ahead of the log until the last one is appended.
         if (too_large or self._since_snapshot >= self._snapshot_every) and transaction.zxid == self._processor.zxid:
             self._since_snapshot = self._log_bytes = 0
@@ -228,12 +245,20 @@ class CoordinatorServer:
             if connection is not None:
                 self._send(connection, encode_event(event))
 
-    def _send(self, connection: Connection, frame: bytes | None) -> None:
-        """Send a frame, or hang up (None), as soon as everything it may show is durable."""
-        self._sent += frame is not None
-        connection.unanswered_bytes += len(frame or b"")
-        connection.unanswered += 1
-        self._held.append((self._journal.appended, connection, frame))
+    def _send_replies(self, connection: Connection, replies: list[bytes]) -> None:
+        """Send the replies as one piece, and empty the list."""
+        if replies:
+            self._received += len(replies)
+            connection.received += len(replies)
+            self._send(connection, b"".join(replies), len(replies))
+            replies.clear()
+
+    def _send(self, connection: Connection, data: bytes | None, frames: int = 1) -> None:
+        """Send frames, or hang up (None), as soon as everything they may show is durable."""
+        self._sent += 0 if data is None else frames
+        connection.unanswered_bytes += len(data or b"")
+        connection.unanswered += frames
+        self._held.append((self._journal.appended, connection, data, frames))
         self._let_go()
 
     def _release(self) -> None:
@@ -244,10 +269,10 @@ class CoordinatorServer:
     def _let_go(self) -> None:
         durable = self._journal.durable
         while self._held and self._held[0][0] <= durable:
-            _, connection, frame = self._held.popleft()
-            connection.unanswered_bytes -= len(frame or b"")
-            connection.unanswered -= 1
-            connection.write(frame)
+            _, connection, data, frames = self._held.popleft()
+            connection.unanswered_bytes -= len(data or b"")
+            connection.unanswered -= frames
+            connection.write(data, frames)
             self._unflushed[connection] = None
 
     def _hang_up(self, peer: Peer) -> None:
@@ -317,7 +342,7 @@ class CoordinatorServer:
             data_size=processor.tree.data_size(),
             received=self._received,
             sent=self._sent,
-            outstanding=len(self._held),
+            outstanding=sum(frames for *_, frames in self._held),
             connections=[connection.status(now_ms) for connection in self._open],
             expiries={each.session_id: sessions.expiry_ms(each) - now_ms for each in sessions.all()},
             ephemerals=processor.tree.ephemerals_by_session(),

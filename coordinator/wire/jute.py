@@ -7,13 +7,16 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from coordinator.api import Stat
-from coordinator.primitives.acl import Acl, Identity
+from coordinator.primitives.acl import OPEN_TO_ALL, Acl, Identity
 
 T = TypeVar("T")
 
 _INT32 = struct.Struct(">i")
 _INT64 = struct.Struct(">q")
-_STAT = struct.Struct(">qqqqiiiqiiq")
+STAT = struct.Struct(">qqqqiiiqiiq")
+_OPEN_ACL = struct.pack(">iii5si6s", 1, 31, 5, b"world", 6, b"anyone")  # that of nearly every znode
+_CUT_SHORT = "the record is cut short"
+MULTI_HEADER = struct.Struct(">i?i")  # operation, whether it ends the list, error
 
 
 class Truncated(ValueError):
@@ -34,19 +37,32 @@ class Reader:
         return self._offset >= len(self._data)
 
     def int32(self) -> int:
-        return int(self._unpack(_INT32)[0])
+        return self.unpack(_INT32)[0]
 
     def int64(self) -> int:
-        return int(self._unpack(_INT64)[0])
+        return self.unpack(_INT64)[0]
 
     def boolean(self) -> bool:
-        return self._take(1) != b"\0"
+        try:
+            truth = self._data[self._offset] != 0
+        except IndexError:
+            raise Truncated(_CUT_SHORT) from None
+        self._offset += 1
+        return truth
 
     def buffer(self) -> bytes | None:
-        length = self.int32()
+        try:
+            (length,) = _INT32.unpack_from(self._data, self._offset)
+        except struct.error:
+            raise Truncated(_CUT_SHORT) from None
+        start = self._offset + 4
         if length == -1:
+            self._offset = start
             return None
-        return self._take(length)
+        self._offset = end = start + length
+        if length < 0 or end > len(self._data):
+            raise Truncated(_CUT_SHORT)
+        return self._data[start:end]
 
     def string(self) -> str:
         """Read UTF-8, replacing invalid bytes as Java does. Null reads as empty: kazoo sends "" as null."""
@@ -67,26 +83,22 @@ class Reader:
         return self.items(self.string)
 
     def acl(self) -> tuple[Acl, ...]:
+        if self._data.startswith(_OPEN_ACL, self._offset):
+            self._offset += len(_OPEN_ACL)
+            return OPEN_TO_ALL
         return self.items(lambda: Acl(self.int32(), Identity(self.string(), self.string())))
 
     def stat(self) -> Stat:
-        return Stat(*self._unpack(_STAT))
+        return Stat._make(self.unpack(STAT))
 
-    def _unpack(self, form: struct.Struct) -> tuple[int, ...]:
-        end = self._offset + form.size
-        if end > len(self._data):
-            raise Truncated("the record is cut short")
-        values = form.unpack_from(self._data, self._offset)
-        self._offset = end
+    def unpack(self, form: struct.Struct) -> tuple[int, ...]:
+        """Read several integers at once."""
+        try:
+            values = form.unpack_from(self._data, self._offset)
+        except struct.error:
+            raise Truncated(_CUT_SHORT) from None
+        self._offset += form.size
         return values
-
-    def _take(self, length: int) -> bytes:
-        end = self._offset + length
-        if length < 0 or end > len(self._data):
-            raise Truncated("the record is cut short")
-        taken = self._data[self._offset : end]
-        self._offset = end
-        return taken
 
 
 class Writer:
@@ -94,8 +106,12 @@ class Writer:
 
     __slots__ = ("_data",)
 
-    def __init__(self) -> None:
-        self._data = bytearray()
+    def __init__(self, start: bytes = b"") -> None:
+        self._data = bytearray(start)
+
+    def raw(self, data: bytes) -> Writer:
+        self._data += data
+        return self
 
     def int32(self, number: int) -> Writer:
         self._data += _INT32.pack(number)
@@ -117,7 +133,9 @@ class Writer:
         return self
 
     def string(self, text: str) -> Writer:
-        return self.buffer(text.encode("utf-8", "replace"))
+        data = text.encode("utf-8", "replace")
+        self._data += _INT32.pack(len(data)) + data
+        return self
 
     def strings(self, texts: tuple[str, ...]) -> Writer:
         self.int32(len(texts))
@@ -126,25 +144,16 @@ class Writer:
         return self
 
     def acl(self, acl: tuple[Acl, ...]) -> Writer:
+        if acl is OPEN_TO_ALL:
+            self._data += _OPEN_ACL
+            return self
         self.int32(len(acl))
         for entry in acl:
             self.int32(entry.permissions).string(entry.identity.scheme).string(entry.identity.id)
         return self
 
     def stat(self, stat: Stat) -> Writer:
-        self._data += _STAT.pack(
-            stat.czxid,
-            stat.mzxid,
-            stat.ctime,
-            stat.mtime,
-            stat.version,
-            stat.cversion,
-            stat.aversion,
-            stat.ephemeral_owner,
-            stat.data_length,
-            stat.num_children,
-            stat.pzxid,
-        )
+        self._data += STAT.pack(*stat)
         return self
 
     @property

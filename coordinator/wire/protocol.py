@@ -7,14 +7,15 @@ only `ProtocolViolation`, after which the connection must be closed.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Generator
+from dataclasses import replace
 from typing import TypeVar
 
 from coordinator.api import Stat
 from coordinator.core import requests as ask
 from coordinator.core.requests import ErrorCode, Event, Reply
-from coordinator.wire.jute import Reader, Truncated, Writer
+from coordinator.primitives.records import record
+from coordinator.wire.jute import MULTI_HEADER, STAT, Reader, Truncated, Writer
 
 MAX_FRAME_LENGTH = 0xFFFFF
 _LONGEST_HANDSHAKE = 1 << 24  # anything above is four letters
@@ -25,6 +26,10 @@ EVENT_XID = -1
 _CONNECTED = 3  # the state that every event carries
 
 _LENGTH = struct.Struct(">i")
+_REQUEST_HEADER = struct.Struct(">ii")
+_REPLY_HEADER = struct.Struct(">iqi")
+_FRAME_START = struct.Struct(">iiqii")  # frame length, reply header, and the length of a buffer that follows
+_FRAME_START_BYTES = _FRAME_START.size - _LENGTH.size
 
 T = TypeVar("T")
 
@@ -33,12 +38,12 @@ class ProtocolViolation(Exception):
     """The peer does not speak the protocol; the connection must be closed."""
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class FourLetterWord:
     word: str
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class ConnectRequest:
     last_zxid_seen: int
     timeout_ms: int
@@ -47,7 +52,7 @@ class ConnectRequest:
     knows_read_only: bool
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class NumberedRequest:
     xid: int
     request: ask.Request
@@ -67,33 +72,31 @@ class Inbound:
         """Append received bytes."""
         self._buffer += data
 
-    def arrivals(self) -> Iterator[Arrival]:
+    def arrivals(self) -> Generator[Arrival, None, None]:
         """Yield and consume complete messages. Raises ProtocolViolation on reaching an invalid one."""
-        offset = 0
+        buffer, offset = self._buffer, 0
         try:
-            while len(self._buffer) - offset >= _LENGTH.size:
-                (length,) = _LENGTH.unpack_from(self._buffer, offset)
+            while (start := offset + _LENGTH.size) <= len(buffer):
+                (length,) = _LENGTH.unpack_from(buffer, offset)
                 if not self._opened and length >= _LONGEST_HANDSHAKE:
-                    yield FourLetterWord(self._buffer[:4].decode("ascii", "replace"))
+                    yield FourLetterWord(buffer[:4].decode("ascii", "replace"))
                     return
                 if not 0 < length <= MAX_FRAME_LENGTH:
                     raise ProtocolViolation(f"a frame of {length} bytes")
-                start, end = offset + _LENGTH.size, offset + _LENGTH.size + length
-                if end > len(self._buffer):
+                if start + length > len(buffer):
                     return
-                offset = end
-                yield self._arrival(bytes(self._buffer[start:end]))
+                offset = start + length
+                frame = bytes(buffer[start:offset])
+                if not self._opened:
+                    self._opened = True
+                    yield decode_connect(frame)
+                elif length < _HEADER_LENGTH:
+                    raise ProtocolViolation(f"a request of {length} bytes")
+                else:
+                    xid, operation = _REQUEST_HEADER.unpack_from(frame)
+                    yield NumberedRequest(xid, decode_request(operation, Reader(frame, _HEADER_LENGTH)))
         finally:
-            del self._buffer[:offset]
-
-    def _arrival(self, frame: bytes) -> Arrival:
-        if not self._opened:
-            self._opened = True
-            return decode_connect(frame)
-        if len(frame) < _HEADER_LENGTH:
-            raise ProtocolViolation(f"a request of {len(frame)} bytes")
-        header = Reader(frame)
-        return NumberedRequest(header.int32(), decode_request(header.int32(), header))
+            del buffer[:offset]
 
 
 def decode_connect(frame: bytes) -> ConnectRequest:
@@ -152,7 +155,7 @@ _READ_OPERATIONS: dict[int, Callable[[Reader], ask.GetData | ask.GetChildren]] =
 def _operations(reader: Reader, allowed: dict[int, Callable[[Reader], T]]) -> tuple[T, ...]:
     operations: list[T] = []
     while True:
-        kind, done, _ = reader.int32(), reader.boolean(), reader.int32()
+        kind, done, _ = reader.unpack(MULTI_HEADER)
         if done:
             return tuple(operations)
         if kind not in allowed:
@@ -225,9 +228,18 @@ def encode_event(event: Event) -> bytes:
 
 def encode_reply(xid: int, request: ask.Request, reply: Reply) -> bytes:
     """The answer to a request; a ping is answered as one whatever number it had."""
-    writer = Writer().int32(PING_XID if isinstance(request, ask.Ping) else xid).int64(reply.zxid).int32(reply.error)
-    if reply.body is not None:
-        _write_body(writer, reply.body)
+    zxid, error, body = reply
+    # The two most frequent replies are packed in one step.
+    if isinstance(body, ask.Data) and body.data is not None:
+        size = len(body.data)
+        start = _FRAME_START.pack(_FRAME_START_BYTES + size + STAT.size, xid, zxid, error, size)
+        return start + body.data + STAT.pack(*body.stat)
+    if isinstance(body, ask.Created) and not body.with_stat:
+        path = body.path.encode("utf-8", "replace")
+        return _FRAME_START.pack(_FRAME_START_BYTES + len(path), xid, zxid, error, len(path)) + path
+    writer = Writer(_REPLY_HEADER.pack(PING_XID if isinstance(request, ask.Ping) else xid, zxid, error))
+    if body is not None:
+        _write_body(writer, body)
     return writer.frame()
 
 
@@ -290,7 +302,7 @@ def _write_multi_result(writer: Writer, result: ask.WriteResult | ask.Data | ask
 
 
 def _write_multi_header(writer: Writer, kind: int, error: int, *, done: bool = False) -> None:
-    writer.int32(kind).boolean(done).int32(error)
+    writer.raw(MULTI_HEADER.pack(kind, done, error))
 
 
 def _error_at(position: int, failed: int, code: ErrorCode) -> ErrorCode:

@@ -12,9 +12,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from typing import NamedTuple
 
+from coordinator.primitives.records import record
 from replica.metadata.settings import MergeTreeSettings
 from replica.protocol.part_name import PartName
 
@@ -32,7 +32,7 @@ _ALIGNED_DOUBLINGS = 0.5
 _ALIGNED_DISCOUNT = 0.75
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class PartToMerge:
     """What the choice of a merge depends on."""
 

@@ -8,42 +8,42 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from enum import StrEnum
 from types import TracebackType
 from typing import NamedTuple
 
 from coordinator.api import CoordinationError, MultiFailed, NoNode, Operation, Result, SessionLost
+from coordinator.primitives.records import record
 from replica.runtime.environment import Clock
 
 MOST_ROWS = 10_000
 MOST_CHILDREN = 100
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Get:
     path: str
     has_watch: bool
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Exists:
     path: str
     has_watch: bool
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Children:
     path: str
     has_watch: bool
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Sync:
     path: str
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Multi:
     operations: tuple[Operation, ...]
 
@@ -52,7 +52,7 @@ Request = Operation | Get | Exists | Children | Sync | Multi
 _ANY_GET = Get("", False)
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Failure:
     """An answer that is an error; `index` is the position of the operation of a multi that failed."""
 
