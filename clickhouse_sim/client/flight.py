@@ -74,14 +74,18 @@ class EndpointClient:
         paths: Sequence[str] = (),
         *,
         sequential_consistency: bool = False,
+        enough_rows: int | None = None,
     ) -> pa.Table:
         """A snapshot of the table's rows, of these columns or of all; of system.zookeeper those below the paths.
 
-        `sequential_consistency` is the setting select_sequential_consistency.
+        `sequential_consistency` is the setting select_sequential_consistency. Rows after the first `enough_rows` may
+        be left out.
         """
         request: dict[str, Any] = {"database": database, "table": table, "columns": columns, "paths": list(paths)}
         if sequential_consistency:
             request["settings"] = {"select_sequential_consistency": True}
+        if enough_rows is not None:
+            request["enough_rows"] = enough_rows
         ticket = json.dumps(request)
         with received_as_clickhouse_errors(self._address):
             return _interruptibly(

@@ -45,8 +45,11 @@ class LocalReplica:
         paths: Sequence[str] = (),
         *,
         sequential_consistency: bool = False,
+        enough_rows: int | None = None,
     ) -> pa.Table:
-        scanning = self.server.scan(database, table, columns, paths, sequential_consistency=sequential_consistency)
+        scanning = self.server.scan(
+            database, table, columns, paths, sequential_consistency=sequential_consistency, enough_rows=enough_rows
+        )
         return self.on_loop(scanning, _CALL_SECONDS)
 
     def insert(

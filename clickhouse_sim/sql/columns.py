@@ -26,6 +26,9 @@ class _WithoutRows(ClusterSource):
             return super().scan(name, columns, paths, member)
         return columns.arrow_schema.empty_table()
 
+    def count(self, name: TableName) -> int:
+        return 0
+
 
 def select_columns(select: str, context: Context, server: Replica) -> list[ColumnDefinition]:
     """Return the names and types of a query's result, without reading its tables."""

@@ -31,6 +31,7 @@ class Replica(Protocol):
         paths: Sequence[str] = (),
         *,
         sequential_consistency: bool = False,
+        enough_rows: int | None = None,
     ) -> pa.Table: ...
 
     def insert(

@@ -101,6 +101,8 @@ class PlainTable:
         self.state.change_settings(definition)
         await self.state.resize_log()
 
-    async def scan(self, columns: list[str] | None, *, sequential_consistency: bool = False) -> pa.Table:
+    async def scan(
+        self, columns: list[str] | None, *, sequential_consistency: bool = False, enough_rows: int | None = None
+    ) -> pa.Table:
         """The rows of all parts that are active at this moment, in order of part name: always consistent."""
-        return await scan_parts(self.state, columns)
+        return await scan_parts(self.state, columns, enough_rows=enough_rows)

@@ -24,7 +24,13 @@ class Reads:
         self._workers = workers
 
     async def scan(
-        self, name: Name, columns: list[str] | None = None, *, sequential: bool = False, trail: tuple[Name, ...] = ()
+        self,
+        name: Name,
+        columns: list[str] | None = None,
+        *,
+        sequential: bool = False,
+        enough_rows: int | None = None,
+        trail: tuple[Name, ...] = (),
     ) -> pa.Table:
         """Return the named columns, or all stored ones, with the types that the name declares."""
         last = self._views.chain(name)[-1]
@@ -33,7 +39,7 @@ class Reads:
         computed = tuple(each for each in names if each in held and each not in held.stored)
         converted = [n for n in names if n in shown and n in held and shown.column(n).type != held.column(n).type]
         read = [*held.stored.names, *(each for each in names if each not in held)] if computed else names
-        rows = await self._stored(last, read, sequential, trail)
+        rows = await self._stored(last, read, sequential, enough_rows, trail)
         if not (computed or converted):
             return rows
         return await self._workers.run(
@@ -48,7 +54,9 @@ class Reads:
             for name, empty in found.items()
         }
 
-    async def _stored(self, name: Name, columns: list[str], sequential: bool, trail: tuple[Name, ...]) -> pa.Table:
+    async def _stored(
+        self, name: Name, columns: list[str], sequential: bool, enough_rows: int | None, trail: tuple[Name, ...]
+    ) -> pa.Table:
         schema = self._views.schema(name)
         if isinstance(view := self._views.get(name), CreatePlainView):
             if name in trail:
@@ -60,7 +68,7 @@ class Reads:
         elif isinstance(table := self._views.storage(name), MemoryTable):
             rows = table.rows()
         else:
-            return await table.scan(columns, sequential_consistency=sequential)
+            return await table.scan(columns, sequential_consistency=sequential, enough_rows=enough_rows)
         return rows.select([schema.column(each).name for each in columns])
 
 

@@ -233,17 +233,19 @@ class ReplicatedTable:
                 f"The merges are in the log, but {waiting} is not done after {_OPTIMIZE_SECONDS} s"
             ) from None
 
-    async def scan(self, columns: list[str] | None, *, sequential_consistency: bool = False) -> pa.Table:
+    async def scan(
+        self, columns: list[str] | None, *, sequential_consistency: bool = False, enough_rows: int | None = None
+    ) -> pa.Table:
         """The rows of all parts that are active at this moment, in order of part name.
 
         With `sequential_consistency` only of those that `replica.quorum.settled_parts` calls settled. Raises
         ReplicaIsNotInQuorum and KeeperException then.
         """
         if not sequential_consistency:
-            return await scan_parts(self.state, columns)
+            return await scan_parts(self.state, columns, enough_rows=enough_rows)
         with self._as_keeper_exception("SELECT with select_sequential_consistency"):
             settled = await settled_parts(self.state)
-        return await scan_parts(self.state, columns, settled)
+        return await scan_parts(self.state, columns, settled, enough_rows)
 
     async def send_part(self, part_name: str) -> PartFiles:
         """A part in any state but temporary, for another replica.

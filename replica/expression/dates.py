@@ -40,9 +40,15 @@ class OfDay:
 
     def compute(self, arguments: tuple[Vector, ...], result: DataType) -> Vector:
         (argument,) = arguments
-        numbers = self.of_days(_days(argument).astype("M8[D]"))
-        in_range = np.clip(numbers, 0, np.iinfo(dtype(self.type)).max)
-        return Vector(result, np.asarray(in_range).astype(dtype(self.type)), argument.nulls)
+        days = _days(argument)
+        if days.size > 1 and (last := int(days.max())) - (first := int(days.min())) < days.size:
+            # Calendar arithmetic is slow, and a block usually spans few days.
+            return Vector(result, self._numbers(np.arange(first, last + 1)).take(days - first), argument.nulls)
+        return Vector(result, self._numbers(days), argument.nulls)
+
+    def _numbers(self, days: np.ndarray) -> np.ndarray:
+        in_range = np.clip(self.of_days(days.astype("M8[D]")), 0, np.iinfo(dtype(self.type)).max)
+        return np.asarray(in_range).astype(dtype(self.type))
 
 
 def _months(days: np.ndarray) -> np.ndarray:

@@ -116,6 +116,12 @@ def sort_block(block: pa.Table, key: Key) -> pa.Table:
     """
     if not key or block.num_rows < 2:
         return block
+    order = sort_order(block, key)
+    return block if order is None else block.take(order)
+
+
+def sort_order(block: pa.Table, key: Key) -> pa.Array | None:
+    """Return the row numbers in the order of `sort_block`, or None if the rows are found to be in that order."""
     columns = {}
     sort_keys: list[tuple[str, str, str]] = []
     for position, expression in enumerate(key.expressions):
@@ -125,8 +131,16 @@ def sort_block(block: pa.Table, key: Key) -> pa.Table:
             sort_keys.append(
                 (name, "descending", "at_start") if position in key.descending else (name, "ascending", "at_end")
             )
-    order = pc.sort_indices(pa.table(columns), sort_keys=sort_keys)
-    return block.take(order)
+    if not columns or (sort_keys[0][1] == "ascending" and _is_increasing(columns["0"])):
+        return None
+    return pc.sort_indices(pa.table(columns), sort_keys=sort_keys)
+
+
+def _is_increasing(values: pa.Array) -> bool:
+    if not pa.types.is_integer(values.type) or values.null_count:
+        return False
+    numbers = values.to_numpy()
+    return bool((numbers[:-1] < numbers[1:]).all())
 
 
 def _require_functions_of_the_row(key: Key, what: str) -> None:

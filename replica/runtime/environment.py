@@ -7,7 +7,7 @@ simulated ones in `clickhouse_sim/simulation/`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol, TypeVar
 
@@ -129,6 +129,14 @@ class PartCodec(Protocol):
 
     def decode(self, data: bytes) -> pa.Table:
         """Raises `CorruptedData` when the bytes are not what `encode` wrote."""
+        ...
+
+    def encode_batches(self, schema: pa.Schema, batches: Iterable[pa.Table]) -> bytes:
+        """As `encode`, holding one batch at a time. The bytes depend on where the batches end."""
+        ...
+
+    def decode_batches(self, data: bytes, names: Sequence[str], max_rows: int) -> Iterator[pa.Table]:
+        """As `decode`, for one or more named columns, in batches."""
         ...
 
 

@@ -7,7 +7,7 @@
 | `do_put(descriptor)` | `{"database", "table", "options"}`, then record batches | after each batch its outcome |
 
 The `paths` of a scan, which may be left out, are what system.zookeeper lists; its `settings`, which may be left out
-too, can be `{"select_sequential_consistency": true}`.
+too, can be `{"select_sequential_consistency": true}`. With `enough_rows`, later rows may be left out.
 
 A record batch of `do_put` is one inserted block; its source number is its place in the call, from 0. Its outcome
 comes back as one metadata message, the JSON of a `BlockOutcome`, or `{"error": <JSON of a ClickHouseError>}`, with
@@ -58,6 +58,7 @@ class Server(Protocol):
         paths: Sequence[str] = (),
         *,
         sequential_consistency: bool = False,
+        enough_rows: int | None = None,
     ) -> pa.Table:
         """A snapshot of the table's rows; of all columns when none are named."""
         ...
@@ -85,10 +86,15 @@ class Endpoint(HostedFlightServer):
             record = request_record(ticket.ticket)
             database, table = _table_of(record)
             scanning = self._server.scan(
-                database, table, _columns_of(record), _paths_of(record), sequential_consistency=_is_sequential(record)
+                database,
+                table,
+                _columns_of(record),
+                _paths_of(record),
+                sequential_consistency=_is_sequential(record),
+                **_row_limit(record),
             )
             rows = self.answer(scanning, _ANSWER_SECONDS)
-            batches = rows.to_batches(max_chunksize=_ROWS_PER_BATCH)
+            batches = rows.to_batches(max_chunksize=_ROWS_PER_BATCH if rows.num_columns else None)
             return flight.RecordBatchStream(pa.RecordBatchReader.from_batches(rows.schema, batches))
 
     def do_put(
@@ -141,6 +147,14 @@ def _is_sequential(record: dict[str, Any]) -> bool:
     if not isinstance(value, bool) or set(settings) - {_SEQUENTIAL}:
         raise BadArguments(f"the only supported scan setting is {{{_SEQUENTIAL}: true}}")
     return value
+
+
+def _row_limit(record: dict[str, Any]) -> dict[str, int]:
+    if (rows := record.get("enough_rows")) is None:
+        return {}
+    if not isinstance(rows, int) or rows < 0:
+        raise BadArguments("enough_rows of a scan must be a number of rows")
+    return {"enough_rows": rows}
 
 
 def _is_path(value: Any) -> bool:

@@ -339,11 +339,13 @@ class Server:
         paths: Sequence[str] = (),
         *,
         sequential_consistency: bool = False,
+        enough_rows: int | None = None,
     ) -> pa.Table:
         """The rows of a table at this moment, or of a system table. Raises ClickHouseError.
 
         `paths` are the znodes whose children system.zookeeper is to list; no other table looks at them.
-        `sequential_consistency` is the setting select_sequential_consistency.
+        `sequential_consistency` is the setting select_sequential_consistency. Rows after the first `enough_rows` may
+        be left out.
         """
         await self._registry.names_are_stable.wait()
         if database == SYSTEM_DATABASE:
@@ -353,7 +355,9 @@ class Server:
                     await load_partition_values(each.state)
             rows = await scan_system_table(table, self._asked(paths))
             return rows if columns is None else rows.select(columns)
-        return await self._reads.scan((database, table), columns, sequential=sequential_consistency)
+        return await self._reads.scan(
+            (database, table), columns, sequential=sequential_consistency, enough_rows=enough_rows
+        )
 
     def _asked(self, paths: Sequence[str]) -> Asked:
         assert self._share is not None

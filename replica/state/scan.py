@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import TypeVar
 
 import pyarrow as pa
 
@@ -11,7 +12,11 @@ from replica.protocol.part_name import PartName
 from replica.runtime.environment import PartFiles
 from replica.schema import Column, TableSchema, parse_type
 from replica.state.stored_table import StoredTable
-from replica.storage.current_rows import read_as_current
+from replica.storage.current_rows import batches_as_current
+from replica.storage.part_files import BATCH_ROWS
+from replica.storage.part_store import StoredPart
+
+T = TypeVar("T")
 
 PART = Column("_part", parse_type("LowCardinality(String)"))
 VIRTUAL_COLUMNS = (
@@ -32,12 +37,18 @@ def everything(parts: Sequence[PartName]) -> Sequence[PartName]:
     return parts
 
 
-async def scan_parts(table: StoredTable, columns: list[str] | None, readable: Readable = everything) -> pa.Table:
+async def scan_parts(
+    table: StoredTable, columns: list[str] | None, readable: Readable = everything, enough_rows: int | None = None
+) -> pa.Table:
     """Return the rows of the active parts in order of part name; by default, of all stored columns.
 
     `columns` may name `VIRTUAL_COLUMNS`. `readable` chooses among the active parts. Raises what it raises,
     NoSuchColumnInTable, CorruptedData, ChecksumDoesntMatch and NoSuchDataPart.
+
+    Reading stops at the end of a batch once there are `enough_rows`. Without columns, no part is read.
     """
+    if columns == []:
+        return pa.table({"": pa.nulls(sum(part.rows for part in _chosen(table, readable, None)))}).select([])
     current = table.structure.schema
     stored = current.stored
     virtual = [each for each in VIRTUAL_COLUMNS if each.name in (columns or ()) and each.name not in stored]
@@ -45,10 +56,11 @@ async def scan_parts(table: StoredTable, columns: list[str] | None, readable: Re
     names = list(schema.names) if columns is None else [schema.column(name).name for name in columns]
     empty = schema.arrow_schema.empty_table().select(names)
     read = [name for name in stored.names if name in names]
-    parts, files = await _files_of_active_parts(table, readable)
+    parts, files = await _files_of_active_parts(table, readable, enough_rows)
 
     def rows_of(part: PartName, content: PartFiles) -> pa.Table:
-        rows = read_as_current(content, current, table.environment.codec, read)
+        batches = batches_as_current(content, current, table.environment.codec, read or stored.names[:1], BATCH_ROWS)
+        rows = pa.concat_tables(_until(enough_rows, batches, len))
         for column in virtual:
             rows = rows.append_column(
                 schema.arrow_schema.field(column.name), virtual_values(column, part, rows.num_rows)
@@ -66,12 +78,28 @@ def virtual_values(column: Column, part: PartName, rows: int) -> pa.Array:
     return pa.repeat(pa.scalar(str(part) if column.name == "_part" else part.partition_id, column.type.arrow), rows)
 
 
-async def _files_of_active_parts(table: StoredTable, readable: Readable) -> tuple[list[PartName], list[PartFiles]]:
+def _until(enough_rows: int | None, items: Iterable[T], rows_of: Callable[[T], int]) -> Iterator[T]:
+    rows = 0
+    for item in items:
+        yield item
+        rows += rows_of(item)
+        if enough_rows is not None and rows >= enough_rows:
+            return
+
+
+def _chosen(table: StoredTable, readable: Readable, enough_rows: int | None) -> Iterator[StoredPart]:
+    active = {part.name: part for part in table.store.active_parts()}
+    return _until(enough_rows, [active[name] for name in readable(list(active))], lambda part: part.rows)
+
+
+async def _files_of_active_parts(
+    table: StoredTable, readable: Readable, enough_rows: int | None
+) -> tuple[list[PartName], list[PartFiles]]:
     """Those of one moment. When parts are dropped and deleted on the way, it is a later moment."""
     store = table.store
     while True:
         parts = store.active_parts()
-        names = list(readable([part.name for part in parts]))
+        names = [part.name for part in _chosen(table, readable, enough_rows)]
         try:
             return names, [await store.files(name) for name in names]
         except NoSuchDataPart:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import pyarrow as pa
 
@@ -10,7 +10,7 @@ from replica.api.errors import Aborted
 from replica.expression.conversion import converted
 from replica.runtime.environment import PartCodec, PartFiles
 from replica.schema import TableSchema
-from replica.storage.part_files import part_schema, read_part
+from replica.storage.part_files import part_schema, read_batches, read_part
 
 
 def read_as_current(
@@ -22,11 +22,30 @@ def read_as_current(
     because a rewrite would lose its new columns.
     """
     rows, written = read_part(part, codec), part_schema(part)
-    if names is None and written.version > schema.version:
+    if names is None:
+        check_rewritable(part, schema)
+    if written.layout == schema.layout:
+        return rows if names is None else rows.select(names)
+    return converted(rows, written, schema, schema.stored.names if names is None else names)
+
+
+def batches_as_current(
+    part: PartFiles, schema: TableSchema, codec: PartCodec, names: Sequence[str], max_rows: int
+) -> Iterator[pa.Table]:
+    """Yield the named columns in batches. Raises as `read_batches` and `converted`."""
+    written = part_schema(part)
+    if written.layout == schema.layout:
+        yield from read_batches(part, codec, names, max_rows)
+    else:  # a default may depend on any column
+        for rows in read_batches(part, codec, written.names, max_rows):
+            yield converted(rows, written, schema, names)
+
+
+def check_rewritable(part: PartFiles, schema: TableSchema) -> None:
+    """Raise Aborted if the part is newer than the schema."""
+    written = part_schema(part)
+    if written.version > schema.version:
         raise Aborted(
             f"A part has metadata version {written.version}, but this replica is still at {schema.version}. "
             "Try again when it has executed ALTER_METADATA"
         )
-    if written.layout == schema.layout:
-        return rows if names is None else rows.select(names)
-    return converted(rows, written, schema, schema.stored.names if names is None else names)

@@ -7,6 +7,8 @@ equal columns and rows give equal bytes (under one version of pyarrow).
 from __future__ import annotations
 
 import base64
+import io
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -16,7 +18,7 @@ import pyarrow.parquet as pq
 
 from replica.api.errors import CorruptedData
 
-_ROWS_PER_GROUP = 1 << 20
+_ROWS_PER_GROUP = 1 << 17
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,31 +31,50 @@ class ParquetCodec:
 
     def encode(self, rows: pa.Table) -> bytes:
         sink = pa.BufferOutputStream()
+        self._write(sink, rows.schema, [rows])
+        return bytes(sink.getvalue())
+
+    def encode_batches(self, schema: pa.Schema, batches: Iterable[pa.Table]) -> bytes:
+        sink = io.BytesIO()  # slower for a small file, but its value is not copied
+        self._write(sink, schema, batches)
+        return sink.getvalue()
+
+    def _write(self, sink: pa.NativeFile | io.BytesIO, schema: pa.Schema, batches: Iterable[pa.Table]) -> None:
+        schema = _without_metadata(schema)
         # Every option that shapes the bytes is pinned here, whatever the library's defaults become.
-        pq.write_table(
-            _canonical(rows),
+        with pq.ParquetWriter(
             sink,
-            row_group_size=_ROWS_PER_GROUP,
+            schema,
             version="2.6",
             data_page_version="1.0",
-            data_page_size=1 << 20,
+            data_page_size=1 << 18,
             write_batch_size=1024,
-            use_dictionary=True,
-            dictionary_pagesize_limit=1 << 20,
+            use_dictionary=False,  # on distinct values it doubles the time, and zstd finds repeated ones
             compression="zstd",
             compression_level=1,
             write_statistics=False,
             write_page_index=False,
             write_page_checksum=True,
             store_schema=True,
-        )
-        return bytes(sink.getvalue())
+        ) as writer:
+            for rows in batches:
+                writer.write_table(_canonical(rows, schema), _ROWS_PER_GROUP)
 
     def decode(self, data: bytes) -> pa.Table:
         try:
             with pq.ParquetFile(pa.BufferReader(data), page_checksum_verification=True) as file:
-                return _validated(file.read(use_threads=False).cast(_schema_as_written(file)))
+                return _validated(_with_schema(file.read(use_threads=False), _schema_as_written(file)))
         except _DECODING_PROBLEMS as problem:
+            raise _corrupted(self.file_name, problem) from problem
+
+    def decode_batches(self, data: bytes, names: Sequence[str], max_rows: int) -> Iterator[pa.Table]:
+        try:
+            with pq.ParquetFile(pa.BufferReader(data), page_checksum_verification=True, pre_buffer=False) as file:
+                schema = pa.schema(map(_schema_as_written(file).field, names))
+                for group in range(file.num_row_groups):
+                    for batch in file.iter_batches(max_rows, [group], list(names), use_threads=False):
+                        yield _validated(_with_schema(pa.Table.from_batches([batch]).select(names), schema))
+        except (*_DECODING_PROBLEMS, KeyError) as problem:
             raise _corrupted(self.file_name, problem) from problem
 
 
@@ -66,11 +87,15 @@ class ArrowCodec:
         return "data.arrow"
 
     def encode(self, rows: pa.Table) -> bytes:
-        canonical = _canonical(rows)
+        return self.encode_batches(rows.schema, [rows])
+
+    def encode_batches(self, schema: pa.Schema, batches: Iterable[pa.Table]) -> bytes:
+        schema = _without_metadata(schema)
         sink = pa.BufferOutputStream()
         options = ipc.IpcWriteOptions(metadata_version=ipc.MetadataVersion.V5, compression=None, use_threads=False)
-        with ipc.new_file(sink, canonical.schema, options=options) as writer:
-            writer.write_table(canonical)
+        with ipc.new_file(sink, schema, options=options) as writer:
+            for rows in batches:
+                writer.write_table(_canonical(rows, schema))
         return bytes(sink.getvalue())
 
     def decode(self, data: bytes) -> pa.Table:
@@ -79,6 +104,17 @@ class ArrowCodec:
                 return _validated(reader.read_all())
         except _DECODING_PROBLEMS as problem:
             raise _corrupted(self.file_name, problem) from problem
+
+    def decode_batches(self, data: bytes, names: Sequence[str], max_rows: int) -> Iterator[pa.Table]:
+        rows = self.decode(data)  # refers to `data` without a copy
+        if missing := sorted(set(names) - set(rows.column_names)):
+            raise _corrupted(self.file_name, ValueError(f"it lacks the columns {missing}"))
+        for start in range(0, rows.num_rows, max_rows):
+            yield rows.select(names).slice(start, max_rows)
+
+
+def _with_schema(rows: pa.Table, schema: pa.Schema) -> pa.Table:
+    return rows if rows.schema.equals(schema, check_metadata=True) else rows.cast(schema)
 
 
 def _schema_as_written(file: pq.ParquetFile) -> pa.Schema:
@@ -93,8 +129,11 @@ def _schema_as_written(file: pq.ParquetFile) -> pa.Schema:
 _DECODING_PROBLEMS = (pa.ArrowException, OSError, ValueError, OverflowError, MemoryError)
 
 
-def _canonical(rows: pa.Table) -> pa.Table:
-    schema = pa.schema([field.remove_metadata() for field in rows.schema])
+def _without_metadata(schema: pa.Schema) -> pa.Schema:
+    return pa.schema([field.remove_metadata() for field in schema])
+
+
+def _canonical(rows: pa.Table, schema: pa.Schema) -> pa.Table:
     return pa.Table.from_arrays([_canonical_column(column) for column in rows.columns], schema=schema)
 
 

@@ -8,19 +8,21 @@ part of ClickHouse), `checksums.txt` (`replica.storage.checksums`). A part of an
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from functools import lru_cache, wraps
+from functools import lru_cache, partial, wraps
 from typing import Concatenate, ParamSpec, TypeVar
 
 import pyarrow as pa
 
 from replica.api.errors import ChecksumDoesntMatch, ClickHouseError, CorruptedData, LogicalError
+from replica.dedup.batched_stream import batched_stream
 from replica.dedup.column_stream import column_stream
+from replica.hashing.chunks import Piece
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import backquote
 from replica.runtime.environment import Disk, PartCodec, PartFiles
-from replica.schema import TableSchema
+from replica.schema import Column, TableSchema
 from replica.storage.checksums import FileChecksum, PartChecksums, PartHeader
 from replica.storage.file_names import escape_for_file_name
 from replica.storage.part_codec import ArrowCodec, ParquetCodec
@@ -37,7 +39,10 @@ IDS_FILE = "column_ids.json"
 VERSION_FILES = (VERSION_FILE, IDS_FILE)
 FILES_IN_A_PART = 4
 
+BATCH_ROWS = 1 << 17  # a part with more rows is decoded in batches
+
 _SMALL_PART_BYTES = 32 * 1024
+_SMALL_PART_ROWS = 4096
 
 # Every file that a part may have, and its place among them.
 _KNOWN_FILES = {
@@ -81,7 +86,10 @@ def _kept_for_small_parts(function: Callable[Concatenate[PartFiles, P], T]) -> C
 
     @wraps(function)
     def of_part(part: PartFiles, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        small = sum(len(content) for _, content in part.files) <= _SMALL_PART_BYTES
+        small = (
+            sum(len(content) for _, content in part.files) <= _SMALL_PART_BYTES
+            and claimed_rows(part) <= _SMALL_PART_ROWS
+        )
         return kept(part, *args, **kwargs) if small else function(part, *args, **kwargs)  # type: ignore[arg-type]
 
     return of_part
@@ -97,15 +105,31 @@ def build_part(rows: pa.Table, schema: TableSchema, codec: PartCodec, ttl: tuple
         raise LogicalError(
             f"a table with columns {_shown(schema.arrow_schema)} cannot store rows with columns {_shown(rows.schema)}"
         )
+    return _image((codec.file_name, codec.encode(rows)), rows.num_rows, _column_checksums(rows, schema), schema, ttl)
+
+
+def build_large_part(batches: Iterable[pa.Table], count: int, schema: TableSchema, codec: PartCodec) -> PartImage:
+    """As `build_part`, with the same header, for `count` rows in batches."""
+    schema = schema.stored
+    data = codec.encode_batches(schema.arrow_schema, batches)
+    return _image((codec.file_name, data), count, _batched_checksums(data, count, schema, codec), schema, ())
+
+
+def _image(
+    payload: tuple[str, bytes],
+    count: int,
+    columns: tuple[FileChecksum, ...],
+    schema: TableSchema,
+    ttl: tuple[TtlRange, ...],
+) -> PartImage:
     columns_text = part_columns_text(schema)
-    payload = (codec.file_name, codec.encode(rows))
     plain_files = (
         (COLUMNS_FILE, columns_text.encode()),
-        (COUNT_FILE, _count_text(rows)),
+        (COUNT_FILE, b"%d" % count),
         *_version_files(schema),
         *ttl_files(ttl),
     )
-    checksums = PartChecksums(_column_checksums(rows, schema), _file_checksums(plain_files), _file_checksum(*payload))
+    checksums = PartChecksums(columns, _file_checksums(plain_files), _file_checksum(*payload))
     files = (payload, *plain_files, (CHECKSUMS_FILE, checksums.to_text().encode()))
     return PartImage(PartFiles(files), checksums.header(columns_text))
 
@@ -122,22 +146,39 @@ def read_part(part: PartFiles, codec: PartCodec) -> pa.Table:
     stored = _stored_checksums(contents)
     schema = part_schema(part)
     rows = codec.decode(contents[codec.file_name])
-    if not rows.schema.equals(schema.arrow_schema):
-        raise CorruptedData(
-            f"{codec.file_name} has {_shown(rows.schema)}, but {COLUMNS_FILE} lists {_shown(schema.arrow_schema)}"
-        )
-    if contents[COUNT_FILE] != _count_text(rows):
-        raise CorruptedData(
-            f"{COUNT_FILE} contains {contents[COUNT_FILE]!r}, but {codec.file_name} has "
-            f"{counted(rows.num_rows, 'row')}"
-        )
+    _check_schema(rows, schema.arrow_schema, codec)
+    _check_count(contents[COUNT_FILE], rows.num_rows, codec)
     _verify(stored.columns, _column_checksums(rows, schema))
     return rows
 
 
+def read_batches(part: PartFiles, codec: PartCodec, names: Sequence[str], max_rows: int) -> Iterator[pa.Table]:
+    """Yield the named columns in batches. Raises as `read_part`.
+
+    Unless the part is small, only its files are verified. Its columns were verified when it was loaded or fetched.
+    """
+    if claimed_rows(part) <= min(max_rows, _SMALL_PART_ROWS):
+        yield read_part(part, codec).select(names)
+        return
+    _check_files(part, codec)
+    yield from codec.decode_batches(dict(part.files)[codec.file_name], names, max_rows)
+
+
+def claimed_rows(part: PartFiles) -> int:
+    """Return the unverified number in `count.txt`, or 0 if there is none."""
+    text = dict(part.files).get(COUNT_FILE, b"")
+    return int(text[:20]) if text.isdigit() else 0
+
+
 def verified_part(part: PartFiles, codec: PartCodec) -> PartImage:
     """The files of a part that came from outside, after every check of `read_part`: a pure job for `Workers`."""
-    read_part(part, codec)
+    if claimed_rows(part) > BATCH_ROWS:
+        _check_files(part, codec)
+        contents = dict(part.files)
+        columns = _batched_checksums(contents[codec.file_name], claimed_rows(part), part_schema(part), codec)
+        _verify(_stored_checksums(contents).columns, columns)
+    else:
+        read_part(part, codec)
     return PartImage(part, part_header(part))
 
 
@@ -185,7 +226,7 @@ def part_header(part: PartFiles) -> PartHeader:
 def part_schema(part: PartFiles) -> TableSchema:
     """Return the columns, metadata version and column ids that a part was written with. Raises CorruptedData."""
     contents = dict(part.files)
-    schema = _stored_schema(contents)
+    schema = _stored_schema(_stored_text(contents, COLUMNS_FILE))
     if VERSION_FILE not in contents:
         return schema
     try:
@@ -228,10 +269,25 @@ async def load_part(disk: Disk, folder: str) -> PartFiles:
 
 
 def _column_checksums(rows: pa.Table, schema: TableSchema) -> tuple[FileChecksum, ...]:
-    checksums = [
-        FileChecksum.of(f"{escape_for_file_name(column.name)}.bin", column_stream(rows[column.name], column.type))
-        for column in schema.columns
-    ]
+    return _checksums_of_streams(schema, lambda column: column_stream(rows[column.name], column.type))
+
+
+def _batched_checksums(data: bytes, count: int, schema: TableSchema, codec: PartCodec) -> tuple[FileChecksum, ...]:
+    def batches(name: str) -> Iterator[pa.Array]:
+        found = 0
+        for rows in codec.decode_batches(data, [name], BATCH_ROWS):
+            _check_schema(rows, pa.schema([schema.arrow_schema.field(name)]), codec)
+            found += rows.num_rows
+            yield from rows.column(0).chunks
+        _check_count(b"%d" % count, found, codec)
+
+    return _checksums_of_streams(schema, lambda column: batched_stream(partial(batches, column.name), column.type))
+
+
+def _checksums_of_streams(
+    schema: TableSchema, stream: Callable[[Column], Iterable[Piece]]
+) -> tuple[FileChecksum, ...]:
+    checksums = [FileChecksum.of(f"{escape_for_file_name(each.name)}.bin", stream(each)) for each in schema.columns]
     return tuple(sorted(checksums, key=lambda checksum: checksum.name))
 
 
@@ -243,8 +299,14 @@ def _file_checksum(name: str, content: bytes) -> FileChecksum:
     return FileChecksum.of(name, [content])
 
 
-def _count_text(rows: pa.Table) -> bytes:
-    return str(rows.num_rows).encode()
+def _check_schema(rows: pa.Table, listed: pa.Schema, codec: PartCodec) -> None:
+    if not rows.schema.equals(listed):
+        raise CorruptedData(f"{codec.file_name} has {_shown(rows.schema)}, but {COLUMNS_FILE} lists {_shown(listed)}")
+
+
+def _check_count(text: bytes, rows: int, codec: PartCodec) -> None:
+    if text != b"%d" % rows:
+        raise CorruptedData(f"{COUNT_FILE} contains {text!r}, but {codec.file_name} has {counted(rows, 'row')}")
 
 
 def _verify(stored: tuple[FileChecksum, ...], actual: tuple[FileChecksum, ...]) -> None:
@@ -260,15 +322,18 @@ def _verify(stored: tuple[FileChecksum, ...], actual: tuple[FileChecksum, ...]) 
             )
 
 
+_parsed_checksums = lru_cache(maxsize=64)(PartChecksums.parse)  # each check of a part needs them
+
+
 def _stored_checksums(contents: dict[str, bytes]) -> PartChecksums:
     try:
-        return PartChecksums.parse(_stored_text(contents, CHECKSUMS_FILE))
+        return _parsed_checksums(_stored_text(contents, CHECKSUMS_FILE))
     except ClickHouseError as problem:
         raise CorruptedData(f"{CHECKSUMS_FILE}: {problem.message}") from problem
 
 
-def _stored_schema(contents: dict[str, bytes]) -> TableSchema:
-    text = _stored_text(contents, COLUMNS_FILE)
+@lru_cache(maxsize=64)
+def _stored_schema(text: str) -> TableSchema:
     try:
         schema = TableSchema.parse(text, escaped_types=False)
     except ClickHouseError as problem:

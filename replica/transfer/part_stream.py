@@ -7,6 +7,7 @@ receiver allows it, a small part is packed into one batch with a row for each fi
 
 from __future__ import annotations
 
+import io
 from collections.abc import Iterable, Iterator
 from typing import Any
 
@@ -46,21 +47,21 @@ def join(batches: Iterable[pa.RecordBatch]) -> PartFiles:
     Raises NetworkError when they end in the middle of a file, CorruptedData when they are not what `cut` makes.
     """
     files: dict[str, bytes] = {}
-    name, size, content = "", 0, bytearray()
+    name, size, content = "", 0, io.BytesIO()
     for row in _rows(batches):
         if not name:
             name, size = _announced(row["file"], row["size"], files)
-        if (row["file"], row["size"]) != (name, size) or len(content) + len(row["piece"] or b"") > size:
+        if (row["file"], row["size"]) != (name, size) or content.tell() + len(row["piece"] or b"") > size:
             raise CorruptedData(
                 f"received a chunk of {row['file']!r} while {name!r} was still missing "
-                f"{counted(size - len(content), 'byte')}"
+                f"{counted(size - content.tell(), 'byte')}"
             )
-        content += row["piece"] or b""
-        if len(content) == size:
-            files[name] = bytes(content)
-            name, content = "", bytearray()
+        content.write(row["piece"] or b"")
+        if content.tell() == size:
+            files[name] = content.getvalue()
+            name, content = "", io.BytesIO()
     if name:
-        raise NetworkError(f"the part was truncated at byte {len(content)} of {size} of {name!r}")
+        raise NetworkError(f"the part was truncated at byte {content.tell()} of {size} of {name!r}")
     return PartFiles(tuple(files.items()))
 
 

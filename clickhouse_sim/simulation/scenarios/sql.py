@@ -111,9 +111,17 @@ class Link:
         paths: Sequence[str] = (),
         *,
         sequential_consistency: bool = False,
+        enough_rows: int | None = None,
     ) -> pa.Table:
         return self._read(
-            lambda server: server.scan(database, table, columns, paths, sequential_consistency=sequential_consistency)
+            lambda server: server.scan(
+                database,
+                table,
+                columns,
+                paths,
+                sequential_consistency=sequential_consistency,
+                enough_rows=enough_rows,
+            )
         )
 
     def insert(

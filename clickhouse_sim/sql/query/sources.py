@@ -55,6 +55,7 @@ def described_schema(replica: Replica, database: str, table: str) -> TableSchema
 class ClusterSource:
     servers: Servers
     sequential_consistency: bool = False
+    enough_rows: Mapping[TableName, int] = field(default_factory=dict)
 
     def describe(self, name: TableName) -> Storage:
         with self.servers.connect(self.servers.local()) as replica:
@@ -71,8 +72,16 @@ class ClusterSource:
                 list(columns.names),
                 paths,
                 sequential_consistency=self.sequential_consistency,
+                enough_rows=self.enough_rows.get(name),
             )
         return conform(rows, columns)
+
+    def count(self, name: TableName) -> int:
+        """Return the number of rows of a MergeTree table, without reading its parts."""
+        with self.servers.connect(self.servers.local()) as replica:
+            return len(
+                replica.scan(name.database, name.table, [], sequential_consistency=self.sequential_consistency)
+            )
 
 
 @dataclass(frozen=True, slots=True)

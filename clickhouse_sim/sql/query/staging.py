@@ -6,6 +6,7 @@ import json
 from collections import defaultdict
 from collections.abc import Sequence
 from copy import deepcopy
+from dataclasses import replace
 
 import pyarrow as pa
 
@@ -13,7 +14,7 @@ from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query import system_views
 from clickhouse_sim.sql.query.final import final_setting, has_final, parts_of, with_target_columns
 from clickhouse_sim.sql.query.server_functions import keep_column_names, replace_call, server_calls, value_of
-from clickhouse_sim.sql.query.sources import INSERTED_BLOCK, Source, Storage
+from clickhouse_sim.sql.query.sources import INSERTED_BLOCK, ClusterSource, Source, Storage
 from clickhouse_sim.sql.query.temporary_table import (
     LOADING,
     copied_columns,
@@ -22,6 +23,7 @@ from clickhouse_sim.sql.query.temporary_table import (
     is_merge_tree,
     merge_tree_engine,
 )
+from clickhouse_sim.sql.query.trivial import only_counts, rows_for_limit
 from clickhouse_sim.sql.query.usage import mentioned_names, takes_all_columns
 from clickhouse_sim.sql.query_settings import select_settings
 from clickhouse_sim.sql.references import Reference, TableName, identifier, references
@@ -54,7 +56,10 @@ def stage(connection: Connection, sql: str, context: Context, source: Source) ->
     if context.database != "default":  # for currentDatabase()
         database = backquote(context.database)
         connection.query(f"CREATE DATABASE IF NOT EXISTS {database} ENGINE = Memory; USE {database}")
-    tree = _Staging(connection, context, source).rewritten(parse(sql), final=context.is_on("final"))
+    tree = parse(sql)
+    if isinstance(source, ClusterSource) and (rows := rows_for_limit(tree, context.effective_settings)):
+        source = replace(source, enough_rows={each.name: rows for each in references(tree, context.database)})
+    tree = _Staging(connection, context, source).rewritten(tree, final=context.is_on("final"))
     # Last, because settings such as `limit` would affect loading.
     connection.set(select_settings(context.effective_settings))
     return to_sql(tree)
@@ -87,6 +92,8 @@ class _Staging:
         _drop_database_qualifiers(tree, {name for name, *_ in groups})
         for (name, _, by_clause, by_setting), group in groups.items():
             found = self._resolve(name, group, depth, final=by_setting)  # a view ignores the clause
+            if isinstance(found, Storage) and is_merge_tree(found) and not by_setting:
+                found = self._rows_to_count(tree, name) or found
             if isinstance(found, Storage):
                 self._copy(group, found, mentioned, paths, whole=whole, final=by_clause or by_setting)
             elif found is not None:
@@ -121,6 +128,12 @@ class _Staging:
         if not isinstance(found, Storage) and first.all_replicas:
             raise NotImplementedInModel(f"clusterAllReplicas is not supported for {name}: query each replica")
         return found
+
+    def _rows_to_count(self, tree: Node, name: TableName) -> Node | None:
+        """If the query only counts the table's rows, return one that generates as many."""
+        if isinstance(self._source, ClusterSource) and only_counts(tree, self._context.effective_settings):
+            return parse(f"SELECT * FROM numbers({self._source.count(name)})")
+        return None
 
     def _paths(self, group: list[Reference]) -> list[str]:
         paths: list[str] = []

@@ -11,6 +11,7 @@ import logging
 from collections import Counter
 from dataclasses import dataclass, replace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -19,13 +20,16 @@ from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import COORDINATOR, World
-from coordinator.api import Session
+from coordinator.api import Create, Delete, Session
 from coordinator.clients.delivery import Delivery, Message
 from coordinator.clients.local_client import LocalCoordinator
-from replica.api.commands import InsertOptions, InsertStatus, OptimizeTable
+from replica.api.commands import Action, InsertOptions, InsertStatus, OptimizeTable
 from replica.api.errors import ClickHouseError, KeeperException, NoReplicaHasPart
+from replica.merges import candidates
+from replica.scheduling import selection
 from replica.service.server import Server, ServerConfig
 from replica.state.replicated import TableState
+from tests.support.idle import fetch_of
 
 ONE_PARTITION = replace(DEFINITION, partition_by="")
 NO_MERGES = {
@@ -201,10 +205,69 @@ def test_requests_of_an_insert_grow_with_the_replicas_not_with_the_table() -> No
 
     for replicas in (1, 2, 3):
         costs = simulated(replicas, story)
-        # Ten: two to insert, then the replica copies its own entry, sees that it has the part, removes the entry and
-        # tells when. Each other one also looks for the part, for who has registered it, and registers it.
-        assert max(costs[1:]) <= 10 + 18 * (replicas - 1), (replicas, costs)
+        # Two to insert, four to copy the entry, one to find the part and two to remove the entry. Each other
+        # replica also finds a source and its address, and compares and registers the part.
+        assert max(costs[1:]) <= 10 + 10 * (replicas - 1), (replicas, costs)
         assert max(costs[30:]) <= max(costs[1:10]) + 4, (replicas, costs)
+
+
+@pytest.mark.parametrize("parts", [20, pytest.param(200, marks=pytest.mark.slow)])
+def test_catching_up_costs_the_same_for_each_part(parts: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    examined = Mock(wraps=selection.why_postponed)
+    selections = Mock(wraps=candidates.parts_to_merge)
+
+    async def story(it: Run) -> Counter[str]:
+        await it.create(max_bytes_to_merge_at_max_space_in_pool="1", max_bytes_to_merge_at_min_space_in_pool="1")
+        for name in it.names:
+            it.state(name).switch(Action.CLEANUP, stop=True)
+        it.state("r2").switch(Action.FETCHES, stop=True)
+        for number in range(parts):
+            await it.insert("r1", number)
+        await asyncio.sleep(1)
+        monkeypatch.setattr(selection, "why_postponed", examined)
+        monkeypatch.setattr(candidates, "parts_to_merge", selections)
+        before = it.requests()
+        it.state("r2").switch(Action.FETCHES, stop=False)
+        await it.settled()
+        return it.requests() - before
+
+    requests = simulated(2, story)
+    assert requests["children"] <= 16  # the first fetches list the replicas; none lists parts
+    assert requests.total() <= 6 * parts + 32
+    assert examined.call_count <= 2 * parts
+    assert selections.call_count <= 25
+
+
+async def append_entries(it: Run, count: int, *, quorum: int = 0, gap_before: int = -1) -> Counter[str]:
+    """Log a GET_PART every 10 ms, and return the requests with which r1 copies them."""
+    await it.create(**NO_MERGES)
+    await asyncio.sleep(1)
+    it.state("r1").switch(Action.REPLICATION_QUEUES, stop=True)
+    before, names = it.requests(), [f"all_{number}_{number}_0" for number in range(count)]
+    for number, name in enumerate(names):
+        if number == gap_before:
+            await it.session.multi([Create(f"{TABLE.log}/other"), Delete(f"{TABLE.log}/other")])
+        entry = replace(fetch_of(name, 1000), quorum=quorum)
+        await it.session.create(f"{TABLE.log}/log-", entry.to_text().encode(), sequential=True)
+        await asyncio.sleep(0.01)
+    await asyncio.sleep(1)
+    assert [each.new_part_name for each in it.state("r1").queue] == names
+    copied = it.requests()
+    await asyncio.sleep(5)
+    assert it.requests() == copied  # it has returned to the watch
+    return copied - before
+
+
+@pytest.mark.parametrize("gap_before", [-1, 100])
+def test_a_stream_of_inserts_is_copied_in_batches_without_listing_the_log(gap_before: int) -> None:
+    requests = simulated(1, lambda it: append_entries(it, 200, gap_before=gap_before))
+    assert requests["children"] <= 5
+    assert requests.total() <= 130
+
+
+def test_quorum_inserts_do_not_wait_for_a_batch() -> None:
+    requests = simulated(1, lambda it: append_entries(it, 50, quorum=2))
+    assert requests["get_many"] <= 2 * requests["children"] + 1  # every pull was started by the watch
 
 
 def test_requests_of_a_merge() -> None:

@@ -474,3 +474,10 @@ async def test_a_sender_sees_a_wrong_size_in_its_own_checksums(cluster: Cluster)
         await r1.table().send_part(name)
     detached = cluster.folder / "r1" / "data" / "default" / "t" / "detached"
     await eventually(lambda: detached.exists() and [each.name for each in detached.iterdir()] == [f"broken_{name}"])
+
+
+async def test_a_replica_that_joined_after_the_last_fetch_is_found(fetching: Fetching) -> None:
+    for name, part in (("r2", "0_0_0_0"), ("r3", "0_1_1_0")):
+        await fetching.source(name, part)
+        await fetching.get(part)
+    assert [str(part.name) for part in fetching.r1.state.store.active_parts()] == ["0_0_0_0", "0_1_1_0"]

@@ -68,6 +68,22 @@ async def test_the_result_of_a_cancelled_job_is_dropped(workers: ThreadWorkers) 
     assert await workers.run("next", lambda: 2) == 2
 
 
+async def test_no_job_is_lost_while_threads_retire(workers: ThreadWorkers, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("replica.runtime.thread_pool._LINGER_SECONDS", 0.0001)
+    for count in [1, 2, 3] * 50:
+        assert await asyncio.gather(*(workers.run("short", int) for _ in range(count))) == [0] * count
+
+
+async def test_closing_cancels_the_jobs_that_wait(workers: ThreadWorkers) -> None:
+    proceed = threading.Event()
+    jobs = [asyncio.create_task(workers.run("blocks", proceed.wait)) for _ in range(3)]
+    await asyncio.sleep(0)
+    workers.close()
+    proceed.set()
+    await asyncio.wait(jobs)
+    assert jobs[2].cancelled()
+
+
 def test_the_clock_goes_on_from_1970() -> None:
     assert WallClock().now() > 1_700_000_000
 

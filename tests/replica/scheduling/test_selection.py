@@ -454,3 +454,16 @@ def test_the_later_checks_have_their_order_too() -> None:
     assert "another DROP_RANGE or REPLACE_RANGE" in str(reason(drops, 2))
     drops.finish_attempt(drops["queue-0"])
     assert "probably depends on queue-1" in str(reason(drops, 2))
+
+
+def test_entries_that_wait_for_a_lasting_cause_are_skipped_and_keep_their_order(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    queue = queue_of(*(each for n in range(50) for each in (get(f"a_{n}_{n}_0"), merge(f"b{n}_0_1_1"))))
+    order, stopped = list(queue), Limits(fetches_blocked=True, merges_blocked=True)
+    assert select(queue, NOW, stopped) is None
+    visited = []
+    monkeypatch.setattr(type(order[0]), "pause_left", lambda queued, now: visited.append(queued) or 0)
+    assert select(queue, NOW, stopped) is None
+    assert visited == []
+    assert [select(queue, NOW, Limits()) for _ in order] == order == visited

@@ -36,6 +36,11 @@ def test_joining_gives_what_was_cut(files: dict[str, bytes]) -> None:
     batches = list(cut(part))
     assert all(len(batch["piece"][0].as_py()) <= 4 for batch in batches)
     assert join(batches) == part
+    if 0 < sum(map(len, files.values())) <= 4:
+        (message,) = part_stream.packed(part).to_batches()
+        assert join([message]) == part
+    else:
+        assert part_stream.packed(part) is None
 
 
 def test_a_stream_that_ends_early_is_a_broken_connection() -> None:
