@@ -13,7 +13,21 @@ from benchmarks import machine
 from benchmarks.processes import NotMeasured
 from benchmarks.report import Row, show
 
-_NAMES = ("hash", "cli", "simulate", "dedupe", "broker", "insert", "http", "native", "verify", "catch-up")
+_NAMES = (
+    "hash",
+    "cli",
+    "simulate",
+    "dedupe",
+    "broker",
+    "insert",
+    "http",
+    "native",
+    "verify",
+    "catch-up",
+    "scaling",
+    "coordinator",
+    "memory",
+)
 
 
 @click.command()
@@ -23,12 +37,12 @@ _NAMES = ("hash", "cli", "simulate", "dedupe", "broker", "insert", "http", "nati
     type=click.IntRange(min=1),
     default=100,
     show_default=True,
-    help="insert, http: one-row blocks per client and round.",
+    help="insert, http: one-row blocks per round.",
 )
 @click.option(
     "--absent-for",
     type=click.IntRange(min=1),
-    default=2000,
+    default=1000,
     show_default=True,
     help="catch-up: inserts that the replica misses.",
 )
@@ -98,6 +112,18 @@ def _bench(name: str, inserts: int, absent_for: int) -> Callable[[], list[Row]]:
             from benchmarks.verification import verification
 
             return verification
+        case "scaling":
+            from benchmarks.scaling import scaling
+
+            return scaling
+        case "coordinator":
+            from benchmarks.coordinator import coordinator
+
+            return coordinator
+        case "memory":
+            from benchmarks.memory import memory
+
+            return memory
         case _:
             from benchmarks.catch_up import catch_up
 

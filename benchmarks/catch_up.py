@@ -15,6 +15,7 @@ from benchmarks.pairs import pairs
 from benchmarks.processes import wait_until
 from benchmarks.report import Row, compared
 
+_TARGET = 1.5
 _CLIENTS = 4
 _SECONDS = 600.0
 
@@ -34,6 +35,7 @@ def catch_up(absent_for: int) -> list[Row]:
                 theirs,
                 "{:,.1f} s",
                 False,
+                _TARGET if pair is measured.ours[0] else None,
             )
             for pair in measured.ours
         ]
@@ -42,11 +44,16 @@ def catch_up(absent_for: int) -> list[Row]:
 
 def _seconds_to_catch_up(pair: Pair, absent_for: int) -> float:
     pair.stop(1)
-    with ExitStack() as stack:
-        connections = [stack.enter_context(closing(pair.connect(0))) for _ in range(_CLIENTS)]
-        blocks = [Block(number, 1) for number in range(absent_for)]
-        seconds_of_inserts([(each, blocks[start::_CLIENTS]) for start, each in enumerate(connections)])
+    insert_single_rows(pair, range(absent_for))
     started = time.perf_counter()
     pair.start(1)
     wait_until(lambda: pair.rows(1) >= absent_for, f"{pair.name}: the absent replica has all rows", _SECONDS)
     return time.perf_counter() - started
+
+
+def insert_single_rows(pair: Pair, keys: range) -> None:
+    """Insert each key as a block of its own into the first replica."""
+    with ExitStack() as stack:
+        connections = [stack.enter_context(closing(pair.connect(0))) for _ in range(_CLIENTS)]
+        blocks = [Block(key, 1) for key in keys]
+        seconds_of_inserts([(each, blocks[start::_CLIENTS]) for start, each in enumerate(connections)])

@@ -73,8 +73,12 @@ class ClickHousePair:
 class InsertConnection(HttpConnection):
     """A connection that brings blocks."""
 
+    def __init__(self, port: int, **settings: int) -> None:
+        super().__init__(port)
+        self._settings = settings
+
     def prepare(self, block: Block) -> None:
         assert block.row_binary
 
     def insert(self, block: Block) -> None:
-        self.query("INSERT INTO default.t FORMAT RowBinary", block.row_binary)
+        self.query("INSERT INTO default.t FORMAT RowBinary", block.row_binary, self._settings)

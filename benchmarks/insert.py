@@ -1,7 +1,7 @@
 """Insert through one of two replicas, and compare with ClickHouse on the same ZooKeeper.
 
 The rate is acknowledged blocks divided by the time from the first request to the last response. Coordinator requests
-are the packets received until one second after the other replica has all rows, minus idle traffic.
+are the packets received until shortly after the other replica has all rows, minus idle traffic.
 """
 
 from __future__ import annotations
@@ -15,14 +15,16 @@ from contextlib import ExitStack, closing
 from dataclasses import dataclass
 
 from benchmarks.blocks import Block
+from benchmarks.clickhouse_pair import InsertConnection
 from benchmarks.pair import Connection, Pair
 from benchmarks.pairs import Pairs, pairs
 from benchmarks.processes import NotMeasured, wait_until
 from benchmarks.report import Row, compared
 
 _ROUNDS = 3
-_IDLE_SECONDS = 5.0
-_SETTLE_SECONDS = 1.0
+_IDLE_SECONDS = 2.0
+_SETTLE_SECONDS = 0.3
+_MAX_REQUESTS = 12
 _EVEN_SECONDS = 120.0
 
 
@@ -33,6 +35,7 @@ class Load:
     rows: int
     clients: int
     blocks: int
+    target: float | None = None  # our rate over ClickHouse's, without fsync
 
     @property
     def title(self) -> str:
@@ -51,32 +54,43 @@ class Figures:
     requests: float
 
 
+@dataclass(frozen=True, slots=True)
+class Route:
+    """A pair and the way to it. Unless `over_http`, that is Flight for ours."""
+
+    pair: Pair
+    over_http: bool = False
+
+    def connect(self) -> Connection:
+        return InsertConnection(self.pair.http_port(0), async_insert=0) if self.over_http else self.pair.connect(0)
+
+
 def insert(one_row_blocks: int) -> list[Row]:
-    """`one_row_blocks` is how many one-row blocks each client inserts in a round."""
+    """`one_row_blocks` is the length of a round of one client; four clients insert twice as many together."""
     loads = (
-        Load(1, 1, one_row_blocks),
-        Load(1, 4, one_row_blocks),
-        Load(100_000, 1, 4),
-        Load(100_000, 4, 2),
+        Load(1, 1, one_row_blocks, 0.7),
+        Load(1, 4, max(1, one_row_blocks // 2), 0.7),
+        Load(100_000, 1, 8, 1.0),
     )
-    with pairs() as compared_pairs:
-        figures = _measure(compared_pairs.all, loads)
-        rows = [row for load in loads for row in _rows_of(load, compared_pairs, figures)]
-        return [*rows, *compared_pairs.missing()]
+    with pairs() as running:
+        equal, *durable = running.ours
+        ours = [Route(equal), Route(equal, over_http=True), *map(Route, durable)]
+        figures = _measure([*ours, Route(running.real)] if running.real else ours, loads)
+        return [*(row for load in loads for row in _rows_of(load, ours, running, figures)), *running.missing()]
 
 
-def _measure(all_pairs: Sequence[Pair], loads: Sequence[Load]) -> dict[tuple[str, Load], Figures]:
-    """Medians over the rounds, after a warm-up. Within a round the pairs take turns."""
-    keys = {pair.name: _Keys() for pair in all_pairs}
-    for pair in all_pairs:
-        for rows in sorted({load.rows for load in loads}):
-            _run(pair, Load(rows, 1, 4), keys[pair.name], idle_rate=0.0)
-    idle = _idle_rates(all_pairs)
-    found: dict[tuple[str, Load], list[Figures]] = defaultdict(list)
+def _measure(routes: Sequence[Route], loads: Sequence[Load]) -> dict[tuple[Route, Load], Figures]:
+    """Return the medians over the rounds, after a warm-up. Within a round the routes take turns."""
+    keys = _Keys()
+    for route in routes:
+        for load in (Load(100_000, 1, 1), Load(1, 1, 30)):
+            _run(route, load, keys, idle_rate=0.0)
+    idle = _idle_rates([route.pair for route in routes])
+    found: dict[tuple[Route, Load], list[Figures]] = defaultdict(list)
     for _ in range(_ROUNDS):
         for load in loads:
-            for pair in all_pairs:
-                found[pair.name, load].append(_run(pair, load, keys[pair.name], idle[pair.name]))
+            for route in routes:
+                found[route, load].append(_run(route, load, keys, idle[route.pair.name]))
     return {
         which: Figures(statistics.median(f.rate for f in runs), statistics.median(f.requests for f in runs))
         for which, runs in found.items()
@@ -104,12 +118,13 @@ class _Keys:
             self._next += rows
 
 
-def _run(pair: Pair, load: Load, keys: _Keys, idle_rate: float) -> Figures:
+def _run(route: Route, load: Load, keys: _Keys, idle_rate: float) -> Figures:
+    pair = route.pair
     rows_before, requests_before, began = pair.rows(0), pair.requests(), time.monotonic()
     with ExitStack() as stack:
         work: list[tuple[Connection, list[Block]]] = []
         for _ in range(load.clients):
-            connection = stack.enter_context(closing(pair.connect(0)))
+            connection = stack.enter_context(closing(route.connect()))
             blocks = list(keys.blocks(load.blocks, load.rows))
             for block in blocks:
                 connection.prepare(block)
@@ -149,12 +164,18 @@ def seconds_of_inserts(work: Sequence[tuple[Connection, Sequence[Block]]]) -> fl
     return seconds
 
 
-def _rows_of(load: Load, measured: Pairs, figures: dict[tuple[str, Load], Figures]) -> Iterator[Row]:
-    real = None if measured.real is None else figures[measured.real.name, load]
-    beside = "" if measured.real is None else measured.real.name
-    for pair in measured.ours:
-        ours = figures[pair.name, load]
-        title = f"{load.title}, on {pair.name}"
-        yield compared(title, ours.rate, beside, real.rate if real else None, "{:,.1f} /s", True)
-        title = "  coordinator requests per block"
-        yield compared(title, ours.requests, beside, real.requests if real else None, "{:,.1f}", False)
+def _rows_of(
+    load: Load, ours: Sequence[Route], running: Pairs, figures: dict[tuple[Route, Load], Figures]
+) -> Iterator[Row]:
+    real = None if running.real is None else figures[Route(running.real), load]
+    baseline = "" if running.real is None else running.real.name
+    for route in ours:
+        title = f"{load.title}, {'HTTP' if route.over_http else 'Flight'}, on {route.pair.name}"
+        target = load.target if route.pair is ours[0].pair else None
+        yield compared(
+            title, figures[route, load].rate, baseline, real.rate if real else None, "{:,.1f} /s", True, target
+        )
+    title, requests = f"{load.title}: coordinator requests per block", figures[ours[0], load].requests
+    yield compared(title, requests, baseline, real.requests if real else None, "{:,.1f}", False)
+    if (load.rows, load.clients) == (1, 1):
+        yield compared(title, requests, "at most", _MAX_REQUESTS, "{:,.1f}", False, 1.0)

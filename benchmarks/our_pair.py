@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-import json
-import sys
 import uuid
 from pathlib import Path
 from types import TracebackType
 
-import pyarrow.compute as pc
-
 from benchmarks.blocks import COLUMNS, ORDER_BY, PARTITION_BY, Block
-from benchmarks.processes import LOOPBACK, NotMeasured, Process, free_ports
+from benchmarks.clickhouse_server import HttpConnection
+from benchmarks.our_services import OurService
+from benchmarks.processes import NotMeasured
 from benchmarks.zookeeper import ZooKeeper, packets_received
 from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.sql.run import create
@@ -21,23 +19,19 @@ from replica.api.commands import ColumnDefinition, CreateTable, InsertStatus
 # Nor are there any in the ClickHouse beside: what is measured is inserts and fetches.
 _NO_MERGES = {"max_bytes_to_merge_at_max_space_in_pool": "1", "max_bytes_to_merge_at_min_space_in_pool": "1"}
 _NAMES = ("r1", "r2")
-_ROOT = Path(__file__).parents[1]
 
 
 class OurPair:
     """The pair on a ZooKeeper, or on our coordinator when there is none."""
 
-    def __init__(self, folder: Path, zookeeper: ZooKeeper | None) -> None:
+    def __init__(self, folder: Path, zookeeper: ZooKeeper | None, *, fsync: bool = True) -> None:
+        self.name = "our coordinator" if zookeeper is None else f"ZooKeeper {zookeeper.version}"
+        self.name += ", fsync" if fsync else ", no fsync"
         self._folder = folder
-        self._coordinator: Process | None = None
-        if zookeeper is None:
-            self.name = "our coordinator"
-            self._service = f"{LOOPBACK}:{free_ports(1)[0]}"
-        else:
-            self.name = f"ZooKeeper {zookeeper.version}"
-            self._service = zookeeper.address
-        self._is_on_zookeeper = zookeeper is not None
-        self._running: list[Process | None] = [None, None]
+        self._fsync = fsync
+        self._service = "" if zookeeper is None else zookeeper.address
+        self._coordinator: OurService | None = None
+        self._running: list[OurService | None] = [None, None]
 
     @property
     def pids(self) -> dict[str, int]:
@@ -47,9 +41,9 @@ class OurPair:
 
     def __enter__(self) -> OurPair:
         try:
-            self._folder.mkdir(parents=True)
-            if not self._is_on_zookeeper:
-                self._start_coordinator()
+            if not self._service:
+                self._coordinator = OurService.coordinator(self._folder / "coordinator")
+                self._service = self._coordinator.address()
             for replica in range(len(_NAMES)):
                 self.start(replica)
             self._create()
@@ -77,8 +71,11 @@ class OurPair:
 
     def rows(self, replica: int) -> int:
         with EndpointClient(self._endpoint(_NAMES[replica])) as client:
-            parts = client.scan("system", "parts")
-        return pc.sum(parts.filter(pc.equal(parts["active"], 1))["rows"]).as_py() or 0
+            return len(client.scan("default", "t", []))
+
+    def query(self, replica: int, sql: str) -> str:
+        with contextlib.closing(HttpConnection(self.http_port(replica))) as connection:
+            return connection.query(sql)
 
     def stop(self, replica: int) -> None:
         process = self._running[replica]
@@ -87,44 +84,36 @@ class OurPair:
 
     def start(self, replica: int) -> None:
         name = _NAMES[replica]
-        self._running[replica] = self._serve(
-            name, "replica", "serve", "--name", name, "--zookeeper", self._service, "--session-timeout", "30"
+        self._running[replica] = OurService(
+            self._folder / name,
+            "replica",
+            "serve",
+            "--name",
+            name,
+            "--zookeeper",
+            self._service,
+            "--session-timeout",
+            "30",
         )
 
     def requests(self) -> int:
         return packets_received(self._service)
 
-    def _start_coordinator(self) -> None:
-        self._coordinator = self._serve("coordinator", "coordinator", "serve", "--listen", self._service)
-
-    def _serve(self, member: str, *arguments: str) -> Process:
-        """Run one of our services until it says that it serves."""
-        folder = self._folder / member
-        folder.mkdir(exist_ok=True)
-        (folder / "ready.json").unlink(missing_ok=True)
-        command = [sys.executable, "-m", "clickhouse_sim", *arguments, "--dir", str(folder)]
-        process = Process(command, self._folder / f"{member}.log", {"PYTHONPATH": str(_ROOT)})
-        try:
-            process.wait_until((folder / "ready.json").exists, f"our {member} is ready")
-        except BaseException:
-            process.stop()
-            raise
-        return process
-
     def _endpoint(self, member: str, kind: str = "endpoint") -> str:
-        ready = json.loads((self._folder / member / "ready.json").read_text())
-        return str(ready["addresses"][kind])
+        service = self._running[_NAMES.index(member)]
+        assert service is not None
+        return service.address(kind)
 
     def _create(self) -> None:
         statement = CreateTable(
             database="default",
             table="t",
             columns=tuple(ColumnDefinition(name, kind) for name, kind in COLUMNS),
-            zookeeper_path="/bench/ours/t",
+            zookeeper_path=f"/bench/{self._folder.name}/t",
             replica_name="{replica}",
             partition_by=PARTITION_BY,
             order_by=ORDER_BY,
-            settings=_NO_MERGES,
+            settings={"fsync_after_insert": str(int(self._fsync)), **_NO_MERGES},
             uuid=str(uuid.uuid4()),
         )
         with contextlib.ExitStack() as stack:

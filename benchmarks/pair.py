@@ -6,6 +6,7 @@ from types import TracebackType
 from typing import Protocol
 
 from benchmarks.blocks import Block
+from benchmarks.processes import wait_until
 
 
 class Connection(Protocol):
@@ -52,3 +53,9 @@ class Pair(Protocol):
     def requests(self) -> int:
         """Packets that the coordination service has received so far."""
         ...
+
+
+def wait_until_replicated(pair: Pair) -> None:
+    """Wait until the second replica has as many rows as the first. Raises NotMeasured."""
+    rows = pair.rows(0)
+    wait_until(lambda: pair.rows(1) == rows, f"{pair.name}: the other replica has all rows", 600)

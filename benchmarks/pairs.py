@@ -34,8 +34,11 @@ class Pairs:
 
 
 @contextmanager
-def pairs() -> Iterator[Pairs]:
-    """Start all that is installed; everything is stopped, and its folder gone, afterwards."""
+def pairs(*, durable_too: bool = True) -> Iterator[Pairs]:
+    """Start all that is installed; everything is stopped, and its folder gone, afterwards.
+
+    The first of ours does not sync parts, like ClickHouse. `durable_too` adds pairs with our default, which does.
+    """
     with TemporaryDirectory(prefix="chsim-bench-") as name, ExitStack() as stack:
         folder = Path(name)
         ours: list[Pair] = []
@@ -43,9 +46,12 @@ def pairs() -> Iterator[Pairs]:
         why_not = ""
         try:
             zookeeper = stack.enter_context(ZooKeeper(folder / "zookeeper"))
-            ours.append(stack.enter_context(OurPair(folder / "ours", zookeeper)))
+            ours.append(stack.enter_context(OurPair(folder / "ours", zookeeper, fsync=False)))
+            if durable_too:
+                ours.append(stack.enter_context(OurPair(folder / "durable", zookeeper)))
             real = stack.enter_context(ClickHousePair(folder / "clickhouse", zookeeper))
         except NotInstalled as missing:
             why_not = str(missing)
-        ours.append(stack.enter_context(OurPair(folder / "embedded", None)))
+        if durable_too or not ours:
+            ours.append(stack.enter_context(OurPair(folder / "embedded", None)))
         yield Pairs(tuple(ours), real, why_not)

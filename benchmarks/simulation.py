@@ -1,39 +1,53 @@
-"""Simulations per second on one core, and the ratio of simulated to real time.
+"""Simulations per CPU second, and the ratio of simulated time to CPU time.
 
 The standard plan has three replicas, 60 operations (52 blocks, 4 OPTIMIZE, 4 operator actions), faults and about ten
-simulated minutes. CPU time is reported too, because real time depends on the machine's load.
+simulated minutes. Each release runs its own `STANDARD_WORKLOAD`, faults and invariants.
 """
 
 from __future__ import annotations
 
-import logging
-import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
-from benchmarks.report import Row
+from benchmarks.processes import NotInstalled
+from benchmarks.releases import FIRST_RELEASE, WORKING_TREE, Tree, first_release
+from benchmarks.report import Row, compared
 from clickhouse_sim.simulation.model.plans import Plan
-from clickhouse_sim.simulation.runners.replicated import simulate
-from replica.hashing.siphash import compile_kernel
 
 STANDARD_WORKLOAD = Plan(blocks_per_client=26, optimizes=4, interventions=4, faults=15, pause_seconds=45)
 
-_HISTORIES = 10
+_SEEDS = 12
+_TARGET = 2.5
+# Both releases accept these import paths.
+_PROGRAM = f"""
+import time
+from benchmarks.simulation import STANDARD_WORKLOAD
+from clickhouse_sim.simulation.history import simulate
+from clickhouse_sim.simulation.reports.batch import prepare
+prepare()
+simulate(0, STANDARD_WORKLOAD)
+started = time.process_time()
+simulated = sum(simulate(seed, STANDARD_WORKLOAD).simulated_seconds for seed in range(1, {_SEEDS} + 1))
+print(simulated, time.process_time() - started)
+"""
 
 
 def simulation() -> list[Row]:
-    """The histories of a few seeds."""
-    logging.disable()  # simulated servers complain as real ones do
-    try:
-        compile_kernel()
-        simulate(1, STANDARD_WORKLOAD)
-        started, worked = time.perf_counter(), time.process_time()
-        reports = [simulate(seed, STANDARD_WORKLOAD) for seed in range(1, _HISTORIES + 1)]
-        real, processor = time.perf_counter() - started, time.process_time() - worked
-    finally:
-        logging.disable(logging.NOTSET)
-    simulated = sum(report.simulated_seconds for report in reports)
-    shown = f"{simulated:,.0f} s simulated"
-    rates = [f"{_HISTORIES} simulations, {_HISTORIES / seconds:.2f} per second" for seconds in (real, processor)]
+    with TemporaryDirectory(prefix="chsim-bench-") as name, ThreadPoolExecutor() as threads:
+        trees, missing = [WORKING_TREE], []
+        try:
+            trees.append(first_release(Path(name)))
+        except NotInstalled as problem:
+            missing.append(Row(f"  compared with {FIRST_RELEASE}", "", str(problem)))
+        (simulated, cpu), *others = threads.map(_seconds, trees)  # at once, so that both see the same load
+    theirs = _SEEDS / others[0][1] if others else None
     return [
-        Row(rates[0], shown, "real time", f"{real:.1f} s", simulated / real, True),
-        Row(rates[1], shown, "CPU time", f"{processor:.1f} s", simulated / processor, True),
+        compared("simulations per CPU second", _SEEDS / cpu, FIRST_RELEASE, theirs, "{:.2f}", True, _TARGET),
+        compared(f"simulated time of {_SEEDS} runs", simulated, "CPU time", cpu, "{:,.1f} s", True),
+        *missing,
     ]
+
+
+def _seconds(tree: Tree) -> list[float]:
+    return [*map(float, tree.python("-c", _PROGRAM).split())]

@@ -1,21 +1,53 @@
-"""Startup time of `chsim --help`."""
+"""The time that short commands take, each release against a one-replica cluster of its own."""
 
 from __future__ import annotations
 
-import subprocess
-import sys
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from shlex import join
+from tempfile import TemporaryDirectory
 
+from benchmarks.processes import NotInstalled
+from benchmarks.releases import FIRST_RELEASE, WORKING_TREE, Tree, first_release
 from benchmarks.report import Row, compared, in_turns
+
+_TARGET = 0.4
+_ROUNDS = 5
+_FORM = "{:,.3f} s"
+_CREATE = "CREATE TABLE t (k UInt64) ENGINE = ReplicatedMergeTree('/t', '{replica}') ORDER BY k"
+# Each command, with the work that it cannot avoid.
+_COMMANDS = {
+    ("queue",): ("importing click, Flight and kazoo", "import click, pyarrow.flight, kazoo.client"),
+    ("sql", "SELECT 1"): (
+        "starting the SQL engine",
+        "from replica.sql_engine.syntax import parse; parse('SELECT 1')",
+    ),
+}
 
 
 def cli() -> list[Row]:
-    """`chsim --help` beside an interpreter that does nothing."""
-    ours, nothing = in_turns(
-        (
-            lambda: subprocess.run(
-                [sys.executable, "-m", "clickhouse_sim", "--help"], capture_output=True, check=True
-            ),
-            lambda: subprocess.run([sys.executable, "-c", "pass"], capture_output=True, check=True),
-        )
-    )
-    return [compared("chsim --help", ours * 1000, "python -c pass", nothing * 1000, "{:,.0f} ms", False)]
+    python = WORKING_TREE.python
+    ours, nothing = in_turns([partial(python, "-m", "clickhouse_sim", "--help"), partial(python, "-c", "pass")])
+    rows = [compared("chsim --help", ours, "python -c pass", nothing, _FORM, False)]
+    with TemporaryDirectory(prefix="chsim-bench-") as name, ExitStack() as stack:
+        clusters = [partial(_chsim, WORKING_TREE, f"{name}/new")]
+        try:
+            clusters.append(partial(_chsim, first_release(Path(name)), f"{name}/old"))
+        except NotInstalled as problem:
+            rows.append(Row(f"  compared with {FIRST_RELEASE}", "", str(problem)))
+        for chsim in clusters:
+            stack.callback(chsim, "down")
+            chsim("up", "--replicas", "1")
+            chsim("sql", _CREATE)
+        for command, (unavoidable, code) in _COMMANDS.items():
+            works = [partial(python, "-c", code), *(partial(chsim, *command) for chsim in clusters)]
+            floor, ours, *others = in_turns(works, _ROUNDS)
+            theirs = others[0] if others else None
+            rows.append(compared(f"chsim {join(command)}", ours, FIRST_RELEASE, theirs, _FORM, False, _TARGET))
+            rows.append(compared(f"  only {unavoidable}", floor, FIRST_RELEASE, theirs, _FORM, False))
+    return rows
+
+
+def _chsim(tree: Tree, cluster: str, *arguments: str) -> str:
+    return tree.python("-m", "clickhouse_sim", *arguments, "--dir", cluster)

@@ -35,6 +35,12 @@ def test_a_row_has_a_ratio_only_beside_something() -> None:
     assert compared("a", 3.0, "", None, "{:.0f} s") == Row("a", "3 s")
 
 
+@pytest.mark.parametrize(("larger_is_better", "verdict"), [(True, "1.2, met"), (False, "1.2, missed")])
+def test_a_target_applies_to_the_ratio(larger_is_better: bool, verdict: str) -> None:
+    assert compared("a", 3.0, "b", 2.0, "{}", larger_is_better, 1.2).verdict == verdict
+    assert compared("a", 3.0, "b", None, "{}", larger_is_better, 1.2).verdict == ""
+
+
 def test_works_take_turns_after_a_warm_up() -> None:
     order: list[str] = []
     in_turns((lambda: order.append("a"), lambda: order.append("b")), rounds=2)

@@ -1,0 +1,47 @@
+"""Run Python on this working tree or on the first release, which is the baseline of some benchmarks."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from dataclasses import dataclass
+from importlib.util import find_spec
+from pathlib import Path
+
+from benchmarks.our_services import ROOT
+from benchmarks.processes import NotInstalled, NotMeasured
+
+FIRST_RELEASE = "9ab3d30"
+
+
+@dataclass(frozen=True, slots=True)
+class Tree:
+    """A source tree."""
+
+    root: Path
+
+    def python(self, *arguments: str) -> str:
+        """Return the standard output. Raises NotMeasured."""
+        environment = {**os.environ, "PYTHONPATH": str(self.root), "PYTHONDONTWRITEBYTECODE": ""}
+        done = subprocess.run(
+            [sys.executable, *arguments], cwd=self.root, env=environment, capture_output=True, text=True, input=""
+        )
+        if done.returncode:
+            raise NotMeasured(f"a command failed in {self.root}: {done.stderr[-500:]}")
+        return done.stdout
+
+
+WORKING_TREE = Tree(ROOT)
+
+
+def first_release(folder: Path) -> Tree:
+    """Extract the release from the Git history into an existing folder. Raises NotInstalled."""
+    if find_spec("duckdb") is None:
+        raise NotInstalled(f"commit {FIRST_RELEASE} needs DuckDB: .venv/bin/pip install -e '.[bench]'")
+    try:
+        archive = subprocess.run(["git", "archive", FIRST_RELEASE], cwd=ROOT, capture_output=True, check=True)
+        subprocess.run(["tar", "-xf", "-"], cwd=folder, input=archive.stdout, check=True)
+    except (OSError, subprocess.CalledProcessError):
+        raise NotInstalled(f"cannot extract commit {FIRST_RELEASE}: run this in a full Git clone") from None
+    return Tree(folder)
