@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pyarrow as pa
 
-from replica.protocol.quoting import backquote
+from replica.protocol.quoting import backquote, string_literal
 from replica.schema import DataType, Kind, TableSchema, conform
 from replica.sql_engine.arrow_export import exported, restored, survives_arrow
 from replica.sql_engine.port import Connection
@@ -48,8 +48,12 @@ def insert_rows(connection: Connection, table: str, rows: pa.Table, schema: Tabl
     insert = f"INSERT INTO {backquote(table)} ({', '.join(map(backquote, rows.column_names))}) SETTINGS {_INPUT}"
     if all(loads_from_arrow(schema.column(name).type) for name in rows.column_names):
         connection.load(insert, "ArrowStream", [arrow_stream(rows)])
-    else:
-        connection.load(insert, "RowBinary", [row_binary(connection, rows, schema)])
+    elif encoded := row_binary(connection, rows, schema):
+        connection.load(insert, "RowBinary", [encoded])
+    else:  # rows of empty tuples take no bytes
+        types = (string_literal(schema.column(name).type.text) for name in rows.column_names)
+        values = ", ".join(f"defaultValueOfTypeName({each})" for each in types)
+        connection.query(f"{insert} SELECT {values} FROM numbers({rows.num_rows})")
 
 
 def loads_from_arrow(data_type: DataType) -> bool:

@@ -41,3 +41,8 @@ def test_only_random_values_are_exempt_from_the_range_check(cluster, rows):
     with pytest.raises(ValueIsOutOfRangeOfDataType, match="'n'"):
         cluster.sql(f"INSERT INTO t {rows.format(300)}")
     assert cluster.sql("SELECT n FROM t") == [(1,)]
+
+
+def test_rows_of_only_empty_tuples_are_returned(cluster):
+    cluster.sql("CREATE TABLE t (a Tuple()) ORDER BY tuple(); INSERT INTO t VALUES (()), (())")
+    assert cluster.sql("SELECT toString(a) FROM t") == [("()",)] * 2
