@@ -8,12 +8,15 @@ from contextlib import AbstractContextManager, ExitStack, closing, suppress
 from dataclasses import dataclass, field, replace
 from typing import BinaryIO
 
+import pyarrow as pa
+
 from clickhouse_sim.sql import run
 from clickhouse_sim.sql.alter_definition import is_logged
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.create import DerivedCreate
+from clickhouse_sim.sql.ddl.replacement import replacement
 from clickhouse_sim.sql.insert import ClientBlocks, InsertSelect, InsertStatement, parse_insert
 from clickhouse_sim.sql.mutations import KILL_COLUMNS, KillMutations
 from clickhouse_sim.sql.optimize import Optimization
@@ -41,6 +44,7 @@ from replica.api.commands import (
     DropDetached,
     DropTable,
     FetchPartition,
+    InsertOptions,
     ListTables,
     ModifyQuery,
     Mutate,
@@ -48,6 +52,7 @@ from replica.api.commands import (
     OptimizeTable,
     PartitionCommand,
     ShowCreateTable,
+    TableDefinition,
 )
 from replica.api.errors import (
     CannotAssignOptimize,
@@ -163,6 +168,7 @@ class Dispatcher:
             name = (definition.database, definition.table)
             fills = step.fill_select and not (definition.if_not_exists and run.has_table(replica, *name))
             selected = select_columns(step.fill_select, parsed.context, replica) if fills else []
+            replaces = definition.or_replace and run.has_table(replica, *name)
         if not fills:
             yield self._command(definition, parsed)
             return
@@ -171,11 +177,27 @@ class Dispatcher:
         schema = TableSchema.from_definitions(getattr(definition, "columns", ()) or selected)
         # Select first: a failure then creates nothing, and OR REPLACE may read the table that it replaces.
         blocks = list(run.inserted_blocks(insert, schema, self.servers, self.data, self.cancellation))
-        yield self._command(definition, parsed)
+        if not replaces or not isinstance(definition, TableDefinition):
+            yield self._command(definition, parsed)
+            yield from self._fill(definition, parsed, insert.options, blocks)
+            return
+        scope = self._scope(definition, parsed)
+        with replacement(definition, str(self.new_uuid()), self.servers, scope) as temporary:
+            yield from self._fill(temporary, parsed, insert.options, blocks)
+        if _is_for_cluster(definition, parsed):
+            outcomes = [run.DdlOutcome(each.name, None) for each in scope if each.address]
+            yield ExecutedOnCluster(definition, outcomes, [each.name for each in scope if not each.address])
+        else:
+            yield Executed(definition, [])
+
+    def _fill(
+        self, definition: Definition, parsed: Parsed, options: InsertOptions, blocks: list[pa.Table]
+    ) -> Iterator[PendingInsert]:
+        name = (definition.database, definition.table)
         members = [self.servers.local()] if self._is_replicated(*name) else self._scope(definition, parsed)
         for member in filter(lambda each: each.address, members):
             with self.servers.connect(member) as replica:
-                yield PendingInsert(replica, *name, insert.options, iter(blocks))
+                yield PendingInsert(replica, *name, options, iter(blocks))
 
     def _mutate(self, step: Mutate, parsed: Parsed) -> Result:
         try:
@@ -201,9 +223,7 @@ class Dispatcher:
         return result
 
     def _command(self, command: Command, parsed: Parsed) -> Executed | ExecutedOnCluster:
-        if not parsed.on_cluster and not (
-            parsed.context.profile.ddl_on_cluster and isinstance(command, CatalogChange)
-        ):
+        if not _is_for_cluster(command, parsed):
             with self._local() as replica:
                 return Executed(command, replica.execute(command))
         if isinstance(command, AlterTable) and is_logged(command) and self._has_log(command.database, command.table):
@@ -244,6 +264,10 @@ class Dispatcher:
     def _is_replicated(self, database: str, table: str) -> bool:
         with self._local() as replica:
             return bool(replica.execute(DescribeStorage(database, table))[0]["engine"].startswith("Replicated"))
+
+
+def _is_for_cluster(command: Command, parsed: Parsed) -> bool:
+    return parsed.on_cluster or (parsed.context.profile.ddl_on_cluster and isinstance(command, CatalogChange))
 
 
 def is_read_only(parsed: Parsed) -> bool:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 
+from replica.api.commands import CreateTable
 from replica.api.errors import BadArguments
 
 _MACRO = re.compile(r"\{(\w+)\}")
@@ -21,3 +23,11 @@ def expanded(text: str, values: Mapping[str, str]) -> str:
 def expanded_where_known(text: str, values: Mapping[str, str]) -> str:
     """The text with the macros filled in that have a value, the others as they are."""
     return _MACRO.sub(lambda macro: values.get(macro[1], macro[0]), text)
+
+
+def with_names_in_path(table: CreateTable) -> CreateTable:
+    """Expand {database} and {table} permanently, so that the replica's path does not depend on the table's name."""
+    names = {"database": table.database, "table": table.table}
+    values = {macro: name for macro, name in names.items() if "{" not in name}  # it would be read as a macro later
+    path, replica = (expanded_where_known(text, values) for text in (table.zookeeper_path, table.replica_name))
+    return replace(table, zookeeper_path=path, replica_name=replica)

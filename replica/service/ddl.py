@@ -29,7 +29,7 @@ from replica.background.attach import take_force_flag
 from replica.engines.view_checks import checked
 from replica.engines.views import Name, Table
 from replica.metadata.inner_table import inner_name, is_inner, with_inner_name
-from replica.protocol.macros import expanded_where_known
+from replica.protocol.macros import with_names_in_path
 from replica.runtime.environment import Environment
 from replica.service.catalog import Catalog, Contents
 from replica.service.drop_table import Drops
@@ -227,11 +227,3 @@ class Ddl:
 
 def _name(definition: Definition) -> Name:
     return definition.database, definition.table
-
-
-def with_names_in_path(table: CreateTable) -> CreateTable:
-    """Expand {database} and {table} permanently, so that the replica's path does not depend on the table's name."""
-    names = {"database": table.database, "table": table.table}
-    values = {macro: name for macro, name in names.items() if "{" not in name}  # it would be read as a macro later
-    path, replica = (expanded_where_known(text, values) for text in (table.zookeeper_path, table.replica_name))
-    return replace(table, zookeeper_path=path, replica_name=replica)

@@ -11,9 +11,9 @@ from replica.api.errors import AccessDenied, NotImplementedInModel, TableAlready
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Name
 from replica.metadata.inner_table import inner_name, is_inner
+from replica.protocol.macros import with_names_in_path
 from replica.runtime.environment import Disk
 from replica.service.catalog import Catalog
-from replica.service.ddl import with_names_in_path
 from replica.service.drop_table import Drops
 from replica.service.lifecycle import TableLifecycle
 from replica.service.registry import SYSTEM_DATABASE, TableRegistry

@@ -198,3 +198,14 @@ def test_sync_replica_uses_the_timeout_of_the_session(cluster):
     cluster.sql("SYSTEM STOP REPLICATED SENDS a; INSERT INTO a VALUES (1)", replica="r2")
     with pytest.raises(ClickHouseError, match=r"not done after 0\.1 s"):
         cluster.sql("SET receive_timeout = 0.1; SYSTEM SYNC REPLICA a", replica="r1")
+
+
+@pytest.mark.parametrize("engine", ["MergeTree", "ReplicatedMergeTree"])
+def test_a_replacement_takes_effect_only_after_its_rows_are_stored(cluster, engine):
+    create(cluster, "a", REPLICATED, 1)
+    statement = f"REPLACE TABLE a (n UInt32, CONSTRAINT c CHECK n < 5) ENGINE = {engine} ORDER BY n AS SELECT"
+    assert error_code(cluster, f"{statement} 9") == 469
+    cluster.sql(f"{statement} n + 1 FROM a")
+    cluster.wait_until_synced()
+    assert values(cluster, "a") == values(cluster, "a", "r2") == [2]
+    assert cluster.sql("SHOW TABLES") == [("a",)]
