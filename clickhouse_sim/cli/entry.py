@@ -19,7 +19,9 @@ def main() -> None:
             sys.stdout.write(page.read())
         return
     from clickhouse_sim.cli.main import main as commands
+    from clickhouse_sim.terminal.garbage import collect_less_often
     from clickhouse_sim.terminal.without_pandas import hide_pandas
 
+    collect_less_often()
     hide_pandas()
     commands(prog_name="chsim")

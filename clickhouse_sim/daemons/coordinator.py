@@ -8,7 +8,6 @@ from pathlib import Path
 
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import write_ready
-from clickhouse_sim.daemons.garbage import collect_less_often
 from clickhouse_sim.daemons.ports import free_port
 from clickhouse_sim.daemons.process_log import log_to_stderr
 from coordinator.service import server
@@ -21,7 +20,6 @@ def serve(listen: tuple[str, int], folder: Path, tick_ms: int) -> None:
     Raises ClusterError when the address is taken, or the journal in the folder cannot be used.
     """
     log_to_stderr()
-    collect_less_often()
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "ready.json").unlink(missing_ok=True)  # of a life that ended by force
 

@@ -9,7 +9,8 @@ import pyarrow as pa
 from replica.api.errors import ClickHouseError, NotImplementedInModel, TypeMismatch, UnknownIdentifier
 from replica.expression.compiled import Expression, Modulo
 from replica.expression.functions import Function, function_named
-from replica.expression.syntax import Call, Literal, Name, Node, Parentheses, Tuple, to_text
+from replica.expression.nodes import Call, Literal, Name, Node, Parentheses, Tuple
+from replica.expression.syntax import to_text
 from replica.expression.vector import Vector
 from replica.protocol.quoting import did_you_mean
 from replica.schema.conform import conform

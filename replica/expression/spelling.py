@@ -7,7 +7,8 @@ Release 0.1.0 stored `ORDER BY (a)` as `(a)` and `mod(a, 2)` as `a % 2`. The SQL
 from __future__ import annotations
 
 from replica.api.errors import ClickHouseError
-from replica.expression.syntax import Call, Node, Parentheses, parse_list, to_text
+from replica.expression.nodes import Call, Node, Parentheses
+from replica.expression.syntax import parse_list, to_text
 
 
 def plain_spelling(text: str) -> str:

@@ -18,6 +18,7 @@ from replica.hashing.chunks import Bits, Piece, State, WithNulls, gathered
 _INITIAL: State = (0x736F6D6570736575, 0x646F72616E646F6D, 0x6C7967656E657261, 0x7465646279746573)
 _MASK = 2**64 - 1
 _WORD = 8
+_FINAL_ROUNDS = np.zeros(2, "<u8")  # a zero word is two plain rounds
 
 # Importing numba pays off only for a large input, or after many small ones.
 _LARGE_BYTES = 4096
@@ -85,6 +86,11 @@ def _is_plain(data: np.ndarray) -> bool:
 
 def siphash128(data: bytes) -> tuple[int, int]:
     """The hash of one buffer."""
+    if len(data) <= _LARGE_BYTES and _kernel.cache_info().currsize:
+        padded = data + bytes(_WORD - 1 - len(data) % _WORD) + bytes([len(data) % 256])
+        v0, v1, v2, v3 = _kernel()(*_INITIAL, np.frombuffer(padded, "<u8"))
+        v0, v1, v2, v3 = _kernel()(v0, v1, v2 ^ 0xFF, v3, _FINAL_ROUNDS)
+        return v0 ^ v1, v2 ^ v3
     state = SipHash128()
     state.update(data)
     return state.digest()

@@ -9,13 +9,16 @@ Every hash is ClickHouse's 128-bit SipHash as 16 bytes, first half first, each h
 from __future__ import annotations
 
 import re
+import struct
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import lru_cache
 
+from siphash24 import siphash24
+
 from replica.api.errors import ChecksumDoesntMatch, CorruptedData, UnknownFormatVersion
 from replica.hashing.chunks import Piece, gathered
-from replica.hashing.siphash import SipHash128
+from replica.hashing.siphash import SipHash128, siphash128
 from replica.protocol.plurals import counted
 
 _TEXT_VERSION = "part checksums format version: 1"
@@ -35,6 +38,12 @@ class FileChecksum:
     size: int
     hash: bytes
 
+    def matches(self, name: str, content: bytes) -> bool:
+        """Check a file against the XOR of the two halves, which a C library computes without loading our kernel."""
+        first, second = struct.unpack("<QQ", self.hash)
+        found = int.from_bytes(siphash24(content).digest(), "little")
+        return (name, len(content), found) == (self.name, self.size, first ^ second)
+
     @classmethod
     def of(cls, name: str, pieces: Iterable[bytes | Piece]) -> FileChecksum:
         """The checksum of the pieces, put one after the other."""
@@ -52,7 +61,7 @@ class FileChecksum:
         for piece in left:
             state.update(piece)
             size += _size(piece)
-        return cls(name, size, _hash_bytes(state))
+        return cls(name, size, _hash_bytes(state.digest()))
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,7 +196,7 @@ def _size(piece: bytes | Piece) -> int:
 @lru_cache(maxsize=2048)
 def _hash_of_small(data: bytes) -> bytes:
     """Kept, as small parts are hashed again and again: when they are made, sent, received, read and merged."""
-    return _hash_bytes(_hashed(data))
+    return _hash_bytes(siphash128(data))
 
 
 def _hashed(data: bytes) -> SipHash128:
@@ -196,8 +205,8 @@ def _hashed(data: bytes) -> SipHash128:
     return state
 
 
-def _hash_bytes(state: SipHash128) -> bytes:
-    first, second = state.digest()
+def _hash_bytes(digest: tuple[int, int]) -> bytes:
+    first, second = digest
     return first.to_bytes(8, "little") + second.to_bytes(8, "little")
 
 

@@ -203,7 +203,8 @@ def _check_files(part: PartFiles, codec: PartCodec) -> None:
     stored = _stored_checksums(contents)
     payload, *plain_files = ((name, contents[name]) for name in expected[:-1])
     _verify(stored.files, _file_checksums(plain_files))
-    _verify((stored.payload,), (_file_checksum(*payload),))
+    if not stored.payload.matches(*payload):
+        _verify((stored.payload,), (_file_checksum(*payload),))
 
 
 def check_checksums(part: PartFiles, verified: bytes) -> None:

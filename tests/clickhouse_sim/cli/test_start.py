@@ -144,3 +144,11 @@ def test_bash_completes(tmp_path: Path) -> None:
         check=True,
     )
     assert done.stdout == "plain,pause\nplain,partition\nplain,parts\n"
+
+
+@pytest.mark.slow
+def test_queue_and_sql_start_without_the_slowest_libraries() -> None:
+    actions = "clickhouse_sim.cli.actions"
+    program = f"import sys, {actions}.sql, {actions}.inspect_cluster; print(*sys.modules)"
+    modules = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=True)
+    assert {"aiohttp", "chdb", "numba", "sqlglot"}.isdisjoint(modules.stdout.split())

@@ -31,7 +31,8 @@ from replica.api.errors import (
 from replica.expression import Expression, compile_expression
 from replica.expression.arrow_evaluator import compile_node
 from replica.expression.compiled import Modulo
-from replica.expression.syntax import Call, Literal, Name, Node, Parentheses, parse, to_text
+from replica.expression.nodes import Call, Literal, Name, Node, Parentheses
+from replica.expression.syntax import parse, to_text
 from replica.schema import Column, DataType, TableSchema, conform, parse_type
 from tests.support.paths import DATA
 

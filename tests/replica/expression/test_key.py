@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 from typing import Any
 
 import pyarrow as pa
@@ -195,3 +196,20 @@ def test_conform_and_complete_go_together() -> None:
     schema = TableSchema((Column("k", parse_type("UInt8")), Column("v", parse_type("String"), "'none'")))
     block = conform(pa.table({"k": [1, 2]}), schema)
     assert complete(block, schema).to_pydict() == {"k": [1, 2], "v": [b"none", b"none"]}
+
+
+@pytest.mark.parametrize("descending", [False, True])
+@pytest.mark.parametrize("firsts", [[1, 2, 3], [1, 1, 2], [2, 1, 3]])
+def test_a_block_is_left_unsorted_only_if_its_first_column_decides(firsts: list[int], descending: bool) -> None:
+    schema = TableSchema(tuple(Column(name, parse_type("Int64")) for name in "ab"))
+    key = replace(compile_key("(a, b)", schema), descending=frozenset({0, 1} if descending else ()))
+    pairs = list(zip(firsts, [9, 8, 7], strict=True))
+    block = sort_block(pa.table({"a": firsts, "b": [9, 8, 7]}), key)
+    assert [(row["a"], row["b"]) for row in block.to_pylist()] == sorted(pairs, reverse=descending)
+
+
+def test_a_date_function_gives_the_same_for_a_block_as_for_each_row() -> None:
+    (expression,) = compile_key("toYYYYMMDD(d)", TableSchema((Column("d", parse_type("Date32")),))).expressions
+    block = pa.table({"d": pa.array([1, -1, 0, -2, 1, -1], pa.date32())})
+    rows = [expression.evaluate(block.slice(row, 1))[0].as_py() for row in range(len(block))]
+    assert expression.evaluate(block).to_pylist() == rows

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from replica.hashing import siphash
 from replica.hashing.chunks import Bits, Piece, WithNulls, gathered, zeros
-from replica.hashing.siphash import SipHash128, siphash128
+from replica.hashing.siphash import SipHash128, compile_kernel, siphash128
 from tests.support.paths import ROOT
 
 
@@ -199,3 +199,11 @@ def test_with_no_place_to_write_it_is_compiled_all_the_same(
     sealed_package: Path, environment: dict[str, str]
 ) -> None:
     assert run_python(LARGE, sealed_package, **environment) == f"{siphash128(bytes(100_000))}\n"
+
+
+def test_the_compiled_hash_of_a_short_buffer_equals_the_incremental_one() -> None:
+    compile_kernel()
+    for size in (*range(20), 255, 256, 257, 4096):
+        data, state = bytes(number % 251 for number in range(size)), SipHash128()
+        state.update(data)
+        assert siphash128(data) == state.digest()

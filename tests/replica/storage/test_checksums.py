@@ -149,3 +149,12 @@ def test_how_the_files_were_compressed_does_not_count() -> None:
 def test_the_payload_has_no_part_in_the_header() -> None:
     other = dataclasses.replace(PART, payload=FileChecksum("data.arrow", 9, b"x" * 16))
     assert other.header(COLUMNS_TEXT) == HEADER
+
+
+@pytest.mark.parametrize("size", [0, 1, 8, 9, 300])
+def test_a_file_matches_only_its_own_checksum(size: int) -> None:
+    content = b"a" * size
+    checksum = FileChecksum.of("f", [content])
+    assert checksum.matches("f", content)
+    assert not checksum.matches("g", content)
+    assert not checksum.matches("f", content[1:] + b"b")
