@@ -23,6 +23,7 @@ _NAMES = (
     "http",
     "native",
     "verify",
+    "check",
     "catch-up",
     "scaling",
     "coordinator",
@@ -108,6 +109,10 @@ def _bench(name: str, inserts: int, absent_for: int) -> Callable[[], list[Row]]:
             from benchmarks.native_protocol import native_protocol
 
             return lambda: native_protocol(inserts)
+        case "check":
+            from benchmarks.inspection import inspection
+
+            return inspection
         case "verify":
             from benchmarks.verification import verification
 

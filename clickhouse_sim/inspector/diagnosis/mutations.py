@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import defaultdict
+from collections.abc import Callable, Iterator
+from operator import itemgetter
 
 from clickhouse_sim.inspector.diagnosis.causes import MERGE_PATIENCE, Cause, Verdict, stuck_if
 from clickhouse_sim.inspector.diagnosis.wording import duration
@@ -19,6 +21,7 @@ class MutationProgress:
         self.unfinished = [mutation for mutation in table.mutations if not self._is_done(mutation)]
         self._versions: dict[str, list[int]] = defaultdict(list)
         self._entries: dict[str, list[tuple[int, DecodedEntry]]] = defaultdict(list)
+        self._worst_so_far: dict[str, dict[int, DecodedEntry]] = defaultdict(dict)
         self._last_progress = table.node(f"replicas/{replica.name}/mutation_pointer").stat.mtime / 1000
         if self.unfinished:
             self._index()
@@ -37,19 +40,22 @@ class MutationProgress:
         for each in (*self._replica.queue, *self._replica.uncopied):
             if each.entry and (parts := each.entry.source_parts or each.entry.virtual_parts):
                 self._entries[parts[0].partition_id].append((min(part.data_version for part in parts), each))
+        for entries in self._entries.values():
+            entries.sort(key=itemgetter(0))
 
     def parts_to_do(self, mutation: Mutation) -> int:
         numbers = mutation.entry.block_numbers
         return sum(bisect_left(self._versions[partition], number) for partition, number in numbers.items())
 
-    def entries_for(self, mutation: Mutation) -> list[DecodedEntry]:
-        """Return the entries that make or read a part to which the mutation applies."""
-        return [
-            entry
-            for partition, number in mutation.entry.block_numbers.items()
-            for version, entry in self._entries[partition]
-            if version < number
-        ]
+    def worst_entries(self, mutation: Mutation, rank: Callable[[DecodedEntry], int]) -> Iterator[DecodedEntry]:
+        """Yield per partition the lowest-ranked entry that makes or reads a part that the mutation applies to."""
+        for partition, number in mutation.entry.block_numbers.items():
+            entries, worst = self._entries[partition], self._worst_so_far[partition]
+            count = bisect_left(entries, number, key=itemgetter(0))
+            for index in range(len(worst), count):  # later mutations reuse this running minimum
+                worst[index] = min(worst.get(index - 1, entries[index][1]), entries[index][1], key=rank)
+            if count:
+                yield worst[count - 1]
 
     def idle_cause(self, mutation: Mutation, stuck_after: float) -> Cause:
         """Return the cause for a mutation that has no entries."""

@@ -64,12 +64,16 @@ class Waits:
     def mutation_cause(self, replica: Replica, mutation: Mutation) -> Cause:
         if cause := replica_cause(replica):
             return cause
+
+        def rank(entry: DecodedEntry) -> int:
+            return self.cause(replica, entry).verdict.rank
+
         progress = self.mutations[replica]
-        entries = progress.entries_for(mutation)
+        entries = list(progress.worst_entries(mutation, rank))
         if alter := self.queues[replica].alters.get(mutation.entry.alter_version):
             entries.append(alter)
         if entries:
-            return self._behind(replica, min(entries, key=lambda each: self.cause(replica, each).verdict.rank))
+            return self._behind(replica, min(entries, key=rank))
         return progress.idle_cause(mutation, self.stuck_after)
 
     def _entry_cause(self, replica: Replica, entry: DecodedEntry) -> Cause:

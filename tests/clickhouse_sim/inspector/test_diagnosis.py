@@ -8,6 +8,7 @@ from clickhouse_sim.inspector.diagnosis.advice import KINDS, advice
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import exit_code
 from tests.support.inspected import HEAD, Tree, alter, get, header, merge, mutate
+from tests.support.paths import ROOT
 
 MERGE = merge("all_0_0_0", "all_1_1_0", "all_0_1_1")
 MUTATE = mutate("all_0_0_0", "all_0_0_0_5")
@@ -159,6 +160,17 @@ def test_an_alter_waits_for_the_mutation_of_the_previous_one():
     (found,) = tree.why(entry="queue-0000000001")
     assert found.cause == "mutation-failing"
     assert "waits for mutation 0000000000" in found.explanation
+
+
+@pytest.mark.parametrize(("block", "cause"), [(2, "executing"), (5, "part-lost")])
+def test_a_mutation_waits_only_for_earlier_parts(block, cause):
+    tree = Tree().queue("r2", get("all_3_3_0")).behind(is_currently_executing=1).mutation(block)
+    assert [each.cause for each in tree.why(replica="r2", mutation="0000000000")] == [cause]
+
+
+def test_the_manual_lists_every_kind():
+    manual = (ROOT / "docs/inspector.md").read_text()
+    assert [kind for kind in KINDS if f"`{kind}`" not in manual] == []
 
 
 def test_a_long_chain_is_followed_and_shortened():

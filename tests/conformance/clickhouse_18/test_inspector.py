@@ -52,7 +52,7 @@ class Table:
         self.insert(1)
         self.insert(2)
         self.r2.query(f"SYSTEM SYNC REPLICA default.{self.name}")
-        self.r1.query(f"OPTIMIZE TABLE {self.name} FINAL")
+        self.r1.query(f"OPTIMIZE TABLE {self.name} FINAL", {"replication_alter_partitions_sync": 0})
 
 
 @contextmanager
@@ -138,7 +138,7 @@ def test_an_export_of_system_zookeeper(servers, form, tmp_path):
     table.insert(1)
     wait_until(lambda: table.run("queue") == [] and table.run("why", "--replica", "r1") == [])
     paths = [each["path"] for each in records("znodes", table.path, "--depth", 9, "--zookeeper", table.address)]
-    queries = (f"SELECT *, now() AS now FROM system.zookeeper WHERE path = '{path}'" for path in paths)
+    queries = (f"SELECT *, materialize(now()) AS now FROM system.zookeeper WHERE path = '{path}'" for path in paths)
     (tmp_path / "x").write_text(table.r1.query(f"{' UNION ALL '.join(queries)} FORMAT {form}"))
     assert records("check", "--snapshot", tmp_path / "x") == table.run("check") != []
 
