@@ -22,7 +22,7 @@ _SECONDS = 600.0
 
 def catch_up(absent_for: int) -> list[Row]:
     """`absent_for` is how many inserts the replica misses."""
-    with pairs() as measured:
+    with pairs(embedded=False) as measured:
         # Not in turns but one after the other: nobody else works while one of them catches up.
         seconds = {pair.name: _seconds_to_catch_up(pair, absent_for) for pair in measured.all}
         theirs = None if measured.real is None else seconds[measured.real.name]

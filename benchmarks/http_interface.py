@@ -20,7 +20,7 @@ _INSERT = "INSERT INTO default.t FORMAT RowBinary"
 
 def http_interface(inserts: int) -> list[Row]:
     """Measure the latency of `SELECT 1` and of synchronous inserts."""
-    with pairs(durable_too=False) as running:
+    with pairs(durable=False, embedded=False) as running:
         ours, real = running.ours[0], running.real
         rows = [_latency("HTTP SELECT 1", ours, real, "SELECT 1", [b""] * (10 * inserts * (_ROUNDS + 1)))]
         sent = 0

@@ -34,10 +34,11 @@ class Pairs:
 
 
 @contextmanager
-def pairs(*, durable_too: bool = True) -> Iterator[Pairs]:
+def pairs(*, durable: bool = True, embedded: bool = True) -> Iterator[Pairs]:
     """Start all that is installed; everything is stopped, and its folder gone, afterwards.
 
-    The first of ours does not sync parts, like ClickHouse. `durable_too` adds pairs with our default, which does.
+    The first of ours does not sync parts, like ClickHouse. `durable` adds a pair that does, and `embedded` one
+    that also uses the built-in coordinator.
     """
     with TemporaryDirectory(prefix="chsim-bench-") as name, ExitStack() as stack:
         folder = Path(name)
@@ -47,11 +48,11 @@ def pairs(*, durable_too: bool = True) -> Iterator[Pairs]:
         try:
             zookeeper = stack.enter_context(ZooKeeper(folder / "zookeeper"))
             ours.append(stack.enter_context(OurPair(folder / "ours", zookeeper, fsync=False)))
-            if durable_too:
+            if durable:
                 ours.append(stack.enter_context(OurPair(folder / "durable", zookeeper)))
             real = stack.enter_context(ClickHousePair(folder / "clickhouse", zookeeper))
         except NotInstalled as missing:
             why_not = str(missing)
-        if durable_too or not ours:
+        if embedded or not ours:
             ours.append(stack.enter_context(OurPair(folder / "embedded", None)))
         yield Pairs(tuple(ours), real, why_not)

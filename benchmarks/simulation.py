@@ -17,7 +17,7 @@ from clickhouse_sim.simulation.model.plans import Plan
 
 STANDARD_WORKLOAD = Plan(blocks_per_client=26, optimizes=4, interventions=4, faults=15, pause_seconds=45)
 
-_SEEDS = 12
+_SEEDS = 10
 _TARGET = 2.5
 # Both releases accept these import paths.
 _PROGRAM = f"""
