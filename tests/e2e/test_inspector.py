@@ -27,7 +27,7 @@ def test_a_healthy_table_under_load_gets_no_finding(cluster):
         for number in range(30):
             (r1, r2)[number % 2].sql(f"INSERT INTO {table} VALUES ({number}, '')", async_insert=0)
             if number % 10 == 5:
-                r1.sql(f"ALTER TABLE {table} DELETE WHERE k = {number}")
+                r1.sql(f"ALTER TABLE {table} UPDATE s = 'x' WHERE k = {number}")
 
     with ThreadPoolExecutor() as pool:
         loading, is_done = pool.submit(load), False
