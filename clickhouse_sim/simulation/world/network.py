@@ -59,7 +59,7 @@ class Network:
         self._next_lost: dict[str, tuple[str, str, Callable[[], None]]] = {}
         self._next_late: dict[str, tuple[str, float, Callable[[], None]]] = {}
         self._replies_to_lose: dict[tuple[int, int], Callable[[], None]] = {}
-        self._answering: dict[asyncio.Task[bytes], str] = {}
+        self._answering: dict[asyncio.Task[bytes], tuple[str, str]] = {}  # client and address
         self._doors: dict[str, _Door] = {}
         # What is on its way arrives, also when who has sent it stands still.
         self._context = copy_context()
@@ -204,7 +204,7 @@ class Network:
                 fail("connection refused")
             else:
                 task = self._answer(door, question, succeed, fail)
-                self._answering[task] = asker
+                self._answering[task] = asker, address
 
         def succeed(answer: bytes) -> None:
             self._send(host, asker, f"{what} answer {fingerprint(answer)}", lambda: _settle(outcome, answer))
@@ -233,9 +233,17 @@ class Network:
 
     def cancel_requests_of(self, asker: str) -> None:
         """Cancel the requests of a client that servers are working on."""
-        for task, owner in self._answering.items():
+        for task, (owner, _) in self._answering.items():
             if owner == asker:
                 task.cancel()
+
+    async def abort_requests_at(self, address: str) -> None:
+        """Cancel the requests that are being served at an address, and wait until they have ended."""
+        tasks = [task for task, (_, served_at) in self._answering.items() if served_at == address]
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            await asyncio.wait(tasks)
 
     def _door(self, address: str) -> _Door | None:
         door = self._doors.get(address)

@@ -48,7 +48,10 @@ class SimulatedTransfer:
         return part if self._ailments.spoil is None else self._ailments.spoil(part)
 
     async def stop(self) -> None:
+        """Stop listening and abort the running sends, as the Flight adapter does."""
         self._network.hang_up(self._address)
+        if self._gate.open:  # after a crash, the address may belong to the next process
+            await self._network.abort_requests_at(self._address)
 
     @property
     def _address(self) -> str:
