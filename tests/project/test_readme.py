@@ -39,10 +39,26 @@ def test_console_examples_match_the_output(page: str, tmp_path: Path) -> None:
         if page == "README.md":
             run_python_example(terminal)
         for command, shown in tour(page):
+            if command.startswith("chsim verify"):
+                continue  # in the slow test below
             missing = terminal.run_until_shown(command, shown)
             assert missing == [], f"$ {command}\nsaid\n{terminal.last}\nand not {missing}"
     finally:
         terminal.run("chsim down")
+
+
+@pytest.mark.slow
+def test_verify_examples_match_the_output() -> None:
+    failing, passing = (step for step in tour("README.md") if step[0].startswith("chsim verify"))
+    for (command, shown), status in ((failing, 1), (passing, 0)):
+        arguments = [sys.executable if word == "python" else word for word in shlex.split(command)[1:]]
+        done = subprocess.run(
+            [sys.executable, "-m", "clickhouse_sim", *arguments], cwd=ROOT, capture_output=True, text=True
+        )
+        assert done.returncode == status, done.stderr
+        # Counts can vary: on a busy machine, the loader's own timeout adds retries.
+        printed = re.sub(r"\d+", "N", done.stdout)
+        assert [line for line in shown if line != "…" and re.sub(r"\d+", "N", line) not in printed] == []
 
 
 def run_python_example(terminal: Terminal) -> None:
