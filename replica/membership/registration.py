@@ -123,8 +123,9 @@ async def _adopt(session: ServerSession, znodes: ReplicaZnodes, contents: Replic
     for (name, value), answer in zip(expected, found, strict=True):
         if answer is None or answer[1].num_children or not _is_pristine(name, answer[0].decode(), value):
             raise ReplicaAlreadyExists(
-                f"Replica {znodes.root} already exists (its {name} is in use). Each server needs a unique name, "
-                "such as '{replica}'. If this server lost its disk, first run on another replica: SYSTEM DROP "
+                f"Replica {znodes.root} already exists (its {name} is in use). Each table needs its own path, and "
+                "each server a unique name, such as '{replica}'. "
+                "If this server lost its disk, first run on another replica: SYSTEM DROP "
                 f"REPLICA '{znodes.name}' FROM TABLE …"
             )
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import socket
 import sys
@@ -90,6 +91,8 @@ def _stream(channel: Channel, connection: Any, sql: bytes, format: str, params: 
 
 
 def _load(channel: Channel, connection: Any, sql: bytes, format: str, _: dict[str, str]) -> None:
+    """chdb reports parsing errors, but drops the rows silently if writing fails. So count what has arrived."""
+    before = _count_target(connection, sql)
     sink = _checked(connection.send_insert(sql, format))
     try:
         channel.send({})
@@ -99,7 +102,20 @@ def _load(channel: Channel, connection: Any, sql: bytes, format: str, _: dict[st
     except (EOFError, OSError, RuntimeError, UnicodeDecodeError):
         connection.insert_cancel(sink)
         raise
-    channel.send({"rows": _checked(connection.insert_done(sink)).rows_written()})
+    rows = _checked(connection.insert_done(sink)).rows_written()
+    if (stored := _count_target(connection, sql) - before) != rows:
+        raise RuntimeError(
+            f"Code: 117. DB::Exception: The SQL engine accepted only {stored} of {rows} rows. Check that the table's "
+            "DEFAULT expressions work for them, and that the engine has memory and disk space. (INCORRECT_DATA)"
+        )
+    channel.send({"rows": rows})
+
+
+def _count_target(connection: Any, insert: bytes) -> int:
+    table = re.findall(rb"(?is)^INSERT INTO (`(?:[^`\\]|\\.)*`|[\w.]+)", insert)[0]
+    unlimited = b"final = 0, limit = 0, offset = 0, extremes = 0, max_rows_to_read = 0, max_bytes_to_read = 0"
+    sql = b"SELECT count() FROM %b SETTINGS %b, max_result_bytes = 0" % (table, unlimited)
+    return int.from_bytes(_checked(connection.query(sql, "RowBinary")).bytes(), "little")
 
 
 def _checked(result: Any) -> Any:

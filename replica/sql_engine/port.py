@@ -50,7 +50,10 @@ class Connection(Protocol):
         ...
 
     def load(self, insert: str, format: str, chunks: Iterable[bytes | memoryview]) -> int:
-        """Run `INSERT INTO table [(columns)]` with the chunks as its data, and return the number of rows."""
+        """Run `INSERT INTO table [(columns)]` with the chunks as its data, and return the number of rows.
+
+        The table must keep every row: one that combines rows on insert makes this raise IncorrectData.
+        """
         ...
 
     def set(self, settings: Mapping[str, str]) -> None:

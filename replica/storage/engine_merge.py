@@ -11,6 +11,7 @@ import pyarrow as pa
 
 from replica.api.commands import MergingMode
 from replica.metadata.table_structure import TableStructure
+from replica.protocol.quoting import backquote
 from replica.schema import TableSchema
 from replica.sql_engine.engine import connect
 from replica.sql_engine.port import Connection
@@ -20,7 +21,10 @@ LeveledRows = tuple[int, pa.Table]
 """The level and the rows of a part."""
 
 _TABLE = "merged"
-_ONE_PART_PER_INSERT = {"min_insert_block_size_rows": str(2**40), "min_insert_block_size_bytes": str(2**40)}
+_ONE_PART_IN_ORDER = (
+    f"min_insert_block_size_rows = {2**40}, min_insert_block_size_bytes = {2**40}, max_threads = 1, "
+    "max_insert_threads = 1, async_insert = 0"
+)
 
 
 def load_parts(
@@ -58,8 +62,15 @@ def _create(connection: Connection, structure: TableStructure) -> None:
 
 
 def _insert(connection: Connection, table: str, rows: pa.Table, schema: TableSchema, *, optimize: bool) -> None:
-    connection.set({**_ONE_PART_PER_INSERT, "optimize_on_insert": str(int(optimize))})
-    insert_rows(connection, table, rows, schema)
+    """Use INSERT … SELECT, because `Connection.load` cannot report the errors of a merging engine."""
+    source, names = f"{table}.source", ", ".join(map(backquote, rows.column_names))
+    create_table(connection, source, column_list(schema))
+    insert_rows(connection, source, rows, schema)
+    connection.query(
+        f"INSERT INTO {backquote(table)} ({names}) SETTINGS {_ONE_PART_IN_ORDER}, optimize_on_insert = {optimize:d} "
+        f"SELECT {names} FROM {backquote(source)}"
+    )
+    connection.query(f"DROP TEMPORARY TABLE {backquote(source)}")
 
 
 def _read(connection: Connection, structure: TableStructure) -> pa.Table:
