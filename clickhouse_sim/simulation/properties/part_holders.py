@@ -16,12 +16,17 @@ class PartHolders:
         self._parts: dict[str, set[PartName]] = {}
         self._destroyed: dict[str, set[PartName]] = {}
         self._dropped: dict[str, list[PartName]] = {}
+        self._seen: set[PartName] = set()
+        self._forgotten: set[PartName] = set()  # dropped before FORGET PARTITION, and the name is not reused yet
 
     def follow(self, transaction: TableTransaction) -> None:
         for change in transaction.changes:
             match change:
                 case ["replicas", replica, "parts", name], NodeCreated():
-                    self._parts.setdefault(replica, set()).add(PartName.parse(name))
+                    part = PartName.parse(name)
+                    self._parts.setdefault(replica, set()).add(part)
+                    self._seen.add(part)
+                    self._forgotten.discard(part)
                 case ["replicas", replica, "parts", name], NodeDeleted():
                     part = PartName.parse(name)
                     self._parts[replica].discard(part)
@@ -40,7 +45,8 @@ class PartHolders:
                 case ["log", _], NodeCreated(data=data):
                     self._note_drop(data)
                 case ["block_numbers", partition_id], NodeDeleted():
-                    self._dropped.pop(partition_id, None)  # FORGET PARTITION: its names come again
+                    for drop_range in self._dropped.pop(partition_id, ()):  # the partition's names will be reused
+                        self._forgotten.update(filter(drop_range.contains, self._seen))
 
     def _note_drop(self, data: bytes | None) -> None:
         entry = entry_of(data)
@@ -56,8 +62,9 @@ class PartHolders:
         return _having(self._destroyed, part)
 
     def is_dropped(self, part: PartName) -> bool:
-        """Whether the log says so; each replica carries it out when it comes to that entry."""
-        return any(drop_range.contains(part) for drop_range in self._dropped.get(part.partition_id, ()))
+        """Return whether the log has dropped the part, even if a replica has not executed that entry yet."""
+        ranges = self._dropped.get(part.partition_id, ())
+        return part in self._forgotten or any(each.contains(part) for each in ranges)
 
 
 def _queued(transaction: TableTransaction, replica: str) -> list[PartName | None]:

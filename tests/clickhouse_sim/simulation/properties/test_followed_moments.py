@@ -216,6 +216,18 @@ def test_the_parts_of_duplicates_have_holders_as_well(quorums: _Quorums) -> None
     )
 
 
+def test_a_response_about_a_dropped_part_may_follow_forget_partition(quorums: _Quorums) -> None:
+    drop = LogEntry(
+        type=EntryType.DROP_RANGE, create_time=1, source_replica="r1", new_part=PartName.drop_range("p", 3)
+    )
+    quorums.give(str(PART), "r1")
+    quorums.follow([made(f"{TABLE.log}/log-0000000000", drop.to_text())], [NodeDeleted(R1.part(str(PART)))])
+    quorums.follow([NodeDeleted(TABLE.partition("p"))])
+    quorums.told.answered(QUORUM, TOLD)
+    quorums.give(str(PART), "r1")  # a new part of that name needs its quorum
+    quorums.broken_by(QUORUM)
+
+
 def test_what_was_dropped_needs_no_holders_until_its_names_come_again(quorums: _Quorums) -> None:
     drop = LogEntry(
         type=EntryType.DROP_RANGE, create_time=1, source_replica="r1", new_part=PartName.drop_range("p", 3)
