@@ -50,5 +50,28 @@ def terminated_as_interrupted() -> Iterator[None]:
         signal.signal(signal.SIGTERM, before)
 
 
+@contextmanager
+def interrupted_once() -> Iterator[None]:
+    """The first Ctrl-C or SIGTERM in the `with` block raises KeyboardInterrupt, and the process must then exit.
+
+    Later ones are ignored, also after the block, so that they cannot abort the cleanup.
+    """
+    interrupted = False
+
+    def interrupt(*_: object) -> None:
+        nonlocal interrupted
+        if not interrupted:
+            interrupted = True
+            raise KeyboardInterrupt
+
+    numbers = [signal.SIGTERM, signal.SIGINT] if _is_default() else [signal.SIGTERM]
+    before = {number: signal.signal(number, interrupt) for number in numbers}
+    try:
+        yield
+    finally:
+        for number, handler in before.items():
+            signal.signal(number, signal.SIG_IGN if interrupted else handler)
+
+
 def _is_default() -> bool:
     return signal.getsignal(signal.SIGINT) is signal.default_int_handler

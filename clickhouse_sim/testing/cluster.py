@@ -44,6 +44,8 @@ from replica.service.server import Server
 
 T = TypeVar("T")
 
+_STOP_SECONDS = 120.0
+
 
 class ThrowawayCluster:
     """Replicas named r1, r2, … on loopback ports, which accept any user and password. Use it in a `with` block.
@@ -81,10 +83,12 @@ class ThrowawayCluster:
             thread.start()
             stack.callback(thread.join)
             stack.callback(self._loop.call_soon_threadsafe, self._loop.stop)
-            self.replicas = self.call(self._new_replicas(Server))
-            self._listeners = self.call(self._listen([(None, balancer), *sockets.items()]))
+            self._listeners: list[asyncio.Task[None]] = []
+            self.replicas = self._new_replicas(Server)
+            stack.callback(self._stop_tasks)
+            self.call(self.replicas.heal())
+            self._listeners += self.call(self._listen([(None, balancer), *sockets.items()]))
             self._listeners += self.call(self._listen_native([(None, native_balancer), *native_sockets.items()]))
-            stack.callback(lambda: self.call(self._shut_down()))
             self._resources = stack.pop_all()
 
     def __enter__(self) -> Self:
@@ -149,7 +153,8 @@ class ThrowawayCluster:
         """Discard all tables, znodes and faults, and start all replicas. The ports stay the same."""
         self.call(self.replicas.close())
         self._services, self.failed_inserts = {}, []
-        self.replicas = self.call(self._new_replicas(make_server))
+        self.replicas = self._new_replicas(make_server)
+        self.call(self.replicas.heal())
 
     def servers(self, replica: str | None = None) -> _Servers:
         """Return the cluster as the dispatcher sees it from a replica."""
@@ -174,10 +179,8 @@ class ThrowawayCluster:
 
         return self.call(run())
 
-    async def _new_replicas(self, make_server: ServerFactory) -> ReplicaSet:
-        replicas = ReplicaSet(list(self.urls), self._settings, self._workers, make_server)
-        await replicas.heal()
-        return replicas
+    def _new_replicas(self, make_server: ServerFactory) -> ReplicaSet:
+        return self._run(lambda: ReplicaSet(list(self.urls), self._settings, self._workers, make_server))
 
     async def _listen(self, sockets: Sequence[tuple[str | None, socket.socket]]) -> list[asyncio.Task[None]]:
         guard = HttpGuard(LOOPBACK, environment={"CHSIM_ALLOWED_HOSTS": "localhost"})
@@ -208,15 +211,24 @@ class ThrowawayCluster:
             )
         return self._services[host]
 
+    def _stop_tasks(self) -> None:
+        """Ctrl-C takes effect afterwards, since the loop must not stop while it has tasks."""
+        stopped = asyncio.run_coroutine_threadsafe(self._shut_down(), self._loop)
+        try:
+            stopped.result(_STOP_SECONDS)
+        except KeyboardInterrupt:
+            stopped.result(_STOP_SECONDS)
+            raise
+
     async def _shut_down(self) -> None:
         self.replicas.restarts = False
         await self.replicas.close()
         for task in self._listeners:
             task.cancel()
-        await asyncio.wait(self._listeners)
-        for task in (left := asyncio.all_tasks() - {asyncio.current_task()}):
-            task.cancel()
-        if left:
+        await asyncio.gather(*self._listeners, return_exceptions=True)
+        while left := asyncio.all_tasks() - {asyncio.current_task()}:
+            for task in left:
+                task.cancel()
             await asyncio.wait(left)
 
 

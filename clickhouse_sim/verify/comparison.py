@@ -39,39 +39,62 @@ def resolved_keys(keys: Keys, tables: Tables) -> dict[str, tuple[str, ...]]:
     return resolved
 
 
-def varying_columns(table: str, first: Tables, second: Tables) -> list[str]:
-    """Return the columns whose values differ between two runs."""
+def varying_columns(table: str, first: Tables, second: Tables, key: tuple[str, ...] = ()) -> list[str]:
+    """Return the columns whose values, for any value of the key, differ between two runs."""
     if table not in first.contents or table not in second.contents:
         return []
     one, other = first.contents[table], second.contents[table]
-    return [name for name in one.columns if one.projected((name,)).rows != other.projected((name,)).rows]
+    kept = (*key, one.roles.sign)
+    return [
+        name
+        for name in one.columns
+        if any(_compare(table, one.projected((*kept, name)), other.projected((*kept, name))))
+    ]
 
 
-def with_stable_totals(keys: Keys, first: Tables, second: Tables) -> Keys:
-    """Add the repeatable columns to the key of each summing table, where a key alone would hide duplicates."""
-    extended = dict(keys)
+def unchecked_totals(expected: Tables, found: Tables, keys: Keys) -> Iterator[tuple[str, str]]:
+    """Yield the table and name of each total that is not compared, and that was computed from other rows."""
     for table, key in keys.items():
-        if (contents := first.contents[table]).sums:
-            varying = varying_columns(table, first, second)
-            extended[table] = tuple(name for name in contents.columns if name in key or name not in varying)
-    return extended
+        wanted, actual = expected.contents[table].unmerged, found.contents.get(table)
+        if not (wanted and wanted.roles.totals and actual and actual.unmerged):
+            continue
+        counters = wanted.projected(tuple(name for name in wanted.roles.counters if name in key))
+        is_counted = all(set(row) - {"0", r"\N"} for row in counters.rows)
+        if not is_counted and wanted.projected(key).rows != actual.unmerged.projected(key).rows:
+            yield from ((table, name) for name in wanted.roles.totals if name not in key)
 
 
 def differences(expected: Tables, found: Tables, keys: Keys) -> Iterator[Difference]:
     """Yield one difference for each table and group of replicas with equal rows. A missing table counts as empty."""
     for table, either in {**found.contents, **expected.contents}.items():
         wanted, actual = (
-            each.contents.get(table, replace(either, copies={"": Counter()})) for each in (expected, found)
+            each.contents.get(table, replace(either, copies={"": Counter()}, unmerged=None))
+            for each in (expected, found)
         )
         if table in keys:
             wanted, actual = wanted.projected(keys[table]), actual.projected(keys[table])
-        wrong = {replica: rows for replica, rows in actual.copies.items() if rows != wanted.rows}
-        while wrong:
-            rows = next(iter(wrong.values()))
-            yield _difference(
-                table, tuple(name for name, each in wrong.items() if name and each == rows), wanted, rows
-            )
-            wrong = {name: each for name, each in wrong.items() if each != rows}
+        yield from _compare(table, wanted, actual)
+
+
+def _compare(table: str, wanted: Contents, actual: Contents) -> Iterator[Difference]:
+    if wanted.roles.sign and wanted.unmerged and actual.unmerged and wanted.columns == actual.columns:
+        sign = wanted.columns.index(wanted.roles.sign)
+        balance = _balance(wanted.unmerged.rows, sign)
+        if any(_balance(rows, sign) != balance for rows in actual.unmerged.copies.values()):
+            wanted, actual = wanted.unmerged, actual.unmerged
+    wrong = {replica: rows for replica, rows in actual.copies.items() if rows != wanted.rows}
+    while wrong:
+        rows = next(iter(wrong.values()))
+        yield _difference(table, tuple(name for name, each in wrong.items() if name and each == rows), wanted, rows)
+        wrong = {name: each for name, each in wrong.items() if each != rows}
+
+
+def _balance(rows: Rows, sign: int) -> Rows:
+    """Add up the signs of otherwise equal rows, as queries such as sum(sign * x) do."""
+    balance: Rows = Counter()
+    for row, count in rows.items():
+        balance[row[:sign] + row[sign + 1 :]] += count * int(row[sign])
+    return balance
 
 
 def _difference(table: str, replicas: tuple[str, ...], wanted: Contents, rows: Rows) -> Difference:
@@ -79,7 +102,7 @@ def _difference(table: str, replicas: tuple[str, ...], wanted: Contents, rows: R
     # A row that the clean run lacks is paired with a missing one, as the same row with other values.
     changed = min(missing.total(), sum(count for row, count in extra.items() if row not in wanted.rows))
     lost, duplicated = missing.total() - changed, extra.total() - changed
-    if wanted.sums and changed and (growth := _magnitude(extra) - _magnitude(missing)):
+    if wanted.roles.sums and changed and (growth := _magnitude(extra) - _magnitude(missing)):
         lost, duplicated, changed = lost + changed * (growth < 0), duplicated + changed * (growth > 0), 0
     counts = (wanted.rows.total(), rows.total(), lost, duplicated, changed)
     return Difference(table, replicas, wanted.columns, *counts, _sample(missing), _sample(extra))

@@ -12,12 +12,13 @@ from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import ClusterSource
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.verify.column_roles import Roles, column_roles
 from replica.protocol.quoting import backquote
+from replica.schema import TableSchema
 
 Rows = Counter[tuple[str, ...]]
 
 _INNER = ".inner_id."
-_SUMS = re.compile("Summing|Aggregating")
 _FRACTION = re.compile(r"\d+\.\d{7,}")
 
 
@@ -25,12 +26,13 @@ _FRACTION = re.compile(r"\d+\.\d{7,}")
 class Contents:
     """A table's rows on each replica. Those of a non-replicated table are added up, under an empty name.
 
-    With `sums`, a lost or duplicated row changes totals instead of the number of rows.
+    A merging engine is read with FINAL, and `unmerged` has its rows without FINAL.
     """
 
     columns: tuple[str, ...]
     copies: dict[str, Rows]
-    sums: bool
+    roles: Roles
+    unmerged: Contents | None = None
 
     @property
     def rows(self) -> Rows:
@@ -43,7 +45,8 @@ class Contents:
             replica: Counter(tuple(row[place] for place in places) for row in rows.elements())
             for replica, rows in self.copies.items()
         }
-        return Contents(tuple(self.columns[place] for place in places), copies, self.sums)
+        unmerged = self.unmerged.projected(columns) if self.unmerged else None
+        return Contents(tuple(self.columns[place] for place in places), copies, self.roles, unmerged)
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,9 +67,17 @@ def read_tables(cluster: ThrowawayCluster) -> Tables:
         source = ClusterSource(cluster.servers(replica))
         for name, shown, engine in _stored_tables(source):
             views[str(name)] = shown
-            columns, rows = _read(source, name, engine)
-            copies = contents.setdefault(shown, Contents(columns, {}, bool(_SUMS.search(engine)))).copies
-            copies.setdefault(replica if engine.startswith("Replicated") else "", Counter()).update(rows)
+            schema, roles, unmerged = source.describe(name).schema.stored, Roles(), None
+            if final := engine.removeprefix("Replicated") not in ("MergeTree", "Memory"):
+                stored = cluster.replicas.host(replica).server.table(name.database, name.table)
+                roles = column_roles(stored.state.definition, schema)
+                unmerged = Contents(schema.names, {}, roles)
+            table = contents.setdefault(shown, Contents(schema.names, {}, roles, unmerged))
+            copy = replica if engine.startswith("Replicated") else ""
+            table.copies.setdefault(copy, Counter()).update(_read(source, name, schema, roles, final=final))
+            if table.unmerged:
+                rows = _read(source, name, schema, roles, final=False)
+                table.unmerged.copies.setdefault(copy, Counter()).update(rows)
     return Tables(contents, views)
 
 
@@ -80,18 +91,16 @@ def _stored_tables(source: ClusterSource) -> Iterator[tuple[TableName, str, str]
             yield TableName(each["database"], each["name"]), shown, each["engine"]
 
 
-def _read(source: ClusterSource, name: TableName, engine: str) -> tuple[tuple[str, ...], Rows]:
-    schema = source.describe(name).schema.stored
+def _read(source: ClusterSource, name: TableName, schema: TableSchema, roles: Roles, *, final: bool) -> Rows:
     values = (
         f"finalizeAggregation({backquote(each.name)})"
         if each.type.text.startswith("Aggregate")
         else backquote(each.name)
         for each in schema.columns
     )
-    final = "" if engine.removeprefix("Replicated") in ("MergeTree", "Memory") else " FINAL"
-    sql = f"SELECT {', '.join(values)} FROM {backquote(name.database)}.{backquote(name.table)}{final}"
+    sql = f"SELECT {', '.join(values)} FROM {backquote(name.database)}.{backquote(name.table)}{' FINAL' * final}"
     data = b"".join(output.data for output in QueryResult(sql, Context(), source).formatted("TSV"))
     text = data.decode(errors="backslashreplace")
-    if _SUMS.search(engine):  # the last digits of a floating-point sum depend on the order of merges
+    if roles.sums:  # the last digits of a floating-point sum depend on the order of merges
         text = _FRACTION.sub(lambda number: f"{float(number[0]):.12g}", text)
-    return schema.names, Counter(tuple(line.split("\t")) for line in text.split("\n")[:-1])
+    return Counter(tuple(line.split("\t")) for line in text.split("\n")[:-1])

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from clickhouse_sim.verify.causes import cause_of_duplicates, cause_of_loss, dropped_inserts, unconfirmed_loss
-from clickhouse_sim.verify.comparison import Keys, differences, varying_columns
+from clickhouse_sim.verify.comparison import Keys, differences, unchecked_totals, varying_columns
 from clickhouse_sim.verify.observation import Observation
 from clickhouse_sim.verify.report import Cause, Difference, Verdict
 from clickhouse_sim.verify.safer_model import reliance
@@ -114,6 +114,14 @@ def judge_fault(seen: Observation, clean: Observation, keys: Keys) -> Judgement:
         remedy = "Retry the same insert after an error. If a supervisor restarts the program, verify that command."
         return Judgement(Verdict.GAVE_UP, Cause("gave-up", why, remedy), found)
     if not found:
+        for table, column in unchecked_totals(clean.tables, seen.tables, keys):
+            why = (
+                f"{table} received other rows than without the fault. Its total `{column}` may be wrong, but cannot "
+                "be compared because it differs in every run."
+            )
+            return inconclusive(
+                "unchecked-total", why, "Add a column that counts the rows, or make the total repeatable."
+            )
         relied = reliance(seen.trial, target, injection.fault)
         return Judgement(Verdict.INCONCLUSIVE, relied) if relied else PASSED
     loss = None if seen.exit.status else cause_of_loss(seen, clean, target, effect)
@@ -122,7 +130,10 @@ def judge_fault(seen: Observation, clean: Observation, keys: Keys) -> Judgement:
     if duplicated:
         return Judgement(Verdict.DUPLICATED, duplication or _UNEXPLAINED, found)
     why = f"{found[0].table} has the right number of rows, but some have other values than without the fault."
-    return inconclusive("changed-rows", why, "If that is intended, name the identifying columns with --key.", found)
+    remedy = "If that is intended, name the identifying columns with --key."
+    if found[0].table in keys:
+        remedy = "Retry with the same values, and do not let a retry replace a later update of its rows."
+    return inconclusive("changed-rows", why, remedy, found)
 
 
 def _unfinished(seen: Observation) -> Judgement | None:

@@ -51,7 +51,8 @@ class _ObservedPoints(FaultPoints):
 class RecordingServer(Server):
     def __init__(self, observer: Observer, environment: Environment, config: ServerConfig) -> None:
         super().__init__(
-            replace(environment, fault_points=_ObservedPoints(environment.fault_points, observer)), config
+            replace(environment, fault_points=_ObservedPoints(environment.fault_points, observer)),
+            replace(config, preserves_rows=True),
         )
         self._observer = observer
         self._queued: list[Attempt] = []

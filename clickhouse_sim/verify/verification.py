@@ -11,7 +11,7 @@ from clickhouse_sim.faults.catalog import FAULTS, Fault
 from clickhouse_sim.faults.injector import can_fire
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.attempts import Attempt
-from clickhouse_sim.verify.comparison import Keys, resolved_keys, with_stable_totals
+from clickhouse_sim.verify.comparison import Keys, resolved_keys
 from clickhouse_sim.verify.judgement import (
     PASSED,
     Judgement,
@@ -20,6 +20,7 @@ from clickhouse_sim.verify.judgement import (
     judge_fault,
     judge_repetition,
 )
+from clickhouse_sim.verify.keys import attempt_columns, with_repeatable_columns
 from clickhouse_sim.verify.observation import Observation, observe
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.report import Report, Run
@@ -65,14 +66,15 @@ class _Verification:
         self.report.rows = {table: each.rows.total() for table, each in clean.tables.contents.items()}
         if not self._add(clean, judge_clean(clean)):
             return
-        keys: Keys = resolved_keys(self._options.keys, clean.tables)
+        given = resolved_keys(self._options.keys, clean.tables)
         time.sleep(_CLOCK_TICK_SECONDS - time.time() % _CLOCK_TICK_SECONDS)  # so that timestamps in rows differ
         again = self._observe(None)
-        keys = with_stable_totals(keys, clean.tables, again.tables)
+        keys = with_repeatable_columns(given, clean.tables, again.tables)
         if not self._add(again, judge_repetition(clean, again, keys)):
             return
+        self._note_empty_tables(clean)
         before_faults = len(self.report.runs)
-        self._run_faults(self._plan(clean.trial.attempts, again.trial.attempts), clean, keys)
+        self._run_faults(self._plan(clean.trial.attempts, again.trial.attempts), clean, given, keys)
         if any(run.differences for run in self.report.runs):
             # A value such as the minute or the date may have changed since the first run.
             last = self._observe(None)
@@ -80,7 +82,7 @@ class _Verification:
                 del self.report.runs[before_faults:]
                 self._add(last, judgement)
 
-    def _run_faults(self, plan: Sequence[Injection], clean: Observation, keys: Keys) -> None:
+    def _run_faults(self, plan: Sequence[Injection], clean: Observation, given: Keys, keys: Keys) -> None:
         finished: set[Fault] = set()
         for done, injection in enumerate(plan):
             fault = injection.fault
@@ -88,7 +90,7 @@ class _Verification:
                 continue
             self._progress(f"{fault.name} at insert {injection.position}", done, len(plan))
             seen = self._observe(injection)
-            passed = self._add(seen, judge_fault(seen, clean, keys))
+            passed = self._add(seen, judge_fault(seen, clean, self._compared(seen, clean, given, keys)))
             if seen.exit.status is None:
                 finished.add(fault)
             elif passed and seen.trial.outwaited:
@@ -97,6 +99,27 @@ class _Verification:
                     f"The program waited {injection.delay:g} s for the slow response, so that fault ran only once. "
                     "To test its timeout, raise --delay above it."
                 )
+
+    def _compared(self, seen: Observation, clean: Observation, given: Keys, keys: Keys) -> Keys:
+        """Return the columns to compare in this run, and note those that are left out."""
+        compared = dict(keys)
+        for table, column in attempt_columns(given, keys, clean, seen):
+            compared[table] = tuple(name for name in compared[table] if name != column)
+            note = (
+                f"`{column}` of {table} got new values after a fault and was not compared in those runs. "
+                "If it must not change, add it to --key."
+            )
+            if note not in self.report.notes:
+                self.report.notes.append(note)
+        return compared
+
+    def _note_empty_tables(self, clean: Observation) -> None:
+        written = {clean.tables.shown(name) for each in clean.trial.attempts for name, _ in each.parts()}
+        self.report.notes += [
+            f"{table} is empty when the program ends, so the rows that passed through it were not compared."
+            for table, each in clean.tables.contents.items()
+            if table in written and not (each.unmerged or each).rows
+        ]
 
     def _plan(self, attempts: Sequence[Attempt], repeated: Sequence[Attempt]) -> list[Injection]:
         options, plan, unreached = self._options, [], []

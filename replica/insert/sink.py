@@ -126,7 +126,7 @@ def refuse_too_many_parts(table: StoredTable) -> None:
     """An INSERT does not begin while a partition has `parts_to_throw_insert` parts; one that has begun continues."""
     limit = table.structure.settings.parts_to_throw_insert
     count, partition_id = table.store.most_active_parts()
-    if limit and count >= limit:
+    if limit and count >= limit and table.merges_in_background:
         raise TooManyParts(
             f"Too many parts ({count} in partition {partition_id}) in table {table.full_name}: merges are slower "
             f"than inserts. Insert larger blocks, wait, or raise parts_to_throw_insert ({limit})"

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from replica.api.commands import Action
 from replica.merges.candidates import Choice, by_itself, parts_to_merge
 from replica.merges.predicate import MergePredicate, ranges
 from replica.merges.selector import PartToMerge
@@ -16,14 +15,11 @@ from replica.state.stored_table import StoredTable
 
 def background_choices(table: StoredTable, max_bytes: int, ttl_merges_left: int) -> list[tuple[MergeType, Choice]]:
     """Return the kinds of merge to try, in order of priority."""
+    if not table.merges_in_background:
+        return []
     settings = table.structure.settings
     choices: list[tuple[MergeType, Choice]] = []
-    if (
-        table.structure.ttl_rules
-        and ttl_merges_left > 0
-        and max_bytes
-        and not table.blockers.is_stopped(Action.TTL_MERGES)
-    ):
+    if table.structure.ttl_rules and ttl_merges_left > 0 and max_bytes and table.applies_ttl:
         choices.append((MergeType.TTL_DROP, partial(_wholly_expired, table)))
         if not settings.ttl_only_drop_parts:
             choices.append((MergeType.TTL_DELETE, partial(_partly_expired, table, max_bytes)))

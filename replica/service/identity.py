@@ -13,12 +13,17 @@ SERVER_UUID_FILE = "uuid"
 
 @dataclass(frozen=True, slots=True)
 class ServerConfig:
-    """A server's macro values, client port and settings."""
+    """A server's macro values, client port and settings.
+
+    With `preserves_rows`, no merge applies TTL, and merging engines merge only on OPTIMIZE. The rows of a table
+    then do not depend on when background merges run.
+    """
 
     name: str
     shard: str = "01"
     tcp_port: int = 0
     settings: ServerSettings = field(default_factory=ServerSettings)
+    preserves_rows: bool = False
 
     @property
     def macros(self) -> dict[str, str]:

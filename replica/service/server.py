@@ -138,6 +138,7 @@ class Server:
             server_uuid,
             catalog.add,
             snapshots=self._reads.snapshots,
+            preserves_rows=self._config.preserves_rows,
         )
         self._alters = Alters(self._share, self._registry)
         interserver_address = await environment.transfer.serve(self)

@@ -48,6 +48,7 @@ class ServerShare:
     metrics: CurrentMetrics = field(default_factory=CurrentMetrics)
     tables: dict[tuple[str, str], StoredTable] = field(default_factory=dict)
     snapshots: Callable[[Sequence[tuple[str, str]]], Awaitable[OtherTables]] | None = None  # for subqueries
+    preserves_rows: bool = False  # see ServerConfig
 
 
 class StoredTable(ABC):
@@ -83,6 +84,14 @@ class StoredTable(ABC):
     def full_name(self) -> str:
         return f"{self.database}.{self.name}"
 
+    @property
+    def merges_in_background(self) -> bool:
+        return not (self.server.preserves_rows and self.definition.merging_mode)
+
+    @property
+    def applies_ttl(self) -> bool:
+        return not (self.server.preserves_rows or self.blockers.is_stopped(Action.TTL_MERGES))
+
     def now(self) -> float:
         """Wall-clock seconds since 1970."""
         return self.environment.clock.now()
@@ -116,7 +125,7 @@ class StoredTable(ABC):
         """Return `time`, or None for a regular merge while TTL merges are stopped. Others then raise Aborted."""
         if merge_type is not MergeType.REGULAR:
             self.blockers.check(Action.TTL_MERGES)
-        return None if self.blockers.is_stopped(Action.TTL_MERGES) else time
+        return time if self.applies_ttl else None
 
     def reading(self, *names: PartName) -> AbstractContextManager[None]:
         """Wrap a read of these parts. Errors propagate."""

@@ -13,7 +13,7 @@ from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.formats.sql_text import read_sql
 from clickhouse_sim.terminal.escaping import printable
-from clickhouse_sim.terminal.interrupts import terminated_as_interrupted
+from clickhouse_sim.terminal.interrupts import interrupted_once
 from clickhouse_sim.verify.html_report import html_page
 from clickhouse_sim.verify.junit_report import junit_xml
 from clickhouse_sim.verify.options import BadOptions, Options
@@ -31,7 +31,7 @@ def run_verify(options: Options, junit: Path | None, html: Path | None, *, as_js
             if path is not None and not path.parent.is_dir():
                 raise BadOptions(f"Cannot write {path}: create its folder first")
         schema = _schema_text(options.schema)
-        with terminated_as_interrupted(), progress_bar("starting") as progress:
+        with interrupted_once(), progress_bar("starting") as progress:
             report = verify(options, schema, progress)
         lines = [json.dumps(report.record())] if as_json else map(printable, report_lines(report))
         write("".join(f"{line}\n" for line in lines))

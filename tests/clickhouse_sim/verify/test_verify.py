@@ -177,6 +177,57 @@ def test_final_absorbs_duplicates_in_a_table_that_the_program_creates_on_one_ser
     assert finding(verify("--faults kill-after-commit", program, schema="")) == PASSED
 
 
+def events(engine, columns="name String"):
+    return f"CREATE TABLE events (id UInt64, {columns}) ENGINE = Replicated{engine} ORDER BY id"
+
+
+REPLACING = events("ReplacingMergeTree", "name String, attempt UInt8, at DateTime64(6) DEFAULT now64(6)")
+COLLAPSING = events("CollapsingMergeTree(sign)", "name String, attempt UInt8, sign Int8 DEFAULT 1")
+VERSIONED = events("VersionedCollapsingMergeTree(sign, v)", "v UInt8, sign Int8 DEFAULT 1")
+RANDOM_SUM = events("SummingMergeTree", "ms UInt64 DEFAULT rand()")
+COUNTED_SUM = events("SummingMergeTree", "ms UInt64 DEFAULT rand(), n UInt64 DEFAULT 1")
+RANDOM_MAX = events("AggregatingMergeTree", "ms SimpleAggregateFunction(max, UInt64) DEFAULT rand()")
+EXPIRED = events("MergeTree", "day Date DEFAULT '2001-01-01'") + " TTL day + INTERVAL 1 DAY"
+OLD_AND_NEW = "old, new = {'id': 1, 'name': 'new'}, {'id': 1, 'name': 'paid'}\n"
+OPTIMIZES = "\nsql('SYSTEM SYNC REPLICA events'); sql('OPTIMIZE TABLE events FINAL')"
+UPDATES = "insert([old]); insert([new])"
+REORDERS = "failed = insert([old]); retry([new]); failed and retry([old | {'attempt': 1}])"
+COUNTS_ATTEMPTS = "insert([old]) and retry([old | {'attempt': 1}])"
+NEW_TOKENS = "while insert(EVENTS, insert_deduplication_token=uuid.uuid4()): pass"
+CANCELS = "retry([old]); EVENTS = [old | {'sign': -1}, new]\n"
+SPLITS = "insert([old, new]) and (retry([old]), retry([new], insert_deduplication_token=1))"
+DOUBLED = ("duplicated", "changed-token")
+MERGING_CASES = {
+    "lost update": (REPLACING, "lost-request", UPDATES, ("lost", "ignored-error")),
+    "lost update, optimized": (REPLACING, "lost-request", UPDATES + OPTIMIZES, ("lost", "ignored-error")),
+    "reordered update": (REPLACING, "lost-request", REORDERS + OPTIMIZES, ("inconclusive", "changed-rows")),
+    "absorbed attempt": (REPLACING, "lost-request,lost-response", COUNTS_ATTEMPTS, PASSED),
+    "doubled sign": (COLLAPSING, "lost-response", NEW_TOKENS, DOUBLED),
+    "doubled versioned sign": (VERSIONED, "lost-response", NEW_TOKENS, DOUBLED),
+    "doubled cancellation": (COLLAPSING, "lost-response", CANCELS + NEW_TOKENS, DOUBLED),
+    "retried cancellation": (COLLAPSING, "lost-response", CANCELS + "retry(EVENTS)", PASSED),
+    "collapsing attempt": (COLLAPSING, "lost-request", COUNTS_ATTEMPTS, PASSED),
+    "doubled random sum": (RANDOM_SUM, "lost-response", NEW_TOKENS, ("inconclusive", "unchecked-total")),
+    "retried random sum": (RANDOM_SUM, "lost-response", "retry(EVENTS, insert_deduplication_token=1)", PASSED),
+    "split counted sum": (COUNTED_SUM, "lost-request", SPLITS, PASSED),
+    "absorbed maximum": (RANDOM_MAX, "lost-response", NEW_TOKENS, PASSED),
+    "doubled expired rows": (EXPIRED, "lost-response", NEW_TOKENS + OPTIMIZES, DOUBLED),
+    "retried expired rows": (EXPIRED, "lost-response", "retry(EVENTS)", PASSED),
+}
+
+
+@pytest.mark.parametrize(("schema", "faults", "program", "expected"), MERGING_CASES.values(), ids=MERGING_CASES)
+def test_merging_engines_and_ttl(verify, schema, faults, program, expected):
+    assert finding(verify(f"--key events=id --faults {faults}", OLD_AND_NEW + program, schema)) == expected
+
+
+def test_a_merging_table_keeps_its_parts_beyond_the_limit(verify):
+    program = "for n in range(12): assert not insert([{'id': n}], async_insert=0) or not insert([{'id': n}])\n"
+    program += "assert sql('SELECT count() FROM system.parts WHERE active') == '12'"
+    schema = COLLAPSING + " SETTINGS parts_to_throw_insert = 5"
+    assert finding(verify("--replicas 1 --faults lost-request --position 1", program, schema)) == PASSED
+
+
 def test_reports_keep_markup_as_text_and_repeat_the_run(verify, tmp_path):
     options = f"--faults lost-request --html {tmp_path}/r.html --junit {tmp_path}/r.xml"
     report = json.loads(verify(options, r"retry(EVENTS); insert([{'name': '<img>\x1b'}])").stdout)
@@ -209,7 +260,8 @@ def test_usage_errors(verify, options, program, schema, message):
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_an_interrupt_leaves_no_process(number):
+@pytest.mark.parametrize("repeated", [False, True])
+def test_an_interrupt_leaves_no_process(number, repeated):
     command = [sys.executable, "-m", "clickhouse_sim", "verify", "--", "sh", "-c", "sleep 600 & wait"]
     with psutil.Popen(
         command, stderr=subprocess.PIPE, preexec_fn=lambda: signal.signal(number, signal.SIG_DFL)
@@ -217,5 +269,8 @@ def test_an_interrupt_leaves_no_process(number):
         while len(started := run.children(recursive=True)) < 3:  # the SQL engine, sh and sleep
             time.sleep(0.05)
         run.send_signal(number)
+        for _ in range(50 * repeated):
+            time.sleep(0.002)  # spreads the signals over the cleanup
+            os.kill(run.pid, number)
         assert (run.communicate()[1], run.returncode) == (b"", 130)
     assert all(each.status() == psutil.STATUS_ZOMBIE for each in psutil.wait_procs(started, 2)[1])
