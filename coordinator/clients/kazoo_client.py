@@ -99,7 +99,7 @@ class KazooCoordinator:
                     self._next_server = (self._servers.index(server) + 1) % len(self._servers)
                     return session
             servers = slow
-        raise api.CoordinatorUnreachable("no coordination service to be had; " + "; ".join(refusals.values()))
+        raise api.CoordinatorUnreachable("cannot open a session: " + "; ".join(refusals.values()))
 
     def _patience(self) -> tuple[float, ...]:
         """For how many seconds each server is waited for, round by round."""
@@ -341,7 +341,9 @@ class KazooSession:
 
     async def _require_chroot(self) -> None:
         if self._chroot and await self.exists("/") is None:
-            raise api.CoordinatorUnreachable(f"{self._address}: there is no znode {self._chroot} to stay below")
+            raise api.CoordinatorUnreachable(
+                f"{self._address}: there is no znode {self._chroot}; check the chroot in the address"
+            )
 
     # --- paths --------------------------------------------------------------------------------------------------
 

@@ -122,10 +122,10 @@ class Tree:
         """r2 has to fetch all_1_1_0 from r1."""
         return self.parts("r1", "all_1_1_0").queue("r2", get("all_1_1_0"), **reported)
 
-    def mutation(self, block=5, alter_version=-1):
+    def mutation(self, block=5, alter_version=-1, number=0, commands="DELETE WHERE k"):
         return self.put(
-            "mutations/0000000000",
-            MutationEntry(NOW, "DELETE WHERE k", {"all": block}, "r1", alter_version).to_znode(),
+            f"mutations/{number:010}",
+            MutationEntry(NOW, commands, {"all": block}, "r1", alter_version).to_znode(),
         )
 
     def report(self, replica, table, **row):

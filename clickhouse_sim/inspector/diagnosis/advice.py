@@ -18,13 +18,20 @@ class Advice(NamedTuple):
     risk: str = ""
 
 
-def advice(kind: str, table: TableName | None = None, path: str = "", replica: str = "") -> Advice:
+def advice(
+    kind: str, table: TableName | None = None, path: str = "", replica: str = "", mutation: str = ""
+) -> Advice:
     """`replica` is the one to act on, which need not be the one that waits."""
+    database, name = table or ("<database>", "<table>")
     values = {
+        "mutation_filter": (
+            f"database = {string_literal(database)} AND table = {string_literal(name)} "
+            f"AND mutation_id = {string_literal(mutation or '<id>')}"
+        ),
         "table": sql_name(table) if table else "<table>",
         "path_literal": string_literal(path),
         "replica": replica,
         "replica_literal": string_literal(replica),
     }
-    found = Advice(**{name: text.format(**values) for name, text in KINDS[kind].items()})
+    found = Advice(**{key: text.format(**values) for key, text in KINDS[kind].items()})
     return found._replace(risk=found.risk or "None.") if found.remedy else found

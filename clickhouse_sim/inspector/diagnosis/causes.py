@@ -38,6 +38,7 @@ class Cause:
     """The root of a wait. `kind` is a key of advice.toml, and `replica` is where to act.
 
     `chain` has the clauses that lead from the waiting entry to the root, and `depth` their number before shortening.
+    `mutation` is the id of the mutation to cancel.
     """
 
     kind: str
@@ -46,6 +47,7 @@ class Cause:
     root: str
     chain: tuple[str, ...] = ()
     depth: int = 0
+    mutation: str = ""
 
     def through(self, clause: str) -> Cause:
         rest = self.chain
@@ -77,6 +79,10 @@ def replica_cause(replica: Replica) -> Cause | None:
         if replica.is_active:
             root += " Its is_active znode may belong to a previous session that has yet to expire."
         return Cause("replica-readonly", Verdict.STUCK, name, root)
+    if replica.is_detached:
+        return Cause(
+            "table-detached", Verdict.STUCK, name, f"The server of {name} runs, but the table is not attached."
+        )
     if not replica.is_active:
         reason = (
             "it is stopped or paused, and its session will expire"

@@ -6,14 +6,13 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from clickhouse_sim.inspector.diagnosis.advice import advice
+from clickhouse_sim.inspector.diagnosis.advice import Advice, advice
 from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict, replica_cause
 from clickhouse_sim.inspector.diagnosis.waits import Waits
-from clickhouse_sim.inspector.diagnosis.wording import label
+from clickhouse_sim.inspector.diagnosis.wording import label, mutation_label
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Mutation, Replica, Table
 from replica.protocol.part_name import PartName
-from replica.protocol.quoting import abbreviated
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,10 +71,12 @@ def sentence(replica: Replica, subject: DecodedEntry | Mutation | None, cause: C
     if subject is None:
         return cause.root
     if isinstance(subject, Mutation):
-        return cause.sentence(
-            f"{replica.name} waits for mutation {subject.id} ({abbreviated(subject.entry.commands.strip(), 80)})"
-        )
+        return cause.sentence(f"{replica.name} waits for mutation {mutation_label(subject)}")
     return cause.sentence(f"{replica.name} waits for {label(subject)}")
+
+
+def cause_advice(table: Table, replica: Replica, cause: Cause) -> Advice:
+    return advice(cause.kind, replica.table_name or table.table_name, table.path, cause.replica, cause.mutation)
 
 
 def _waits(waits: Waits, replica: Replica, question: Question) -> Iterator[_Wait]:
@@ -94,7 +95,7 @@ def _explanation(table: Table, replica: Replica, group: list[_Wait]) -> Explanat
         group, key=lambda wait: (wait[1].verdict.rank, not isinstance(wait[0], DecodedEntry), -min(wait[1].depth, 2))
     )
     subjects = [subject for subject, _ in group if subject]
-    help_ = advice(cause.kind, replica.table_name or table.table_name, table.path, cause.replica)
+    help_ = cause_advice(table, replica, cause)
     if cause.verdict is Verdict.WAITING and not help_.remedy.startswith("Wait"):
         help_ = help_._replace(remedy=help_.remedy and f"If this persists: {help_.remedy}")
     return Explanation(

@@ -5,12 +5,15 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Iterator
+from dataclasses import replace
+from functools import cached_property
 from operator import itemgetter
 
 from clickhouse_sim.inspector.diagnosis.causes import MERGE_PATIENCE, Cause, Verdict, stuck_if
-from clickhouse_sim.inspector.diagnosis.wording import duration
+from clickhouse_sim.inspector.diagnosis.wording import duration, listed, mutation_label
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Lock, Mutation, Replica, Table
+from replica.protocol.log_entry import MERGE_TYPES, LogEntry
 from replica.protocol.plurals import counted
 
 
@@ -69,10 +72,48 @@ class MutationProgress:
         idle = table.age(max(mutation.time, self._last_progress))
         if count := self.parts_to_do(mutation):
             root = f"No replica has assigned the remaining {counted(count, 'part')}."
-            return Cause("mutation-not-assigned", stuck_if(idle >= stuck_after * MERGE_PATIENCE), name, root)
+            if all(
+                each.server and not each.server.status["is_leader"]
+                for each in table.replicas
+                if each.is_active is not False
+            ):
+                return Cause("no-leader", Verdict.STUCK, name, f"{root} No active replica is a leader.")
+            is_late = idle >= stuck_after * MERGE_PATIENCE or min(idle, self._seconds_without_merges) >= stuck_after
+            return Cause("mutation-not-assigned", stuck_if(is_late), name, root)
         root = f"No part is left, but {name} has not advanced its mutation_pointer."
         is_first = mutation is self.unfinished[0]
         return Cause("mutation-not-finalised", stuck_if(is_first and idle >= stuck_after), name, root)
+
+    @cached_property
+    def _seconds_without_merges(self) -> float:
+        """The time since the last merge, or 0 while an active replica has a merge or part mutation to do."""
+        table = self._table
+        active = (each for each in table.replicas if each.is_active)
+        if any(entry.type in MERGE_TYPES for each in active for entry in (*each.queue, *each.uncopied)):
+            return 0
+        merged = (table.snapshot.nodes[path] for part, path in self._replica.registered.items() if part.level)
+        return table.age(max((node.stat.ctime / 1000 for node in merged), default=0))
+
+
+def with_mutations(table: Table, entry: LogEntry, cause: Cause) -> Cause:
+    """Add to the cause of a failing MUTATE_PART the mutations that it applies."""
+    if (
+        entry.new_part is None
+        or table.node("mutations").gap
+        or len(table.node("mutations").children) > len(table.mutations)
+    ):
+        return cause
+    partition, start, end = (
+        entry.new_part.partition_id,
+        entry.source_parts[0].data_version,
+        entry.new_part.data_version,
+    )
+    applied = [each for each in table.mutations if start < each.entry.block_numbers.get(partition, -1) <= end]
+    if not applied:
+        return replace(cause, kind="mutation-killed", root=f"{cause.root} Its mutation no longer exists.")
+    noun = "mutation" if len(applied) == 1 else "these mutations, oldest first:"
+    root = f"{cause.root} The entry applies {noun} {listed(map(mutation_label, applied))}."
+    return replace(cause, root=root, mutation=applied[0].id)
 
 
 def lock_cause(table: Table, lock: Lock, stuck_after: float) -> Cause:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict, replica_cause
-from clickhouse_sim.inspector.diagnosis.explanations import explain, sentence
+from clickhouse_sim.inspector.diagnosis.explanations import cause_advice, explain, sentence
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import duration, entry_count, listed
@@ -18,6 +18,7 @@ _REPORTED_ELSEWHERE = (
     "stale-lock",
     "replica-inactive",
     "replica-lost",
+    "table-detached",
     "replica-readonly",
     "part-on-inactive-replica",
 )
@@ -87,7 +88,9 @@ def mutations(waits: Waits) -> Iterator[Finding]:
         for mutation in progress.unfinished if replica.is_active else ():
             if (cause := waits.mutation_cause(replica, mutation)).verdict is Verdict.STUCK:
                 evidence = f"{sentence(replica, mutation, cause)} Parts to do: {progress.parts_to_do(mutation):,}."
-                yield finding(Severity.ERROR, "mutation-stuck", waits.table, replica.name, evidence)
+                place = waits.table.name, waits.table.path, replica.name
+                help_ = cause_advice(waits.table, replica, cause)
+                yield Finding(Severity.ERROR, "mutation-stuck", *place, evidence, *help_)
                 break
 
 

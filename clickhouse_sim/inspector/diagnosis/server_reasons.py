@@ -13,7 +13,7 @@ from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 
 NO_SOURCE = "No active replica has"
-_STUCK_TRIES = 10
+STUCK_TRIES = 10
 
 _STOPPED = {
     "fetches-stopped": "fetches are cancelled|Fetching of part was cancelled",
@@ -29,10 +29,11 @@ _THROTTLED = {
 }
 _FAILING = {
     "disk-full": "NOT_ENOUGH_SPACE|Cannot reserve|No space left|Not enough space",
+    "sends-stopped": "Transferring part to replica was cancelled",
     "source-unreachable": (
         "Connection refused|Connection reset|Host not found|DNS_ERROR|NETWORK_ERROR|No route to host"
         "|connect timed out"
-        "|Transferring part to replica was cancelled|Bytes read: 0. Bytes expected: 8|HTTP Basic authenti"
+        "|Bytes read: 0. Bytes expected: 8|HTTP Basic authenti"
     ),
 }
 
@@ -54,7 +55,7 @@ def reported_cause(replica: str, entry_type: str, row: Row, is_overdue: bool) ->
     text, is_exception = latest_reason(row)
     shown = abbreviated(text.strip().partition("\n")[0], 400).rstrip(".")
     # A healthy replica gets this exception many times while another one is still merging the part.
-    keeps_failing = is_exception and row["num_tries"] >= _STUCK_TRIES and NO_SOURCE not in text
+    keeps_failing = is_exception and row["num_tries"] >= STUCK_TRIES and NO_SOURCE not in text
     stopped, throttled = _kind(_STOPPED, text), _kind(_THROTTLED, text)
     if row["is_currently_executing"] and (stopped or throttled or not keeps_failing):
         return Cause("executing", Verdict.WAITING, replica, f"{replica} is executing it.")
@@ -63,7 +64,8 @@ def reported_cause(replica: str, entry_type: str, row: Row, is_overdue: bool) ->
     if stopped or throttled:
         return Cause(stopped or throttled, stuck_if(bool(stopped)), replica, f"{replica} reports: {shown}.")
     if is_exception:
-        kind = _kind(_FAILING, text) or ("mutation-failing" if entry_type == "MUTATE_PART" else "entry-failing")
+        is_mutating = entry_type == "MUTATE_PART" and NO_SOURCE not in text
+        kind = _kind(_FAILING, text) or ("mutation-failing" if is_mutating else "entry-failing")
         root = f"{replica} made {counted(row['num_tries'], 'attempt')} and got: {shown}."
         return Cause(kind, stuck_if(keeps_failing or is_overdue), replica, root)
     kind = "postponed"

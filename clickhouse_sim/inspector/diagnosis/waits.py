@@ -14,9 +14,9 @@ from clickhouse_sim.inspector.diagnosis.causes import (
     unavailable,
     worst,
 )
-from clickhouse_sim.inspector.diagnosis.mutations import MutationProgress
+from clickhouse_sim.inspector.diagnosis.mutations import MutationProgress, with_mutations
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue
-from clickhouse_sim.inspector.diagnosis.server_reasons import NO_SOURCE, reported_cause
+from clickhouse_sim.inspector.diagnosis.server_reasons import NO_SOURCE, STUCK_TRIES, reported_cause
 from clickhouse_sim.inspector.diagnosis.wording import duration, label, listed
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Mutation, Replica, Table
@@ -89,6 +89,10 @@ class Waits:
         is_symptom = reported is None or reported.kind == "postponed" or NO_SOURCE in reported.root
         if derived and (is_symptom or derived.kind in _DATA_IS_MISSING):
             return derived
+        if reported and entry.type in MERGE_TYPES and NO_SOURCE in reported.root:
+            return self._left_to_others(replica, entry) or reported
+        if reported and reported.kind == "mutation-failing":
+            reported = with_mutations(self.table, entry.entry, reported)
         if reported and reported.kind == "other-replica-merges":
             return self._delegated(entry.entry, reported)
         if reported and replica.server and (work := replica.server.running.get(entry.new_part)):
@@ -214,6 +218,28 @@ class Waits:
                     [reported, self.cause(other, merge).through(f"is left to {label(merge)} on {other.name}")]
                 )
         return reported
+
+    def _left_to_others(self, replica: Replica, entry: DecodedEntry) -> Cause | None:
+        """Follow a merge or part mutation whose result the replica tries to fetch before any replica has it."""
+        part = entry.entry.new_part if entry.entry else None
+        if part is None or self._active_holders(part):
+            return None
+        causes, tries = [], 0
+        for other, queue in self.queues.items():
+            merge = queue.merge_into(part)
+            if merge is None:
+                if other.is_active is not False:
+                    return None  # it may have finished between two reads
+            elif (row := other.reported(merge)) and (own := self._reported(other, merge)) and NO_SOURCE in own.root:
+                tries = max(tries, row["num_tries"])
+            else:
+                causes.append(self.cause(other, merge).through(f"is left to {label(merge)} on {other.name}"))
+        if causes:  # one replica that makes the part is enough
+            return max(causes, key=lambda cause: cause.verdict.rank)
+        if self.table.holders(part):
+            return unavailable(self.table, part).through(f"needs part {part}")
+        root = f"Every active replica tries to fetch part {part}, and none of them makes it."
+        return Cause("wait-cycle", stuck_if(tries >= STUCK_TRIES or self.is_overdue(entry.time)), replica.name, root)
 
     def _active_holders(self, part: PartName) -> list[str]:
         return [replica.name for replica in self.table.holders(part) if replica.is_active]

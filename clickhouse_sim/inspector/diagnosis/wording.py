@@ -5,12 +5,22 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from clickhouse_sim.inspector.model.entries import DecodedEntry
+from clickhouse_sim.inspector.model.table import Mutation
+from replica.protocol.quoting import abbreviated
 
 _NOUNS = {"GET_PART": "fetch", "MERGE_PARTS": "merge", "MUTATE_PART": "part mutation", "": "entry"}
 
 
 def label(entry: DecodedEntry) -> str:
     return f"{_NOUNS.get(entry.type, entry.type)} {entry.znode}"
+
+
+def mutation_label(mutation: Mutation) -> str:
+    """Current releases store each command in parentheses, and old ones do not."""
+    commands = mutation.entry.commands.strip()
+    if commands.startswith("(") and commands.endswith(")"):
+        commands = commands[1:-1]
+    return f"{mutation.id} ({abbreviated(commands, 80)})"
 
 
 def listed(things: Iterable[object], most: int = 3) -> str:

@@ -37,6 +37,7 @@ def attach_servers(tables: list[Table], reports: list[ServerReport]) -> None:
         by_path[_path(state), state.status["replica_name"]] = state
         by_name[state.table_name, state.status["replica_name"]].append(state)
     down = {report.name for report in reports if report.is_down}
+    running = {report.name for report in reports if not report.is_down and not report.error}
     paths = {table.path for table in tables}
     for table in tables:
         for replica in table.replicas:
@@ -50,6 +51,8 @@ def attach_servers(tables: list[Table], reports: list[ServerReport]) -> None:
                 replica.table_name = replica.server.table_name
             elif replica.name in down and table.is_chsim(replica):
                 replica.is_active = False
+            elif replica.name in running and table.is_chsim(replica):
+                replica.is_detached = replica.is_active is False
 
 
 def _path(state: ServerState) -> str:

@@ -40,6 +40,7 @@ class Replica:
     table_name: TableName | None = None
     is_active: bool | None = None
     is_lost: bool = False
+    is_detached: bool = False
     session: int = 0
     log_pointer: int | None = None
     mutation_pointer: str | None = None

@@ -24,6 +24,7 @@ COLUMNS: dict[str, dict[str, type]] = {
         **_NAME,
         **dict.fromkeys(("zookeeper_path", "replica_name", "last_queue_update_exception"), str),
         "is_readonly": int,
+        "is_leader": int,
     },
     "replication_queue": {
         **_NAME,
@@ -37,6 +38,7 @@ COLUMNS: dict[str, dict[str, type]] = {
 }
 REQUIRED = ("replicas", "replication_queue")
 
+_DEFAULTS = {"is_leader": 1}  # a snapshot without the column must not look leaderless
 _TIMEOUT_SECONDS = 20
 
 
@@ -48,7 +50,7 @@ def server_report(name: str, tables: Mapping[str, Iterable[Mapping[str, Any]]]) 
 
 
 def _typed(row: Mapping[str, Any], columns: dict[str, type]) -> Row:
-    return {name: kind(row.get(name) or kind()) for name, kind in columns.items()}
+    return {name: kind(row.get(name, _DEFAULTS.get(name)) or kind()) for name, kind in columns.items()}
 
 
 class _QueryFailed(Exception):

@@ -29,7 +29,30 @@ def left_to(replica):
     return f"Not executing merge for the part all_0_1_1, waiting for {replica} to execute merge."
 
 
+def fetching(tries=13, **on_r1):
+    failed = {"last_exception": "No active replica has part all_0_1_1", "num_tries": tries}
+    return merging(Tree(age=5), **failed).queue("r1", MERGE, **(on_r1 or failed))
+
+
+def detached():
+    tree = Tree().stop("r2").put("replicas/r2/host")
+    tree.servers["r2"] = {}
+    return tree
+
+
+def following(*replicas):
+    tree = Tree(age=1).mutation()
+    for replica in replicas:
+        tree.report(replica, "replicas", is_leader=0)
+    return tree
+
+
 CAUSES = {
+    "stuck table-detached": detached(),
+    "stuck no-leader": following("r1", "r2"),
+    "stuck mutation-killed": Tree().queue("r2", MUTATE, last_exception="Cannot parse"),
+    "stuck sends-stopped": Tree().behind(last_exception="Transferring part to replica was cancelled"),
+    "waiting wait-cycle": fetching(tries=9),
     "stuck replica-inactive": Tree().behind().stop("r2"),
     "stuck replica-lost": Tree().put("replicas/r2/is_lost", "1"),
     "stuck replica-readonly": Tree().stop("r2").report("r2", "replicas", is_readonly=1),
@@ -46,7 +69,7 @@ CAUSES = {
     "stuck source-unreachable": Tree(age=1).behind(last_exception="Connection refused", num_tries=12),
     "stuck entry-failing": Tree().behind(last_exception="Checksum mismatch", num_tries=2),
     "stuck mutation-failing": Tree().mutation().queue("r2", MUTATE, last_exception="Division by zero"),
-    "stuck mutation-not-assigned": Tree().mutation(),
+    "stuck mutation-not-assigned": Tree(age=300).mutation(),
     "stuck mutation-not-finalised": Tree().mutation(block=0),
     "stuck stale-lock": locked(Tree().mutation()),
     "stuck alter-missing": Tree().queue("r2", mutate("all_0_0_0", "all_0_0_0_5", 7)),
@@ -71,6 +94,8 @@ CAUSES = {
 }
 
 FINDINGS = {
+    "wait-cycle": fetching(),
+    "table-detached": detached(),
     "replica-inactive": Tree().stop("r2"),
     "replica-lagging": Tree().behind(is_currently_executing=1),
     "all-replicas-lost": Tree().put("replicas/r1/is_lost", "1").put("replicas/r2/is_lost", "1"),
@@ -89,7 +114,21 @@ FINDINGS = {
     "znodes-missing": Tree().remove("replicas/r2").report("r2", "replicas", is_readonly=1),
 }
 
+REMEDIES = {
+    "stuck mutation-failing": "MODIFY COLUMN <column> <old type>",
+    "stuck mutation-killed": "MODIFY COLUMN <column> <old type>",
+    "stuck wait-cycle": "always_fetch_merged_part = 0",
+    "stuck mutation-not-assigned": "SYSTEM START MERGES db.t",
+    "stuck no-leader": "replicated_can_become_leader = 1",
+    "stuck table-detached": "ATTACH TABLE db.t",
+    "stuck sends-stopped": "SYSTEM START REPLICATED SENDS db.t",
+}
+
 HEALTHY = {
+    "one replica merges for all": fetching(is_currently_executing=1),
+    "the leader was not queried": following("r2"),
+    "leadership was not recorded": following("r2").report("r1", "replicas"),
+    "mutation behind a merge": merging(Tree(age=1200)).mutation(),
     "idle": Tree(),
     "retried until merged": Tree(age=5).behind(last_exception="No active replica has part", num_tries=12),
     "quorum insert": locked(Tree(age=1)).behind().put("quorum/status", QUORUM),
@@ -129,6 +168,20 @@ def test_finding(expected):
 @pytest.mark.parametrize("name", HEALTHY)
 def test_healthy(name):
     assert HEALTHY[name].check() == []
+
+
+@pytest.mark.parametrize("name", REMEDIES)
+def test_remedy(name):
+    assert REMEDIES[name] in CAUSES[name].why(replica="r2")[0].remedy
+    assert any(REMEDIES[name] in each.remedy for each in CAUSES[name].check())
+
+
+@pytest.mark.parametrize(("block", "ending"), [(5, " and 0000000001 (DELETE WHERE 0)."), (6, ".")])
+def test_the_oldest_mutation_of_a_failing_entry_is_named(block, ending):
+    tree = Tree().mutation(4).mutation(block, number=1, commands="(DELETE WHERE 0)")
+    (found,) = tree.queue("r2", MUTATE, last_exception="Division by zero").why(replica="r2", mutation="0000000001")
+    assert found.explanation.endswith(f"0000000000 (DELETE WHERE k){ending}")
+    assert "KILL MUTATION WHERE database = 'db' AND table = 't' AND mutation_id = '0000000000'" in found.remedy
 
 
 def test_entries_are_grouped_under_their_root():
