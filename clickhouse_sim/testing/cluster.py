@@ -225,7 +225,8 @@ class ThrowawayCluster:
         await self.replicas.close()
         for task in self._listeners:
             task.cancel()
-        await asyncio.gather(*self._listeners, return_exceptions=True)
+        if self._listeners:
+            await asyncio.wait(self._listeners)
         while left := asyncio.all_tasks() - {asyncio.current_task()}:
             for task in left:
                 task.cancel()

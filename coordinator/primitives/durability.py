@@ -17,7 +17,7 @@ def sync_file(descriptor: int) -> None:
 
 def sync_directory(path: str | os.PathLike[str]) -> None:
     """Make the creation, renaming and removal of a directory's entries durable. Raises OSError."""
-    descriptor = os.open(path, os.O_RDONLY)
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         if not _full_sync(descriptor):
             os.fsync(descriptor)

@@ -60,14 +60,17 @@ def test_settings_change_on_every_living_replica(toy_cluster: Any) -> None:
     rows = toy_cluster.records("sql", "ALTER TABLE t MODIFY SETTING old_parts_lifetime = 7")
     assert [(row["replica"], row["table"], row["error"]) for row in rows] == [("r1", "t", ""), ("r2", "t", "")]
     assert [server.tables["t"].settings for server in toy_cluster.servers.values()] == [
-        {"old_parts_lifetime": "7"}
+        {"index_granularity": "8192", "old_parts_lifetime": "7"}
     ] * 2
 
 
 def test_one_replica_is_named(toy_cluster: Any) -> None:
     toy_cluster.records("sql", CREATE)
     toy_cluster.records("sql", "--replica", "r2", "ALTER TABLE t MODIFY SETTING old_parts_lifetime = 7")
-    assert [len(server.tables["t"].settings) for server in toy_cluster.servers.values()] == [0, 1]
+    assert [each.tables["t"].settings.get("old_parts_lifetime") for each in toy_cluster.servers.values()] == [
+        None,
+        "7",
+    ]
 
 
 def test_who_is_away_keeps_the_old_settings(toy_cluster: Any) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import assume, given, settings
+from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
 
 from clickhouse_sim.simulation.world.disk import SimulatedDisk
@@ -103,6 +103,7 @@ async def seen(disk: Disk, folder: str = "") -> list[tuple[str, object]]:
 
 @settings(max_examples=60)
 @given(st.lists(st.one_of(changes, syncs), max_size=25))
+@example([("write_folder", "b", (("a", b""),), False), ("fsync_folder", "b/a")])
 def test_it_looks_like_the_real_disk(history: list[Change]) -> None:
     async def compare(root: Path) -> None:
         real = LocalDisk(root)
