@@ -38,8 +38,8 @@ async def two_with_parts(cluster: Cluster, *blocks: tuple[int, ...]) -> tuple[Re
 
 
 async def told_gone(replica: Replica) -> str:
-    """Wait until the replica knows; why it says that it is read-only."""
-    await eventually(lambda: "are gone" in replica.table().state.readonly_reason)
+    """Wait until the replica has found out which znodes are missing, and return its reason for being read-only."""
+    await eventually(lambda: "SYSTEM RESTORE REPLICA" in replica.table().state.readonly_reason)
     (row,) = (await replica.server.scan("system", "replicas")).to_pylist()
     assert (row["is_readonly"], row["is_session_expired"]) == (1, 0)
     return str(row["zookeeper_exception"])
