@@ -45,6 +45,7 @@ from replica.transfer.flight_transfer import FlightTransfer
 
 _log = logging.getLogger(__name__)
 
+_ACTIVATION_SECONDS = 20
 _FILES_PER_QUERY = 4  # the client's socket, channels to the SQL engine and a response buffer
 
 
@@ -117,7 +118,7 @@ async def _serve(options: ReplicaOptions) -> None:
     server = Server(environment, ServerConfig(options.name, options.shard, tcp_port=port, settings=options.settings))
     endpoint = Endpoint(server, host, port, secret)
     running = asyncio.create_task(server.run())
-    started = asyncio.create_task(server.started.wait())
+    started = asyncio.create_task(_wait_until_ready(server))
     stopping = asyncio.create_task(told_to_stop.wait())
     serving: list[asyncio.Task[None]] = []
     try:
@@ -154,6 +155,13 @@ async def _serve(options: ReplicaOptions) -> None:
         problem = problem.exceptions[0]  # so that a known error, such as a corrupted file, needs no traceback
     if isinstance(problem, Exception):
         raise problem
+
+
+async def _wait_until_ready(server: Server) -> None:
+    await server.started.wait()
+    with suppress(TimeoutError):  # a stalled coordinator must not keep clients from reading
+        async with asyncio.timeout(_ACTIVATION_SECONDS):
+            await server.wait_for_stored_tables()
 
 
 def _apply_limits(settings: ServerSettings) -> None:

@@ -207,6 +207,7 @@ class SessionKeeper:
         self._server_uuid = server_uuid
         self._session: ServerSession | None = None
         self._arrived = asyncio.Event()
+        self.connection_attempted = asyncio.Event()
         self.last_error = ""
         self._told: tuple[str, float] | None = None
 
@@ -231,12 +232,14 @@ class SessionKeeper:
                 except CoordinationError as problem:
                     self.last_error = str(problem)
                     self._tell_failure()
+                    self.connection_attempted.set()
                     await asyncio.sleep(RECONNECT_SECONDS)
                     continue
                 self.last_error = ""
                 self._told = None
                 log.info("session %#x established", self._session.session_id)
                 self._arrived.set()
+                self.connection_attempted.set()
                 await self._session.wait_dead()
                 log.warning("session %#x lost", self._session.session_id)
         finally:

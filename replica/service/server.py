@@ -159,6 +159,17 @@ class Server:
             for _, each in sorted(self._tables.items()):
                 await each.state.requests.abort(Aborted("This server is stopping"))
 
+    async def wait_for_stored_tables(self) -> None:
+        """Wait until each stored replica is active, or has a reason to be read-only other than that it is starting.
+
+        ClickHouse: ReplicatedMergeTreeAttachThread.h, `waitFirstTry`.
+        """
+        await self.started.wait()
+        assert self._share is not None
+        for table in [each for each in self._tables.values() if isinstance(each, ReplicatedTable)]:
+            await self._share.sessions.connection_attempted.wait()
+            await table.wait_started()
+
     # --- commands --------------------------------------------------------------------------------------------
 
     async def execute(self, command: Command) -> list[dict[str, Any]]:

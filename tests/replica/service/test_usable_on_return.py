@@ -1,4 +1,6 @@
-"""A table can be used as soon as the statement that starts it returns."""
+"""A table can be used as soon as the statement that starts it returns, or its server reports that it is ready."""
+
+import asyncio
 
 import pytest
 
@@ -13,7 +15,7 @@ from replica.api.commands import (
     SwitchAction,
     SyncReplica,
 )
-from tests.support.small_world import simulated
+from tests.support.small_world import SESSION_SECONDS, simulated
 
 
 @pytest.mark.parametrize("restart", [False, True])
@@ -33,3 +35,26 @@ async def test_the_next_statement_succeeds(small, command, restart):
         assert (
             await server.insert("default", "t", InsertOptions(), 0, block_of(number))
         ).status is InsertStatus.STORED
+
+
+async def restarted(small):
+    small.world.start("r1")
+    await small.server("r1").wait_for_stored_tables()
+    return small.state("r1")
+
+
+@simulated
+async def test_a_stored_table_is_writable_when_its_server_is_ready(small):
+    await small.start("r1")
+    await small.create("r1")
+    small.kill("r1")
+    await asyncio.sleep(2 * SESSION_SECONDS)
+    assert (await restarted(small)).readonly_reason == ""
+
+
+@simulated
+async def test_a_server_is_ready_before_its_previous_session_expires(small):
+    await small.start("r1")
+    await small.create("r1")
+    small.kill("r1")
+    assert "already active" in (await restarted(small)).readonly_reason
