@@ -92,7 +92,10 @@ async def _attach(table: StoredTable, name: PartName) -> None:
 
 
 async def _check_columns(table: StoredTable, name: PartName, image: PartImage) -> None:
-    """A part from before an ALTER may have other columns, provided that they can be converted."""
+    """A part from before an ALTER may have other columns, provided that they can be converted.
+
+    A mutation gives a part the current metadata version, but does not write the columns that it lacks.
+    """
     structure, environment = table.structure, table.environment
     schema, columns = structure.schema, dict(image.files.files)[COLUMNS_FILE].decode()
     if image.metadata_version > schema.version:
@@ -106,7 +109,8 @@ async def _check_columns(table: StoredTable, name: PartName, image: PartImage) -
         keys = (*structure.primary_key.expressions, *structure.partition_key.key.expressions)
         return all(column in part_schema(image.files) for key in keys for column in key.columns)
 
-    if image.metadata_version < schema.version:
+    is_subset = bool(schema.version) and set(part_schema(image.files).layout) < set(schema.layout)
+    if image.metadata_version < schema.version or is_subset:
         fits = await environment.workers.run("verify part to attach", converts)
     else:
         fits = columns == part_columns_text(schema)

@@ -53,6 +53,16 @@ def test_a_detached_part_follows_renames_and_drops(cluster):
     assert cluster.sql(READ, "r1") == cluster.sql(READ, "r2") == [(1, 2, 0)]
 
 
+@pytest.mark.parametrize(
+    ("mutation", "row"),
+    [("MODIFY COLUMN c Nullable(Int32)", (1, 2, 3, 7)), ("UPDATE a = 5 WHERE 1", (1, 5, 3, 7))],
+)
+def test_a_mutated_part_that_lacks_an_added_column_can_be_attached(cluster, mutation, row):
+    alter(cluster, "ADD COLUMN c Int32 DEFAULT 7", f"{mutation} SETTINGS mutations_sync = 1")
+    alter(cluster, "DETACH PARTITION tuple()", "ATTACH PARTITION tuple()")
+    assert cluster.sql(READ, "r1") == cluster.sql(READ, "r2") == [row]
+
+
 def test_a_new_replica_needs_the_current_columns(cluster):
     cluster.sql("DROP TABLE t SYNC", "r2")
     alter(cluster, "RENAME COLUMN a TO c")
