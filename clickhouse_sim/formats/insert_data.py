@@ -17,6 +17,7 @@ from clickhouse_sim.formats.files import Reading, file_batches
 from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.formats.native.plain_columns import is_plain, plain_rows
 from clickhouse_sim.formats.settings import numeric_setting
+from clickhouse_sim.formats.small_data import single_chunk
 from clickhouse_sim.formats.squashing import clickhouse_blocks
 from clickhouse_sim.formats.staging import Staging
 from clickhouse_sim.formats.strict import strict_blocks
@@ -108,6 +109,10 @@ def _like_clickhouse(
 
     data = iter([checked_values(b"".join(pieces()))]) if format.lower() == "values" else pieces()
     head = list(islice(data, _UNCOMPRESSED_PIECES))
+    if len(head) == 1 and (rows := single_chunk(head[0], format, listed, settings)):
+        chunks = rows.combine_chunks().to_batches()
+        yield from [rows] if _is_queued(size, settings) else clickhouse_blocks(chunks, listed, settings)
+        return
     with connect() as connection:
         connection.set(settings)
         staging = Staging(connection, compress=len(head) == _UNCOMPRESSED_PIECES)

@@ -11,7 +11,7 @@ from replica.protocol.quoting import backquote, string_literal
 from replica.schema import Column, TableSchema
 from replica.schema.types.strings import EnumType
 from replica.sql_engine.port import Connection
-from replica.sql_engine.rows import create_table, select_rows, stream_rows
+from replica.sql_engine.rows import assignments, create_table, select_rows, stream_rows
 
 TABLE = "_inserted"
 
@@ -23,10 +23,13 @@ _UNJOINED = {
     "input_format_parquet_preserve_order": "1",
     "async_insert": "0",
 }
-_WHOLE_RESULT = (
-    "max_threads = 1, limit = 0, offset = 0, max_result_rows = 0, max_result_bytes = 0, max_rows_to_read = 0, "
-    "max_bytes_to_read = 0, additional_result_filter = '', output_format_arrow_record_batch_size = 0"
-)
+WHOLE_RESULT = {
+    "max_threads": "1",
+    "additional_result_filter": "",
+    **dict.fromkeys(("limit", "offset", "max_result_rows", "max_result_bytes"), "0"),
+    **dict.fromkeys(("max_rows_to_read", "max_bytes_to_read", "output_format_arrow_record_batch_size"), "0"),
+}
+"""Overrides of the client's settings that would cut or reorder the parsed rows."""
 
 
 @dataclass(slots=True)
@@ -59,9 +62,7 @@ class Staging:
     ) -> None:
         """Replace `TABLE` with the data. `settings` apply to this call only."""
         self._create(listed, table)
-        changed = ", ".join(
-            f"{name} = {string_literal(text)}" for name, text in {**(settings or {}), **_UNJOINED}.items()
-        )
+        changed = assignments({**(settings or {}), **_UNJOINED})
         self.connection.load(f"INSERT INTO {TABLE} ({_names(listed)}) SETTINGS {changed}", format, data)
 
     def select(self, select: str, listed: TableSchema, table: TableSchema | None = None) -> None:
@@ -94,17 +95,26 @@ class Staging:
 
 
 def _select(listed: TableSchema) -> str:
-    return f"SELECT {_names(listed)} FROM {TABLE} SETTINGS {_WHOLE_RESULT}"
+    return f"SELECT {_names(listed)} FROM {TABLE} SETTINGS {assignments(WHOLE_RESULT)}"
 
 
 def _names(schema: TableSchema) -> str:
     return ", ".join(map(backquote, schema.names))
 
 
+def has_default(column: Column) -> bool:
+    """Return whether an omitted value becomes something other than what the engine's parsers write for it."""
+    return column.default is not None or bool(_enum_default(column))
+
+
 def _definition(column: Column, kind: str) -> str:
-    default = "" if column.default is None else f" {kind} {column.default}"
-    enum = column.type
-    if not default and isinstance(enum, EnumType) and not enum.nullable and all(map(all, enum.members)):
-        # No element is 0 or '', but the parsers would write 0 for an omitted value.
-        default = f" DEFAULT {string_literal(enum.members[0][0])}"
+    default = _enum_default(column) if column.default is None else f" {kind} {column.default}"
     return f"{backquote(column.name)} {column.type}{default}"
+
+
+def _enum_default(column: Column) -> str:
+    """The parsers write 0 for an omitted Enum, even if no element is 0 or ''."""
+    enum = column.type
+    if isinstance(enum, EnumType) and not enum.nullable and all(map(all, enum.members)):
+        return f" DEFAULT {string_literal(enum.members[0][0])}"
+    return ""

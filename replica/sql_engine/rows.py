@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 import pyarrow as pa
 
@@ -34,6 +34,11 @@ _OUTPUT = (
 def column_list(schema: TableSchema) -> str:
     """Return `name Type, …` for a CREATE statement."""
     return ", ".join(f"{backquote(column.name)} {column.type.text}" for column in schema.columns)
+
+
+def assignments(settings: Mapping[str, str]) -> str:
+    """Return `name = 'value', …` for a SETTINGS clause."""
+    return ", ".join(f"{backquote(name)} = {string_literal(text)}" for name, text in settings.items())
 
 
 def create_table(connection: Connection, table: str, columns: str, engine: str = "Memory") -> None:
@@ -80,6 +85,15 @@ def select_rows(connection: Connection, select: str, schema: TableSchema) -> pa.
     """Return, conformed, the result of a SELECT whose columns have the schema's names and types."""
     select, names = _exporting(connection, select, schema)
     return conform(_read(connection.query(f"SET {_OUTPUT}; {select}", "ArrowStream").data, names, schema), schema)
+
+
+def select_plain_rows(
+    connection: Connection, source: str, schema: TableSchema, settings: Mapping[str, str]
+) -> pa.Table:
+    """Return all rows of a table expression whose types survive Arrow. The session is unchanged, and so reusable."""
+    names = ", ".join(map(backquote, schema.names))
+    sql = f"SELECT {names} FROM {source} SETTINGS {assignments(settings)}, {_OUTPUT}"
+    return conform(_read(connection.query(sql, "ArrowStream").data, None, schema), schema)
 
 
 def stream_rows(connection: Connection, select: str, schema: TableSchema) -> Iterator[pa.Table]:
