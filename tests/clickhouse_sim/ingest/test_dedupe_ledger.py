@@ -306,7 +306,8 @@ class Claimer:
         assert self.process.stdout is not None
         said = [self.process.stdout.readline().strip() for _ in range(lines)]
         self.process.send_signal(signal.SIGKILL)
-        return said + self.process.communicate(timeout=60)[0].split()
+        with self.process:  # communicate() would skip the lines that readline() has buffered
+            return said + self.process.stdout.read().split()
 
 
 def test_several_processes_on_one_file_accept_each_identity_once(path: Path) -> None:
