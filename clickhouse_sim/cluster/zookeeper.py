@@ -17,7 +17,6 @@ from pathlib import Path
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.settings import LOOPBACK
 from coordinator.api import CoordinationError, CoordinatorUnreachable, SessionLost
-from replica.keeper.session import ensure_path
 
 JARS = Path("/usr/share/java")
 ANSWER_SECONDS = 5.0
@@ -149,6 +148,7 @@ def prepare(address: str, seconds: float = 0.0) -> None:
 
 async def _visit(address: str, path_to_make: str = "") -> None:
     from coordinator.clients.kazoo_client import KazooCoordinator  # here, as most commands do without it
+    from replica.keeper.session import ensure_path
 
     session = await KazooCoordinator(address, connect_timeout_seconds=ANSWER_SECONDS).connect()
     try:

@@ -11,7 +11,6 @@ from typing import BinaryIO
 
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet
 
 from clickhouse_sim.formats.batch import Batch
 from clickhouse_sim.formats.blocks import cut
@@ -93,7 +92,9 @@ def _opened(source: BinaryIO, stack: ExitStack, is_parquet: bool) -> tuple[pa.Sc
         shutil.copyfileobj(source, copy)
         source = copy
     if is_parquet:
-        file = stack.enter_context(pyarrow.parquet.ParquetFile(source, pre_buffer=False))
+        from pyarrow.parquet import ParquetFile  # slow to import, and every SQL statement loads this module
+
+        file = stack.enter_context(ParquetFile(source, pre_buffer=False))
         return file.schema_arrow, file.iter_batches(batch_size=_BATCH_ROWS)
     file = pa.ipc.open_file(source)
     return file.schema, map(file.get_batch, range(file.num_record_batches))

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any
 
+from clickhouse_sim.sql.named_tuple import NamedTuple
 from replica.api.errors import ClickHouseError
 from replica.schema import DataType, Kind, parse_type
 from replica.schema.types.containers import Tuple
@@ -36,10 +37,6 @@ _SCALARS: dict[Kind, Callable[[Any], Any]] = {
     Kind.VARIANT: str,
     Kind.EMPTY_TUPLE: lambda _: "()",
 }
-
-
-class NamedTuple(dict[str, Any]):
-    """A tuple whose elements have names."""
 
 
 @dataclass(frozen=True, slots=True)

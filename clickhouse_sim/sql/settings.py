@@ -11,7 +11,7 @@ from typing import Any
 from replica.api.commands import InsertOptions
 from replica.api.errors import BadArguments, UnknownSetting
 from replica.protocol.quoting import did_you_mean
-from replica.quorum.insert_quorum import quorum_size
+from replica.quorum.size import quorum_size
 
 # Settings with two names.
 _SAME = {"async_insert_busy_timeout_ms": "async_insert_busy_timeout_max_ms"}

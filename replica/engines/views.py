@@ -31,8 +31,8 @@ from replica.metadata.merging import Merging
 from replica.protocol.quoting import did_you_mean
 from replica.runtime.environment import QueryEngine, Snapshot
 from replica.schema import TableSchema
+from replica.schema.virtual_columns import with_part
 from replica.state.memory import MemoryTable
-from replica.state.scan import with_part
 
 Table = ReplicatedTable | PlainTable
 Forwarder = CreateView | CreateAlias | CreateDistributed

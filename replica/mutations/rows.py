@@ -15,7 +15,8 @@ from replica.mutations.commands import ROW_EXISTS, MutationCommand
 from replica.protocol.part_name import PartName
 from replica.runtime.environment import OtherTables, QueryEngine
 from replica.schema import Column, DataType, TableSchema, conform, parse_type
-from replica.state.scan import VIRTUAL_COLUMNS, virtual_values
+from replica.schema.virtual_columns import VIRTUAL_COLUMNS
+from replica.state.scan import virtual_values
 
 _EXISTS = Column(ROW_EXISTS, parse_type("UInt8"), "1")
 _CONDITION = parse_type("Nullable(Float64)")

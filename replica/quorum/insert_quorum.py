@@ -35,10 +35,11 @@ from replica.keeper.session import ServerSession
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import TableZnodes
 from replica.quorum.holders import holders
+from replica.quorum.size import AUTO as AUTO
+from replica.quorum.size import quorum_size as quorum_size
 from replica.quorum.status import QuorumStatus
 from replica.state.replicated import TableState
 
-AUTO = "auto"
 _LOOK_AROUND_SECONDS = 1.0
 """How often a wait looks whether the table still takes inserts under the same session, and who is active."""
 _PATIENCE_WITH_DEAD_SECONDS = 10.0
@@ -299,15 +300,6 @@ def asked_quorum(state: TableState, options: InsertOptions, *, is_async: bool = 
     return InsertQuorum(
         state, size, parallel=options.insert_quorum_parallel, timeout_seconds=options.insert_quorum_timeout / 1000
     )
-
-
-def quorum_size(text: str) -> int | None:
-    """The number that the setting `insert_quorum` gives, None for `auto`. Raises BadArguments."""
-    if text == AUTO:
-        return None
-    if not (text.isascii() and text.isdecimal()):
-        raise BadArguments(f"setting insert_quorum must be a whole number or '{AUTO}', not {text!r}")
-    return int(text)
 
 
 def status_path(table: TableZnodes, part: PartName, *, parallel: bool) -> str:

@@ -10,7 +10,8 @@ import pyarrow as pa
 from replica.api.errors import NoSuchDataPart
 from replica.protocol.part_name import PartName
 from replica.runtime.environment import PartFiles
-from replica.schema import Column, TableSchema, parse_type
+from replica.schema import Column, TableSchema
+from replica.schema.virtual_columns import VIRTUAL_COLUMNS
 from replica.state.stored_table import StoredTable
 from replica.storage.current_rows import batches_as_current
 from replica.storage.part_files import BATCH_ROWS
@@ -18,18 +19,7 @@ from replica.storage.part_store import StoredPart
 
 T = TypeVar("T")
 
-PART = Column("_part", parse_type("LowCardinality(String)"))
-VIRTUAL_COLUMNS = (
-    PART,
-    Column("_partition_id", parse_type("LowCardinality(String)")),
-    Column("_part_offset", parse_type("UInt64")),
-)
-
 Readable = Callable[[Sequence[PartName]], Sequence[PartName]]
-
-
-def with_part(schema: TableSchema) -> TableSchema:
-    return schema if PART.name in schema else TableSchema((*schema.columns, PART))
 
 
 def everything(parts: Sequence[PartName]) -> Sequence[PartName]:

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from decimal import Decimal
 from typing import Any
 
-from clickhouse_sim.sql.result_values import NamedTuple
+from clickhouse_sim.sql.named_tuple import NamedTuple
 from clickhouse_sim.terminal.escaping import printable
 from replica.protocol.quoting import STAND_IN
 

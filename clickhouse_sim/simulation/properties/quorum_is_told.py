@@ -14,7 +14,7 @@ from clickhouse_sim.simulation.properties.part_holders import PartHolders
 from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
 from replica.protocol.part_name import PartName
-from replica.quorum.insert_quorum import quorum_size
+from replica.quorum.size import quorum_size
 from replica.quorum.status import QuorumStatus
 
 NAME = "who asked for a quorum has one"

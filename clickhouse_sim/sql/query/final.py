@@ -12,8 +12,8 @@ from clickhouse_sim.sql.references import Reference
 from clickhouse_sim.sql.session import parse_change
 from replica.protocol.part_name import PartName
 from replica.schema import TableSchema
+from replica.schema.virtual_columns import PART
 from replica.sql_engine.syntax import Node, walk
-from replica.state.scan import PART
 from replica.storage.engine_merge import LeveledRows
 
 

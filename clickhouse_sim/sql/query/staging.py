@@ -39,11 +39,11 @@ from replica.api.errors import (
 )
 from replica.protocol.quoting import backquote
 from replica.schema import Column, TableSchema, parse_type
+from replica.schema.virtual_columns import with_part
 from replica.sql_engine.guard import check_access
 from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import create_table, insert_rows
 from replica.sql_engine.syntax import Node, children, name_parts, parse, string_node, string_of, to_sql, walk
-from replica.state.scan import with_part
 from replica.storage.engine_merge import load_parts
 
 _MAX_VIEW_DEPTH = 32

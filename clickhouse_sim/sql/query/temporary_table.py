@@ -8,7 +8,7 @@ from clickhouse_sim.sql.query.sources import Storage
 from clickhouse_sim.sql.query.usage import needed_columns
 from replica.protocol.quoting import backquote, string_literal
 from replica.schema import Column, TableSchema
-from replica.state.scan import VIRTUAL_COLUMNS
+from replica.schema.virtual_columns import VIRTUAL_COLUMNS
 
 LOADING = {
     "max_threads": "1",  # keeps rows in the order of their parts
