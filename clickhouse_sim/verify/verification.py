@@ -11,7 +11,7 @@ from clickhouse_sim.faults.catalog import FAULTS, Fault
 from clickhouse_sim.faults.injector import can_fire
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.attempts import Attempt
-from clickhouse_sim.verify.comparison import Keys, resolved_keys
+from clickhouse_sim.verify.comparison import Keys, differences, resolved_keys
 from clickhouse_sim.verify.judgement import (
     PASSED,
     Judgement,
@@ -74,7 +74,7 @@ class _Verification:
             return
         self._note_empty_tables(clean)
         before_faults = len(self.report.runs)
-        self._run_faults(self._plan(clean.trial.attempts, again.trial.attempts), clean, given, keys)
+        self._run_faults(self._plan(clean.trial.attempts, _depends_on_time(clean, again)), clean, given, keys)
         if any(run.differences for run in self.report.runs):
             # A value such as the minute or the date may have changed since the first run.
             last = self._observe(None)
@@ -121,16 +121,15 @@ class _Verification:
             if table in written and not (each.unmerged or each).rows
         ]
 
-    def _plan(self, attempts: Sequence[Attempt], repeated: Sequence[Attempt]) -> list[Injection]:
+    def _plan(self, attempts: Sequence[Attempt], next_second: bool) -> list[Injection]:
         options, plan, unreached = self._options, [], []
         if beyond := [each for each in options.positions if each > len(attempts)]:
             raise BadOptions(f"--position {beyond[0]}: the program makes {counted(len(attempts), 'insert')}")
-        varies = any(_id_differs(*pair) for pair in zip(attempts, repeated, strict=False))
         for fault in [FAULTS[name] for name in options.faults] or [
             each for each in FAULTS.values() if each.is_default
         ]:
             positions = self._positions([each for each in attempts if _reaches(each, fault)])
-            plan += [Injection(fault, position, options.delay, varies) for position in positions]
+            plan += [Injection(fault, position, options.delay, next_second) for position in positions]
             unreached += [] if positions else [fault]
         if len(attempts) > options.max_positions and not options.positions:
             self.report.notes.append(
@@ -186,6 +185,12 @@ class _Verification:
 def _reaches(attempt: Attempt, fault: Fault) -> bool:
     is_replicated = any(path for _, path in attempt.points)
     return any(can_fire(fault, *each) for each in attempt.points) and (is_replicated or not fault.needs_replication)
+
+
+def _depends_on_time(clean: Observation, again: Observation) -> bool:
+    """Return True if a retry may differ a second later, in what the program sends or in what the server computes."""
+    pairs = zip(clean.trial.attempts, again.trial.attempts, strict=False)
+    return any(_id_differs(*pair) for pair in pairs) or any(differences(clean.tables, again.tables, {}))
 
 
 def _id_differs(one: Attempt, other: Attempt) -> bool:

@@ -221,6 +221,23 @@ def test_merging_engines_and_ttl(verify, schema, faults, program, expected):
     assert finding(verify(f"--key events=id --faults {faults}", OLD_AND_NEW + program, schema)) == expected
 
 
+@pytest.mark.parametrize(
+    ("version", "schema", "settings"),
+    [
+        ("24.8", events("MergeTree", "at DateTime MATERIALIZED now()"), ""),
+        (
+            "current",
+            events("MergeTree", "at DateTime DEFAULT now()") + " PARTITION BY at",
+            "insert_deduplication_token=1",
+        ),
+    ],
+    ids=["block id", "partition"],
+)
+def test_a_retry_meets_a_new_value_of_a_timestamp_that_the_server_computes(verify, version, schema, settings):
+    options = f"--key events=id --faults lost-response --clickhouse-version {version}"
+    assert finding(verify(options, f"retry(EVENTS, {settings})", schema)) == ("duplicated", "id-not-found")
+
+
 def test_a_merging_table_keeps_its_parts_beyond_the_limit(verify):
     program = "for n in range(12): assert not insert([{'id': n}], async_insert=0) or not insert([{'id': n}])\n"
     program += "assert sql('SELECT count() FROM system.parts WHERE active') == '12'"
