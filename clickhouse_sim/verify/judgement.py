@@ -138,8 +138,8 @@ def judge_fault(seen: Observation, clean: Observation, keys: Keys) -> Judgement:
 
 def _unfinished(seen: Observation) -> Judgement | None:
     if seen.exit.status is None:
-        why = f"The program was still running after {seen.exit.seconds:.0f} s and was killed."
-        return inconclusive("timeout", why, "Make it exit when its input ends, or raise --timeout.")
+        why = f"The program or a process that it started was still running after {seen.exit.seconds:.0f} s."
+        return inconclusive("timeout", why, "Make all its processes exit when the input ends, or raise --timeout.")
     if seen.problem:
         why = f"The tables could not be compared: {seen.problem}."
         return inconclusive(

@@ -17,6 +17,7 @@ import psutil
 from clickhouse_sim.verify.options import BadOptions
 
 _OUTPUT_BYTES = 2000
+_POLL_SECONDS = 0.02
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +30,7 @@ class Exit:
 
 
 class Program:
-    """One run of a command, which may include a restart."""
+    """One run of a command, which may include a restart. On success, it waits for its background processes."""
 
     def __init__(self, command: Sequence[str], environment: Mapping[str, str], timeout: float) -> None:
         self._command = command
@@ -63,7 +64,13 @@ class Program:
                 env={**os.environ, **self._environment, "CHSIM_STATE_DIR": state},
                 start_new_session=True,
             )
-            return self._process.wait(self._timeout)
+            deadline = time.monotonic() + self._timeout
+            status = self._process.wait(self._timeout)
+            while status == 0 and _session_members(self._process.pid):
+                if time.monotonic() > deadline:
+                    return None
+                time.sleep(_POLL_SECONDS)
+            return status
         except OSError as problem:
             raise BadOptions(
                 f"Cannot run {self._command[0]}: {problem.strerror}. Check the command after --"
@@ -83,6 +90,16 @@ class Program:
                 descendants = psutil.Process(process.pid).children(recursive=True)
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(process.pid, signal.SIGKILL)
-        for each in descendants:  # those that have left the process group
+        for each in descendants + _session_members(process.pid):  # those that have left the process group
             with suppress(psutil.Error):
                 each.kill()
+
+
+def _session_members(session: int) -> list[psutil.Process]:
+    """Return the running processes of a session, including those whose parent has exited."""
+    members = []
+    for pid in psutil.pids():
+        with suppress(OSError, psutil.Error):
+            if os.getsid(pid) == session and (process := psutil.Process(pid)).status() != psutil.STATUS_ZOMBIE:
+                members.append(process)
+    return members

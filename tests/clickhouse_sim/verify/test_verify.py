@@ -40,6 +40,13 @@ def insert(rows, **settings):
     except (errors.Error, EOFError, OSError) as error: return error
 """
 CHECKS_FIRST = "while insert(EVENTS) and sql('SELECT count() FROM events') == '0': pass"
+INSERTS_AFTER_ITS_PARENT = """
+retry(BATCHES[0])
+parent = os.getpid()
+if not os.fork():
+    while os.getppid() == parent: time.sleep(0.01)
+    insert(BATCHES[1])
+"""
 PASSED = ("exactly once", None)
 
 
@@ -154,6 +161,8 @@ def test_every_default_fault_fires_and_a_plain_retry_survives_it(verify, client)
         ("read-only", "retry(EVENTS); sql('TRUNCATE events')", "inconclusive", "no-rows"),
         ("read-only", "sys.exit(4)", "inconclusive", "program-failed"),
         ("read-only", "insert([{'id': 'x'}]); retry(EVENTS)", "inconclusive", "failed-insert"),
+        ("read-only", INSERTS_AFTER_ITS_PARENT, "lost", "ignored-error"),
+        ("read-only --timeout 0.5", "os.fork() or time.sleep(600)", "inconclusive", "timeout"),
         ("read-only --timeout 0.1", "time.sleep(600)", "inconclusive", "timeout"),
         ("read-only", "retry([{'loaded_at': int(time.time())}])", "inconclusive", "not-repeatable"),
         ("session-lost-before-commit --replicas 1", CHECKS_FIRST, "inconclusive", "safer-model"),
