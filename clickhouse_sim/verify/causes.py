@@ -101,6 +101,20 @@ def cause_of_loss(seen: Observation, clean: Observation, target: Attempt, effect
     )
 
 
+def deleted_before_retry(seen: Observation, tables: set[str]) -> Cause | None:
+    """Find an insert that was deduplicated after a mutation. `tables` are those that lack rows."""
+    for table, inserts_before in seen.trial.mutations:
+        for each in seen.trial.attempts[inserts_before:]:
+            if seen.tables.shown(table) in tables and any(name == table for name, _ in each.deduplicated()):
+                return Cause(
+                    "deleted-before-retry",
+                    f"Insert {each.number} was deduplicated after a mutation of {seen.tables.shown(table)}. "
+                    "DELETE removes rows, but keeps their deduplication ids.",
+                    "Retry without deleting first, or use a new insert_deduplication_token after the DELETE.",
+                )
+    return None
+
+
 def cause_of_duplicates(seen: Observation, target: Attempt, effect: Effect, tables: set[str]) -> Cause | None:
     """`tables` are those that have duplicates."""
     later = [each for each in seen.trial.attempts[target.number :] if each.table == target.table]
@@ -115,14 +129,16 @@ def cause_of_duplicates(seen: Observation, target: Attempt, effect: Effect, tabl
             f"The retry of insert {target.number} arrived after its id had left the deduplication window.",
             "Make replicated_deduplication_window and its _seconds outlast your retries, or use ReplacingMergeTree.",
         )
-    if any(name == target.table and part.status is InsertStatus.STORED for name, part in retry.parts()):
-        return Cause(
-            "id-not-found",
-            f"The retry of insert {target.number} was equal, but reached another partition or a server "
-            f"without its id.",
-            "Use a replicated table, and do not compute the partition key from now() or random defaults.",
-        )
-    return None
+    if not tables & {seen.tables.shown(name) for name, part in retry.parts() if part.status is InsertStatus.STORED}:
+        return None
+    equal = f"The retry of insert {target.number} was equal, but"
+    if retry.replica != target.replica and not any(path for _, path in retry.points):
+        return Cause("id-not-found", f"{equal} reached a server without its id.", "Use a replicated table.")
+    return Cause(
+        "id-not-found",
+        f"{equal} a value that the server computes gave it another partition or block id.",
+        "Set insert_deduplication_token, and do not compute the partition key from now() or random defaults.",
+    )
 
 
 def _deduplication_off(seen: Observation, target: Attempt, retry: Attempt, tables: set[str]) -> Cause | None:
@@ -134,8 +150,10 @@ def _deduplication_off(seen: Observation, target: Attempt, retry: Attempt, table
     for table, decision in decisions:
         if decision.startswith("off") and (table in tables or table == retry.table):
             reason = decision.removeprefix("off: ")
-            if "non_replicated" in reason or " = " not in reason:
+            if reason.startswith(("non_replicated", "ENGINE")):
                 remedy = "Use a replicated engine, or MergeTree with non_replicated_deduplication_window."
+            elif reason.startswith("replicated_deduplication_window"):
+                remedy = f"Set {reason.partition(' = ')[0]} above 0."
             elif retry.options.row_source is RowSource.UNSTABLE_SELECT and not retry.token:
                 remedy = "Add ORDER BY ALL or an insert_deduplication_token to the INSERT … SELECT."
             else:

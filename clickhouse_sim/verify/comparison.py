@@ -76,6 +76,11 @@ def differences(expected: Tables, found: Tables, keys: Keys) -> Iterator[Differe
         yield from _compare(table, wanted, actual)
 
 
+def diverged(tables: Tables, keys: Keys) -> Iterator[Difference]:
+    """Yield the differences between the first replica of each table and the others."""
+    return differences(tables, tables, keys)
+
+
 def _compare(table: str, wanted: Contents, actual: Contents) -> Iterator[Difference]:
     if wanted.roles.sign and wanted.unmerged and actual.unmerged and wanted.columns == actual.columns:
         sign = wanted.columns.index(wanted.roles.sign)

@@ -5,8 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from clickhouse_sim.verify.causes import cause_of_duplicates, cause_of_loss, dropped_inserts, unconfirmed_loss
-from clickhouse_sim.verify.comparison import Keys, differences, unchecked_totals, varying_columns
+from clickhouse_sim.verify.causes import (
+    cause_of_duplicates,
+    cause_of_loss,
+    deleted_before_retry,
+    dropped_inserts,
+    unconfirmed_loss,
+)
+from clickhouse_sim.verify.comparison import Keys, differences, diverged, unchecked_totals, varying_columns
 from clickhouse_sim.verify.observation import Observation
 from clickhouse_sim.verify.report import Cause, Difference, Verdict
 from clickhouse_sim.verify.safer_model import reliance
@@ -82,6 +88,14 @@ def judge_repetition(first: Observation, again: Observation, keys: Keys) -> Judg
         return alone
     if not (found := list(differences(first.tables, again.tables, keys))):
         return PASSED
+    if apart := list(diverged(first.tables, keys)):
+        return inconclusive(
+            "replicas-differ",
+            f"The replicas of {apart[0].table} have different rows although there was no fault.",
+            "Give them the same ZooKeeper path: it must not contain {replica}, and with {uuid} the table must be "
+            "created ON CLUSTER. Do not stop their queues.",
+            apart,
+        )
     table = found[0].table
     varying = [name for name in varying_columns(table, first.tables, again.tables) if name in found[0].columns]
     stable = ",".join(name for name in found[0].columns if name not in varying)
@@ -126,6 +140,7 @@ def judge_fault(seen: Observation, clean: Observation, keys: Keys) -> Judgement:
         return Judgement(Verdict.INCONCLUSIVE, relied) if relied else PASSED
     loss = None if seen.exit.status else cause_of_loss(seen, clean, target, effect)
     if (any(each.lost for each in found) and not seen.exit.status) or (loss and not duplication):
+        loss = loss or deleted_before_retry(seen, {each.table for each in found if each.lost})
         return Judgement(Verdict.LOST, loss or _UNEXPLAINED, found)
     if duplicated:
         return Judgement(Verdict.DUPLICATED, duplication or _UNEXPLAINED, found)

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 import pyarrow as pa
 
 from clickhouse_sim.verify.attempts import Attempt
-from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus
+from replica.api.commands import BlockOutcome, Command, InsertOptions, InsertStatus, Mutate
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ConnectionDropped, Point
 from replica.dedup.tokens import SourceToken
@@ -33,6 +33,8 @@ class Observer(Protocol):
     def answered(self, attempt: Attempt) -> None: ...
 
     def scanned(self, replica: str, table: str) -> None: ...
+
+    def mutated(self, table: str) -> None: ...
 
 
 class _ObservedPoints(FaultPoints):
@@ -111,6 +113,11 @@ class RecordingServer(Server):
         finally:
             for attempt in flushed:
                 attempt.flush_error = error
+
+    async def execute(self, command: Command) -> list[dict[str, Any]]:
+        if isinstance(command, Mutate):
+            self._observer.mutated(f"{command.database}.{command.table}")
+        return await super().execute(command)
 
     async def scan(self, database: str, table: str, *arguments: Any, **options: Any) -> pa.Table:
         self._observer.scanned(self._config.name, f"{database}.{table}")

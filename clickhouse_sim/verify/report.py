@@ -7,6 +7,8 @@ from dataclasses import asdict, dataclass, field
 from enum import StrEnum
 from typing import Any
 
+from replica.protocol.plurals import counted
+
 
 class Verdict(StrEnum):
     """From the worst to the best."""
@@ -55,7 +57,8 @@ class Difference:
             f"{getattr(self, name):,} {name}" for name in ("lost", "duplicated", "changed") if getattr(self, name)
         ]
         where = f" on {', '.join(self.replicas)}" * bool(self.replicas)
-        return f"{self.table}{where}: expected {self.expected:,} rows, found {self.found:,} ({', '.join(counts)})"
+        totals = f"expected {counted(self.expected, 'row')}, found {self.found:,}"
+        return f"{self.table}{where}: {totals} ({', '.join(counts)})"
 
 
 @dataclass(frozen=True, slots=True)

@@ -57,6 +57,7 @@ class Trial:
         self.fired = False
         self.outwaited = False  # the program waited for the slow response
         self.reads: set[str] = set()  # replicas that read the table between the fault and the next insert
+        self.mutations: list[tuple[str, int]] = []  # each with its table and the number of inserts before it
         self._fails_over = False
         self._moved_on = asyncio.Event()
 
@@ -97,6 +98,9 @@ class Trial:
     def scanned(self, replica: str, table: str) -> None:
         if self.fired and self.target and table == self.target.table and not self._moved_on.is_set():
             self.reads.add(replica)
+
+    def mutated(self, table: str) -> None:
+        self.mutations.append((table, len(self.attempts)))
 
     def move_on(self) -> None:
         """End the lag and any delay."""

@@ -247,6 +247,54 @@ def test_a_retry_meets_a_new_value_of_a_timestamp_that_the_server_computes(verif
     assert finding(verify(options, f"retry(EVENTS, {settings})", schema)) == ("duplicated", "id-not-found")
 
 
+COPIES = "if insert(EVENTS): retry(EVENTS); sql('INSERT INTO copy SELECT * FROM events')"
+PLAIN = events("MergeTree")
+CAUSES = {
+    "mutation": (
+        PLAIN,
+        "while insert(EVENTS): sql('ALTER TABLE events DELETE WHERE 1')",
+        "deleted-before-retry",
+        "without deleting",
+    ),
+    "lightweight delete": (
+        PLAIN,
+        "while insert(EVENTS): sql('DELETE FROM events WHERE 1')",
+        "deleted-before-retry",
+        "without deleting",
+    ),
+    "separate paths": (
+        events("MergeTree('/{replica}', 'a')"),
+        "retry(EVENTS)",
+        "replicas-differ",
+        "same ZooKeeper path",
+    ),
+    "memory": (
+        "CREATE TABLE events (id UInt64) ENGINE = Memory",
+        "retry(EVENTS)",
+        "deduplication-off",
+        "replicated engine",
+    ),
+    "no window": (
+        PLAIN + " SETTINGS replicated_deduplication_window = 0",
+        "retry(EVENTS)",
+        "deduplication-off",
+        "window above 0",
+    ),
+}
+
+
+@pytest.mark.parametrize(("schema", "program", "kind", "remedy"), CAUSES.values(), ids=CAUSES)
+def test_cause_and_remedy(verify, schema, program, kind, remedy):
+    cause = json.loads(verify("--faults lost-response", program, schema).stdout)["runs"][-1]["cause"]
+    assert cause["kind"] == kind
+    assert remedy in cause["remedy"]
+
+
+def test_a_retry_is_not_blamed_for_rows_in_another_table(verify):
+    schema = f"{PLAIN}; {PLAIN.replace('events', 'copy')}"
+    assert finding(verify("--faults lost-request", COPIES, schema)) == ("duplicated", "unexplained")
+
+
 def test_a_merging_table_keeps_its_parts_beyond_the_limit(verify):
     program = "for n in range(12): assert not insert([{'id': n}], async_insert=0) or not insert([{'id': n}])\n"
     program += "assert sql('SELECT count() FROM system.parts WHERE active') == '12'"
