@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from pathlib import Path
 
+_SELECTS_RUNS = ("faults", "positions", "max_positions", "seed")
+
 
 class BadOptions(Exception):
     """The schema, a key, a position or the command cannot be used."""
@@ -33,8 +35,10 @@ class Options:
     def repeat_command(self, fault: str, position: int) -> str:
         words = ["chsim", "verify"]
         for each in fields(self):
-            is_shared = each.name in ("schema", "replicas", "port", "clickhouse_version", "timeout", "delay")
-            if is_shared and (value := getattr(self, each.name)) != each.default:
+            if (
+                each.name not in ("command", "keys", *_SELECTS_RUNS)
+                and (value := getattr(self, each.name)) != each.default
+            ):
                 words += [f"--{each.name.replace('_', '-')}", str(value)]
         for table, columns in self.keys.items():
             words += ["--key", f"{table}={','.join(columns)}"]
