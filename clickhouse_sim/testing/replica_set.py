@@ -65,9 +65,10 @@ class ReplicaSet:
     async def start(self, name: str) -> None:
         """Start a replica unless it runs, and wait until its tables are writable."""
         if self._known(name) not in self.running:
-            # In a tiny table, one uncommitted part exceeds replicated_max_ratio_of_wrong_parts.
-            self._images[name].make_folder(FORCE_FILE.rpartition("/")[0])
-            self._images[name].write(FORCE_FILE, b"")
+            if any(each.name == name for each in self.hosts):
+                # In a tiny table, one uncommitted part exceeds replicated_max_ratio_of_wrong_parts.
+                self._images[name].make_folder(FORCE_FILE.rpartition("/")[0])
+                self._images[name].write(FORCE_FILE, b"")
             config = ServerConfig(name, settings=self._settings)
             self.hosts.append(ReplicaHost(self._shared, config, self._images[name]))
         host = self.running[name]

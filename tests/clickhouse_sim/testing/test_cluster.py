@@ -114,3 +114,8 @@ def test_the_example_in_the_manual(chsim_cluster):  # noqa: F811
     exec((ROOT / "docs/testing.md").read_text().split("```")[1].removeprefix("python"), names)
     names["test_a_lost_response_is_stored_once"](chsim_cluster)
     assert chsim_cluster.pending_faults() == []
+
+
+def test_a_new_cluster_logs_no_warning(caplog):
+    with ThrowawayCluster(1):
+        assert [each.message for each in caplog.records if each.name.startswith("replica.")] == []
