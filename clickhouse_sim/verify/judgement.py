@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -96,16 +97,17 @@ def judge_repetition(first: Observation, again: Observation, keys: Keys) -> Judg
             "created ON CLUSTER. Do not stop their queues.",
             apart,
         )
-    table = found[0].table
-    varying = [name for name in varying_columns(table, first.tables, again.tables) if name in found[0].columns]
-    stable = ",".join(name for name in found[0].columns if name not in varying)
+    places, options = [], []
+    for table, columns in {each.table: each.columns for each in found}.items():
+        varying = [name for name in varying_columns(table, first.tables, again.tables) if name in columns]
+        stable = ",".join(name for name in columns if name not in varying)
+        places.append(table + f" ({', '.join(f'`{name}`' for name in varying)})" * bool(varying))
+        options += ["--key", f"{table}={stable}"] if varying and stable else []
     remedy = "Make the program read the same input in every run."
-    if varying and stable:
-        remedy = f"Name the columns that identify a row, for example with --key {table}={stable}."
-    where = f", in {', '.join(f'`{name}`' for name in varying)}" * bool(varying)
-    return inconclusive(
-        "not-repeatable", f"Two runs without faults left different rows in {table}{where}.", remedy, found
-    )
+    if options:
+        remedy = f"Name the columns that identify a row, for example with {shlex.join(options)}."
+    why = f"Two runs without faults left different rows in {', '.join(places)}."
+    return inconclusive("not-repeatable", why, remedy, found)
 
 
 def judge_fault(seen: Observation, clean: Observation, keys: Keys) -> Judgement:

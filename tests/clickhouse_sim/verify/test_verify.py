@@ -290,6 +290,15 @@ def test_cause_and_remedy(verify, schema, program, kind, remedy):
     assert remedy in cause["remedy"]
 
 
+def test_the_suggested_keys_cover_every_table(verify):
+    table = events("MergeTree", "random UInt64 DEFAULT rand64()")
+    program = "retry(EVENTS); sql('INSERT INTO copy (id) VALUES (1)')"
+    result = verify("--faults lost-request", program, f"{table}; {table.replace('events', 'copy')}")
+    remedy = json.loads(result.stdout)["runs"][-1]["cause"]["remedy"]
+    assert "--key default.copy=id" in remedy
+    assert "--key default.events=id" in remedy
+
+
 def test_a_retry_is_not_blamed_for_rows_in_another_table(verify):
     schema = f"{PLAIN}; {PLAIN.replace('events', 'copy')}"
     assert finding(verify("--faults lost-request", COPIES, schema)) == ("duplicated", "unexplained")
