@@ -51,10 +51,14 @@ class Contents:
 
 @dataclass(frozen=True, slots=True)
 class Tables:
-    """`contents` is by table name. An inner table has the name of its view, since its own differs between runs."""
+    """`contents` is by table name. An inner table has the name of its view, since its own differs between runs.
+
+    `distributed` names the Distributed tables.
+    """
 
     contents: Mapping[str, Contents]
     views: Mapping[str, str]
+    distributed: tuple[str, ...] = ()
 
     def shown(self, table: str) -> str:
         return self.views.get(table, table)
@@ -63,9 +67,13 @@ class Tables:
 def read_tables(cluster: ThrowawayCluster) -> Tables:
     contents: dict[str, Contents] = {}
     views: dict[str, str] = {}
+    distributed: set[str] = set()
     for replica in cluster.urls:
         source = ClusterSource(cluster.servers(replica))
-        for name, shown, engine in _stored_tables(source):
+        for name, shown, engine in _tables(source):
+            if engine == "Distributed":
+                distributed.add(shown)
+                continue
             views[str(name)] = shown
             schema, roles, unmerged = source.describe(name).schema.stored, Roles(), None
             if final := engine.removeprefix("Replicated") not in ("MergeTree", "Memory"):
@@ -78,15 +86,15 @@ def read_tables(cluster: ThrowawayCluster) -> Tables:
             if table.unmerged:
                 rows = _read(source, name, schema, roles, final=False)
                 table.unmerged.copies.setdefault(copy, Counter()).update(rows)
-    return Tables(contents, views)
+    return Tables(contents, views, tuple(sorted(distributed)))
 
 
-def _stored_tables(source: ClusterSource) -> Iterator[tuple[TableName, str, str]]:
+def _tables(source: ClusterSource) -> Iterator[tuple[TableName, str, str]]:
     with source.servers.connect(source.servers.local()) as server:
         tables = server.scan("system", "tables", ["database", "name", "engine", "uuid"]).to_pylist()
     owners = {f"{_INNER}{each['uuid']}": each["name"] for each in tables}
     for each in tables:
-        if each["engine"].endswith(("MergeTree", "Memory")):
+        if each["engine"].endswith(("MergeTree", "Memory", "Distributed")):
             shown = f"{each['database']}.{owners.get(each['name'], each['name'])}"
             yield TableName(each["database"], each["name"]), shown, each["engine"]
 

@@ -73,6 +73,11 @@ class _Verification:
         if not self._add(again, judge_repetition(clean, again, keys)):
             return
         self._note_empty_tables(clean)
+        self.report.notes += [
+            f"{table} is a Distributed table, and there is one shard. With several, ClickHouse queues inserts "
+            "by default, and a sharding key such as rand() sends a retry to other shards."
+            for table in clean.tables.distributed
+        ]
         before_faults = len(self.report.runs)
         self._run_faults(self._plan(clean.trial.attempts, _depends_on_time(clean, again)), clean, given, keys)
         if any(run.differences for run in self.report.runs):

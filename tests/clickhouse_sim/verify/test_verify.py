@@ -299,6 +299,14 @@ def test_the_suggested_keys_cover_every_table(verify):
     assert "--key default.events=id" in remedy
 
 
+def test_a_note_says_that_shards_were_not_tested(verify):
+    schema = PLAIN.replace("events", "local") + "; CREATE TABLE events AS local "
+    schema += "ENGINE = Distributed(default, default, local, rand())"
+    report = json.loads(verify("--faults lost-response", "retry(EVENTS)", schema).stdout)
+    assert report["rows"] == {"default.local": 6}
+    assert [note.partition(",")[0] for note in report["notes"]] == ["default.events is a Distributed table"]
+
+
 def test_a_retry_is_not_blamed_for_rows_in_another_table(verify):
     schema = f"{PLAIN}; {PLAIN.replace('events', 'copy')}"
     assert finding(verify("--faults lost-request", COPIES, schema)) == ("duplicated", "unexplained")
