@@ -15,6 +15,7 @@ from replica.api.errors import CannotDecompress, NotImplementedInModel
 
 ENCODINGS = ("zstd", "br", "lz4", "gzip", "deflate", "xz", "bz2")  # in ClickHouse's order of preference
 _ARROW_NAMES = {"br": "brotli", "deflate": "gzip"}  # Arrow's gzip reader also detects zlib streams
+_ALIASES = {"gz": "gzip", "brotli": "br", "lzma": "xz", "zst": "zstd", "none": ""}  # in requests only
 _LEVEL = 3
 _XZ_MEMORY_BYTES = 2**29
 _REFUSED = re.compile(r";q=0(\.0*)?$")
@@ -29,6 +30,7 @@ def preferred_encoding(accept_encoding: str) -> str:
 
 def decoded(chunks: Iterable[bytes], encoding: str) -> Iterator[bytes]:
     """Decompress in chunks of bounded size. Raises CannotDecompress, also for a stream that ends early."""
+    encoding = _ALIASES.get(encoding, encoding)
     if encoding in ("", "identity"):
         yield from chunks
         return

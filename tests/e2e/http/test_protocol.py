@@ -4,6 +4,7 @@ import gzip
 import http.client
 import io
 import json
+import lzma
 from contextlib import ExitStack, closing
 from urllib.parse import urlencode
 
@@ -127,6 +128,11 @@ def test_a_truncated_body_stores_no_partial_block(r1, async_insert):
     assert r1.outcome(gzip.compress(rows)[:-4], headers={"Content-Encoding": "gzip"}, **options) == (500, 271)
     r1.sql("SYSTEM FLUSH ASYNC INSERT QUEUE")
     assert r1.sql(f"SELECT count() FROM {table}") == "0"
+
+
+@pytest.mark.parametrize(("name", "compress"), [("gz", gzip.compress), ("LZMA", lzma.compress), ("none", bytes)])
+def test_other_names_of_a_request_encoding(r1, name, compress):
+    assert r1.outcome(compress(b"SELECT 1"), headers={"Content-Encoding": name}) == OK
 
 
 def test_waiting_inserts_do_not_block_other_queries(r1):
