@@ -9,6 +9,7 @@ from replica.api.errors import BadArguments, InvalidPartitionValue, SqlSyntaxErr
 from replica.metadata.partition import PartitionKey
 from replica.metadata.partition_id import check_partition_id
 from replica.metadata.shadow_table import SHADOW
+from replica.mutations.names import self_contained
 from replica.protocol.quoting import abbreviated
 from replica.sql_engine.guard import check_access
 from replica.sql_engine.syntax import Node, children, name_parts, parse, string_of, to_sql, walk
@@ -85,12 +86,13 @@ def _command(action: Node) -> MutationCommand:
     partitions = [each for each in nodes if each["type"] == "Partition" and not each.get("all")]
     has_subquery = any(each["type"] == "Subquery" for each in nodes)
     tables = [name_parts(each) for each in nodes if each["type"] == "TableIdentifier"]
+    assignments = children(action, "update_assignments")
     return MutationCommand(
         to_sql(action),
         _kind(action),
         action.get("column", {}).get("name", ""),
-        to_sql(action["predicate"]) if "predicate" in action else "",
-        tuple((each["column_name"], to_sql(each["children"][0])) for each in children(action, "update_assignments")),
+        self_contained(action["predicate"], action) if "predicate" in action else "",
+        tuple((each["column_name"], self_contained(each["children"][0], action)) for each in assignments),
         tuple(("", string_of(p["id"]) or "") if "id" in p else (to_sql(p["value"]), "") for p in partitions),
         frozenset(each["name"] for each in nodes if each["type"] == "Identifier"),
         has_subquery,

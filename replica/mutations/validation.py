@@ -6,19 +6,30 @@ ClickHouse: MutationsInterpreter.cpp, `validate`; MergeTreeData.cpp, `delayMutat
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 from replica.api.commands import CreateTable, Engine, Mutate, TableDefinition
-from replica.api.errors import BadArguments, SupportIsDisabled, TooManyMutations
+from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled, TooManyMutations
 from replica.expression.engine_evaluator import non_deterministic_functions
 from replica.metadata.shadow_table import normalised
 from replica.mutations.commands import ROW_EXISTS, VALIDATION_SETTINGS, MutationCommand, is_mutation, statement_of
+from replica.mutations.names import drop_qualifiers
 from replica.mutations.rewrite import read_commands
 from replica.mutations.rows import RowMutator
 from replica.protocol.part_name import PartName
+from replica.schema import TableSchema
 from replica.sql_engine.syntax import Node, children, parse_expressions, to_sql, walk
-from replica.state.stored_table import StoredTable
+from replica.state.stored_table import ServerShare, StoredTable
 
 ANY_PART = PartName.inserted("all", 0)
+
+# The shadow table has these virtual columns, so a mutation that reads one would be recorded and then fail forever.
+_MISSING_VIRTUAL_COLUMNS = frozenset(
+    (
+        *("_block_number", "_block_offset", "_database", "_disk_name", "_part_data_version", "_part_granule_offset"),
+        *("_part_index", "_part_starting_offset", "_part_uuid", "_partition_value", "_sample_factor", "_table"),
+    )
+)
 
 
 async def checked_mutation(table: StoredTable, statement: Mutate) -> tuple[str, list[str] | None]:
@@ -26,6 +37,7 @@ async def checked_mutation(table: StoredTable, statement: Mutate) -> tuple[str, 
     if statement.mutations_sync not in range(4):
         raise BadArguments(f"setting mutations_sync must be 0, 1, 2 or 3, not {statement.mutations_sync}")
     _check_backlog(table, statement.settings)
+    statement = await without_qualifiers(table.server, statement, table.structure.schema)
     commands, others = await read_commands(table.server, [statement.commands])
     definition, structure = table.definition, table.structure
     mutator = RowMutator(structure.schema, ANY_PART, table.environment.query_engine, others)
@@ -41,6 +53,20 @@ async def checked_mutation(table: StoredTable, statement: Mutate) -> tuple[str, 
     return ", ".join(command.text for command in commands), await table.environment.workers.run("check mutation", job)
 
 
+async def without_qualifiers(server: ServerShare, statement: Mutate, schema: TableSchema) -> Mutate:
+    """Return the statement with plain column names, which are valid whatever name a replica gives the table."""
+    if "." not in statement.commands:
+        return statement
+
+    def job() -> Mutate:
+        actions = children(statement_of(statement.commands), "command_list")
+        for action in actions:
+            drop_qualifiers(action, statement.database, statement.table, schema)
+        return replace(statement, commands=", ".join(map(to_sql, actions)))
+
+    return await server.environment.workers.run("parse mutation", job)
+
+
 def check_commands(definition: TableDefinition, statement: Mutate, commands: Sequence[MutationCommand]) -> None:
     """Run the commands, without their subqueries, on an empty copy of the table. Blocks; raises ClickHouseError."""
     tree = statement_of(statement.commands)
@@ -50,6 +76,10 @@ def check_commands(definition: TableDefinition, statement: Mutate, commands: Seq
             raise BadArguments(f"{command.text} is not a mutation command")
         if ROW_EXISTS in dict(command.assignments):
             _check_lightweight_delete(definition)
+        if missing := (command.identifiers & _MISSING_VIRTUAL_COLUMNS) - {each.name for each in definition.columns}:
+            raise NotImplementedInModel(
+                f"Virtual column {min(missing)} is not supported: use _part, _partition_id or _part_offset"
+            )
         if is_replicated and not _is_on(statement.settings.get("allow_nondeterministic_mutations", "0")):
             _check_deterministic(action, command)
         if command.has_subquery:

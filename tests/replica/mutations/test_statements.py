@@ -27,6 +27,10 @@ def cluster():
         ("ALTER TABLE t CLEAR COLUMN v IN PARTITION 2", [(1, 1), (2, 9)]),
         ("ALTER TABLE t MATERIALIZE INDEX i", [(1, 1), (2, 2)]),
         ("DELETE FROM t WHERE v = 1", [(2, 2)]),
+        ("DELETE FROM t WHERE t.v = 1", [(2, 2)]),
+        ("ALTER TABLE t UPDATE v = default.t.v + t.m WHERE t.k = 2", [(1, 1), (2, 4)]),
+        ("ALTER TABLE t UPDATE v = b WHERE (k + 1 AS a) > 2 AND (a * 10 AS b) > 0", [(1, 1), (2, 30)]),
+        ("ALTER TABLE t UPDATE v = (m + 5 AS a) WHERE k = 1", [(1, 6), (2, 2)]),
         ("ALTER TABLE t DELETE WHERE now() > 0 SETTINGS allow_nondeterministic_mutations = 1", []),
     ],
 )
@@ -42,6 +46,8 @@ def test_an_invalid_mutation_is_not_recorded(cluster):
         "UPDATE k = 1 WHERE 1": "CANNOT_UPDATE_COLUMN",
         "UPDATE m = 1 WHERE 1": "CANNOT_UPDATE_COLUMN",
         "DELETE WHERE missing": "UNKNOWN_IDENTIFIER",
+        "DELETE WHERE other.k = 1": "UNKNOWN_IDENTIFIER",
+        "DELETE WHERE _block_number = 1": "NOT_IMPLEMENTED",
     }.items():
         with pytest.raises(ClickHouseError) as raised:
             cluster.sql(f"ALTER TABLE t {action}")
@@ -69,3 +75,10 @@ def test_only_an_updated_nested_column_needs_equal_lengths(cluster):
     cluster.sql("ALTER TABLE t UPDATE v = 0 WHERE 1 SETTINGS mutations_sync = 1")
     with pytest.raises(ClickHouseError, match="equal lengths"):
         cluster.sql("ALTER TABLE t UPDATE `n.x` = [5] WHERE 1 SETTINGS mutations_sync = 1")
+
+
+@pytest.mark.parametrize("engine", ["Memory", "MergeTree ORDER BY ()"])
+def test_a_column_with_the_name_of_the_table_is_not_a_qualifier(cluster, engine):
+    cluster.sql(f"CREATE TABLE u (u Tuple(x UInt8), x UInt8) ENGINE = {engine}; INSERT INTO u VALUES (tuple(1), 2)", "r1")
+    cluster.sql("ALTER TABLE u UPDATE x = u.x + 10 WHERE default.u.x = 2 SETTINGS mutations_sync = 1", "r1")
+    assert cluster.sql("SELECT x FROM u", "r1") == [(11,)]
