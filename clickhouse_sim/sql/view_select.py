@@ -12,6 +12,7 @@ from clickhouse_sim.sql.selected import selected_rows
 from replica.runtime.environment import OtherTables, Snapshot
 from replica.schema import Column, TableSchema, parse_type
 from replica.sql_engine.rows import describe
+from replica.sql_engine.syntax import children, parse, to_sql
 
 
 class ViewEngine:
@@ -26,6 +27,8 @@ class ViewEngine:
         target: TableSchema,
         others: OtherTables | None = None,
     ) -> pa.Table:
+        if rows.num_rows:  # without rows, the caller is validating a materialized view or reading a plain one
+            select = _first_branch(select)
         joined = {TableName(*name): Snapshot(*each) for name, each in (others or {}).items()}
         tables = {name: (each.rows, each.schema) for name, each in joined.items()}
         clauses = {name: {"copy_engine": each.copy_engine} for name, each in joined.items()}
@@ -39,6 +42,16 @@ class ViewEngine:
                 for name, text in describe(connection, sql)
             )
             return selected_rows(connection, sql, TableSchema(columns))
+
+
+def _first_branch(select: str) -> str:
+    """An insert runs only the first SELECT of a view's UNION (ClickHouse: SelectQueryDescription.cpp)."""
+    if "UNION" not in select.upper():
+        return select
+    tree = parse(select)
+    while branches := children(tree, "list_of_selects"):
+        tree = branches[0]
+    return to_sql(tree)
 
 
 DuckDbEngine = ViewEngine  # the name in 0.1.0
