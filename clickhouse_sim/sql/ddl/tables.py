@@ -12,7 +12,7 @@ from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.sql.servers import Replica
 from replica.api.commands import ColumnDefinition, Definition, DescribeTable, ShowCreateTable, TableDefinition
-from replica.api.errors import ClickHouseError, IncorrectQuery, NotImplementedInModel
+from replica.api.errors import BadArguments, ClickHouseError, IncorrectQuery, NotImplementedInModel
 from replica.metadata.clauses import column_text
 from replica.metadata.settings import is_table_setting
 from replica.metadata.shadow_table import normalised
@@ -20,6 +20,7 @@ from replica.metadata.stored_settings import clickhouse_defaults
 from replica.metadata.table_syntax import KEYS, table_definition
 from replica.sql_engine.syntax import Node, children, parse, settings_of, string_node, to_sql, walk
 
+_LOG_ENGINES = ("Log", "TinyLog", "StripeLog")
 _VALIDATION_SETTINGS = (
     "allow_suspicious_",
     "allow_experimental_",
@@ -47,6 +48,8 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
     storage = tree.setdefault("storage", {})
     context = replace(context, settings={**context.settings, **_take_query_settings(tree)})
     storage.setdefault("engine", {"name": context.settings.get("default_table_engine", "MergeTree")})
+    if _engine(tree) in _LOG_ENGINES:
+        _store_as_merge_tree(storage)
     apply_column_settings(children(tree.get("columns_list", {}), "columns"), context)
     definition = table_definition(tree, *context.table_of(tree))
     if not definition.columns:
@@ -58,6 +61,14 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
         if settings or not was_accepted(definition):
             raise
         return definition
+
+
+def _store_as_merge_tree(storage: Node) -> None:
+    """Migration tools keep their versions in a Log table. An unsorted MergeTree also just appends rows."""
+    if storage.keys() & {*KEYS, "ttl_table"}:
+        raise BadArguments(f"Engine {storage['engine']['name']} has no keys or TTL: remove them, or use MergeTree")
+    storage["engine"]["name"] = "MergeTree"
+    storage["order_by"] = parse("CREATE TABLE t ORDER BY tuple()")["storage"]["order_by"]
 
 
 def apply_column_settings(columns: Iterable[Node], context: Context) -> None:

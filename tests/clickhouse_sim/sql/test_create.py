@@ -101,7 +101,8 @@ _BODY = "(a Int8) ENGINE = ReplicatedMergeTree('/t', 'r') ORDER BY a"
 @pytest.mark.parametrize(
     ("text", "name", "part"),
     [
-        ("CREATE TABLE t (a Int8) ENGINE = Log ORDER BY a", "UNKNOWN_STORAGE", "Log"),
+        ("CREATE TABLE t (a Int8) ENGINE = Log ORDER BY a", "BAD_ARGUMENTS", "Log"),
+        ("CREATE TABLE t (a Int8) ENGINE = Set", "UNKNOWN_STORAGE", "Set"),
         ("CREATE TABLE t (a Int8) ENGINE = MergeTree(a) ORDER BY a", "NUMBER_OF_ARGUMENTS", "no arguments"),
         ("CREATE TABLE t (a Int8) ENGINE = ReplicatedMergeTree('/t') ORDER BY a", "BAD_ARGUMENTS", "two"),
         (

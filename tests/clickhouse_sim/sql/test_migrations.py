@@ -1,0 +1,17 @@
+"""Statements that migration tools and their scripts send."""
+
+from tests.support.cluster import Cluster
+from tests.support.sql_session import SqlSession
+
+
+async def session(cluster: Cluster) -> SqlSession:
+    return SqlSession((await cluster.start("r1")).server)
+
+
+async def test_a_log_table_appends_rows_without_deduplication(cluster: Cluster) -> None:
+    sql = await session(cluster)
+    for engine in ("Log", "TinyLog", "StripeLog()"):
+        await sql(f"CREATE OR REPLACE TABLE versions (version Int64) ENGINE = {engine}")
+        for version in (2, 1, 2):
+            await sql(f"INSERT INTO versions VALUES ({version})")
+        assert await sql("SELECT * FROM versions SETTINGS max_threads = 1") == "2\n1\n2\n"
