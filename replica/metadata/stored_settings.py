@@ -27,6 +27,7 @@ _AFFECTS_RESULTS = re.compile(
     r"|add_implicit_sign_column_constraint_for_collapsing_engine"
     r"|enable_replacing_merge_with_cleanup_for_min_age_to_force_merge"
 )
+_ALIASES = {"allow_experimental_block_number_column": "enable_block_number_column"}  # no system table lists them
 _MAY_BE_RAISED = ("max_parts_in_total",)  # limits that the model does not enforce
 
 
@@ -34,9 +35,10 @@ _MAY_BE_RAISED = ("max_parts_in_total",)  # limits that the model does not enfor
 def clickhouse_defaults(table: str = "merge_tree_settings") -> Mapping[str, str]:
     """Return the names and values in one of the SQL engine's tables of settings."""
     with connect() as connection:
-        return dict(
+        values = dict(
             json.loads(connection.query(f"SELECT name, value FROM system.{table}", "JSONCompact").text)["data"]
         )
+    return values | {alias: values[name] for alias, name in _ALIASES.items() if name in values}
 
 
 @lru_cache(maxsize=1024)

@@ -15,3 +15,10 @@ async def test_a_log_table_appends_rows_without_deduplication(cluster: Cluster) 
         for version in (2, 1, 2):
             await sql(f"INSERT INTO versions VALUES ({version})")
         assert await sql("SELECT * FROM versions SETTINGS max_threads = 1") == "2\n1\n2\n"
+
+
+async def test_a_table_setting_is_known_by_its_earlier_name(cluster: Cluster) -> None:
+    sql = await session(cluster)
+    await sql("CREATE TABLE t (k UInt8) ORDER BY k SETTINGS allow_experimental_block_number_column = 0")
+    await sql("ALTER TABLE t MODIFY SETTING allow_experimental_block_number_column = true")
+    assert "allow_experimental_block_number_column = 1" in await sql("SHOW CREATE TABLE t")
