@@ -1,4 +1,4 @@
-"""Mutation commands of ALTER TABLE, DELETE FROM and KILL MUTATION."""
+"""Mutation commands of ALTER TABLE, DELETE FROM, UPDATE and KILL MUTATION."""
 
 from __future__ import annotations
 
@@ -53,9 +53,22 @@ def parse_delete(tree: Node, context: Context) -> Mutate:
     """Rewrite a lightweight DELETE as InterpreterDeleteQuery.cpp does."""
     if not context.is_on("enable_lightweight_delete", default=True):
         raise SupportIsDisabled("Lightweight DELETE is disabled: set enable_lightweight_delete = 1")
+    sync = _sync(context, "lightweight_deletes_sync", 2)
+    return _mutation([_update_action(tree)], context.table_of(tree), context, sync)
+
+
+def parse_update(tree: Node, context: Context) -> Mutate:
+    """Rewrite a lightweight UPDATE as a mutation that is awaited, since its rows must be visible when it returns."""
+    if not context.is_on("enable_lightweight_update", default=True):
+        raise SupportIsDisabled("Lightweight UPDATE is disabled: set enable_lightweight_update = 1")
+    action = {**_update_action(tree), "update_assignments": tree["assignments"]}
+    return _mutation([action], context.table_of(tree), context, _sync(context, "mutations_sync", 0) or 1)
+
+
+def _update_action(tree: Node) -> Node:
+    """Return the action that deletes the rows which a DELETE FROM or UPDATE selects."""
     (action,) = children(statement_of(f"UPDATE {ROW_EXISTS} = 0 WHERE 1"), "command_list")
-    action.update({key: tree[key] for key in ("predicate", "partition", "partitions") if key in tree})
-    return _mutation([action], context.table_of(tree), context, _sync(context, "lightweight_deletes_sync", 2))
+    return action | {key: tree[key] for key in ("predicate", "partition", "partitions") if key in tree}
 
 
 def _mutation(actions: Sequence[Node], name: tuple[str, str], context: Context, sync: int) -> Mutate:

@@ -13,7 +13,7 @@ from clickhouse_sim.sql.ddl.create import DerivedCreate, parse_create
 from clickhouse_sim.sql.ddl.drop import parse_drop
 from clickhouse_sim.sql.ddl.lenient import parse_leniently
 from clickhouse_sim.sql.insert import InsertStatement, parse_insert
-from clickhouse_sim.sql.mutations import KillMutations, parse_delete, parse_kill
+from clickhouse_sim.sql.mutations import KillMutations, parse_delete, parse_kill, parse_update
 from clickhouse_sim.sql.named_partition import with_partition_in_tuple
 from clickhouse_sim.sql.optimize import Optimization, parse_optimize
 from clickhouse_sim.sql.parameters import substitute
@@ -130,6 +130,8 @@ def _steps(tree: Node, context: Context, data: str | None) -> Sequence[Statement
             return parse_alter(tree, context)
         case "DeleteQuery":
             return [parse_delete(tree, context)]
+        case "UpdateQuery":
+            return [parse_update(tree, context)]
         case "KillQueryQuery":
             return [parse_kill(tree, context)]
         case "CreateIndexQuery" | "DropIndexQuery":

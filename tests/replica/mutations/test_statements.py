@@ -27,6 +27,7 @@ def cluster():
         ("ALTER TABLE t CLEAR COLUMN v IN PARTITION 2", [(1, 1), (2, 9)]),
         ("ALTER TABLE t MATERIALIZE INDEX i", [(1, 1), (2, 2)]),
         ("DELETE FROM t WHERE v = 1", [(2, 2)]),
+        ("UPDATE default.t SET v = v + 5 IN PARTITION 2 WHERE 1", [(1, 1), (2, 7)]),
         ("DELETE FROM t WHERE t.v = 1", [(2, 2)]),
         ("ALTER TABLE t UPDATE v = default.t.v + t.m WHERE t.k = 2", [(1, 1), (2, 4)]),
         ("ALTER TABLE t UPDATE v = b WHERE (k + 1 AS a) > 2 AND (a * 10 AS b) > 0", [(1, 1), (2, 30)]),
@@ -82,3 +83,8 @@ def test_a_column_with_the_name_of_the_table_is_not_a_qualifier(cluster, engine)
     cluster.sql(f"CREATE TABLE u (u Tuple(x UInt8), x UInt8) ENGINE = {engine}; INSERT INTO u VALUES (tuple(1), 2)", "r1")
     cluster.sql("ALTER TABLE u UPDATE x = u.x + 10 WHERE default.u.x = 2 SETTINGS mutations_sync = 1", "r1")
     assert cluster.sql("SELECT x FROM u", "r1") == [(11,)]
+
+
+def test_a_lightweight_update_is_visible_when_it_returns(cluster):
+    cluster.sql("UPDATE t SET v = 7 WHERE k = 1", "r1")
+    assert cluster.sql(ROWS, "r1") == [(1, 7), (2, 2)]
