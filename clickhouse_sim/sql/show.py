@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass
 
 from clickhouse_sim.sql.context import Context, name_at
-from clickhouse_sim.sql.query.system_views import CLUSTERS, ENGINE_TABLES, SETTINGS
+from clickhouse_sim.sql.query.system_views import CLUSTERS, ENGINE_TABLES, FIXED_TABLES, SETTINGS
 from clickhouse_sim.sql.query_settings import canonical_name
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.select import Query, query_of
@@ -67,7 +67,7 @@ def parse_object_query(tree: Node, context: Context) -> Question:
         return DescribeQuery(to_sql(select))
     database, name = [context.database, *name_parts(named)][-2:]
     match tree["keywords"]:
-        case "DESCRIBE TABLE" if TableName(database, name) in (*ENGINE_TABLES, CLUSTERS, SETTINGS):
+        case "DESCRIBE TABLE" if TableName(database, name) in (*ENGINE_TABLES, *FIXED_TABLES, CLUSTERS, SETTINGS):
             return DescribeQuery(to_sql(select))
         case "DESCRIBE TABLE":
             return DescribeTable(database, name)
@@ -120,7 +120,9 @@ def _listing(tree: Node, context: Context) -> tuple[str, str]:
             f"SELECT name, type, value FROM system.settings WHERE {'changed' if tree.get('changed') else 1}",
             "name",
         )
-    if other := [key for key in ("dictionaries", "merges", "caches", "temporary") if tree.get(key)]:
+    if tree.get("dictionaries"):
+        return "SELECT name FROM system.dictionaries WHERE 1", "name"
+    if other := [key for key in ("merges", "caches", "temporary") if tree.get(key)]:
         raise NotImplementedInModel(f"SHOW {other[0].upper()} is not supported")
     database = string_literal(name_at(tree, "from") or context.database)
     columns = "name, engine" if tree.get("full") else "name"

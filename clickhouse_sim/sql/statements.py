@@ -123,6 +123,8 @@ def _steps(tree: Node, context: Context, data: str | None) -> Sequence[Statement
             return [parse_check(tree, context)]
         case "CreateQuery":
             return [parse_create(tree, context)]
+        case "DropQuery" if tree.get("is_dictionary") and tree.get("if_exists"):
+            return []  # there are no dictionaries
         case "DropQuery":
             parse_one = parse_truncate if tree["kind"] == "Truncate" else parse_drop
             return [parse_one(each, context) for each in _for_each_table(tree)]

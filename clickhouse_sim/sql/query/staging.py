@@ -112,6 +112,8 @@ class _Staging:
                 each.replace(identifier(name.database, name.table))
         elif name == system_views.SETTINGS:
             found = parse(system_views.settings_select(self._context))
+        elif name in system_views.FIXED_TABLES:
+            found = parse(system_views.constant_select(*system_views.FIXED_TABLES[name]))
         elif name == system_views.CLUSTERS:
             found = parse(system_views.clusters_select(self._source.servers))
         elif select := system_views.information_schema_select(name):

@@ -29,6 +29,34 @@ _CLUSTER_COLUMNS = (
     "host_name String, host_address String, port UInt16, is_local UInt8, user String, default_database String, "
     "errors_count UInt32, slowdowns_count UInt32, estimated_recovery_time UInt32, is_active Nullable(UInt8)"
 )
+_FIXED: dict[str, tuple[str, list[list[object]]]] = {
+    "disks": (
+        "name String, path String, free_space UInt64, total_space UInt64, unreserved_space UInt64, "
+        "keep_free_space UInt64, type String, is_encrypted UInt8, is_read_only UInt8, is_remote UInt8, "
+        "is_broken UInt8",
+        [["default", "", *[2**64 - 1] * 3, 0, "Local", 0, 0, 0, 0]],
+    ),
+    "storage_policies": (
+        "policy_name String, volume_name String, volume_priority UInt64, disks Array(String), volume_type String, "
+        "max_data_part_size UInt64, move_factor Float32, prefer_not_to_merge UInt8",
+        [["default", "default", 1, ["default"], "JBOD", 0, 0, 0]],
+    ),
+    "dictionaries": ("database String, name String, uuid UUID, status String, type String, source String", []),
+    "distributed_ddl_queue": (
+        "entry String, cluster String, query String, query_create_time DateTime, host Nullable(String), "
+        "port Nullable(UInt16), status Nullable(String), exception_code Nullable(UInt16), "
+        "exception_text Nullable(String), query_finish_time Nullable(DateTime)",
+        [],
+    ),
+    "distribution_queue": (
+        "database String, table String, data_path String, is_blocked UInt8, error_count UInt64, data_files UInt64, "
+        "data_compressed_bytes UInt64, last_exception String",
+        [],
+    ),
+}
+FIXED_TABLES = {TableName(SYSTEM, name): content for name, content in _FIXED.items()}
+"""The columns and rows of tables about features that are not modeled, which tools check before they migrate."""
+
 _INFORMATION_SCHEMA = {
     "schemata": ("databases", {"catalog_name": "name", "schema_name": "name"}),
     "tables": (

@@ -22,3 +22,19 @@ async def test_a_table_setting_is_known_by_its_earlier_name(cluster: Cluster) ->
     await sql("CREATE TABLE t (k UInt8) ORDER BY k SETTINGS allow_experimental_block_number_column = 0")
     await sql("ALTER TABLE t MODIFY SETTING allow_experimental_block_number_column = true")
     assert "allow_experimental_block_number_column = 1" in await sql("SHOW CREATE TABLE t")
+
+
+async def test_features_that_are_not_modeled_appear_unused(cluster: Cluster) -> None:
+    sql = await session(cluster)
+    expected = {
+        "DROP DICTIONARY IF EXISTS d": "",
+        "SHOW DICTIONARIES": "",
+        "SYSTEM RELOAD DICTIONARIES": "",
+        "SYSTEM STOP MOVES": "",
+        "SELECT name, type, free_space > 0 FROM system.disks": "default\tLocal\t1\n",
+        "SELECT policy_name, disks FROM system.storage_policies": "default\t['default']\n",
+        "SELECT count() FROM system.distributed_ddl_queue WHERE status != 'Finished'": "0\n",
+        "SELECT sum(data_files) FROM system.distribution_queue": "0\n",
+    }
+    assert {statement: await sql(statement) for statement in expected} == expected
+    assert (await sql("DESCRIBE system.disks")).startswith("name\tString")

@@ -80,7 +80,9 @@ def test_only_an_updated_nested_column_needs_equal_lengths(cluster):
 
 @pytest.mark.parametrize("engine", ["Memory", "MergeTree ORDER BY ()"])
 def test_a_column_with_the_name_of_the_table_is_not_a_qualifier(cluster, engine):
-    cluster.sql(f"CREATE TABLE u (u Tuple(x UInt8), x UInt8) ENGINE = {engine}; INSERT INTO u VALUES (tuple(1), 2)", "r1")
+    cluster.sql(
+        f"CREATE TABLE u (u Tuple(x UInt8), x UInt8) ENGINE = {engine}; INSERT INTO u VALUES (tuple(1), 2)", "r1"
+    )
     cluster.sql("ALTER TABLE u UPDATE x = u.x + 10 WHERE default.u.x = 2 SETTINGS mutations_sync = 1", "r1")
     assert cluster.sql("SELECT x FROM u", "r1") == [(11,)]
 
