@@ -19,7 +19,7 @@ from replica.schema.virtual_columns import VIRTUAL_COLUMNS
 from replica.state.scan import virtual_values
 
 _EXISTS = Column(ROW_EXISTS, parse_type("UInt8"), "1")
-_CONDITION = parse_type("Nullable(Float64)")
+_CONDITION = parse_type("Nullable(Bool)")
 _SOURCE = ("default", "__mutated")
 _RESULT = "__result"
 
@@ -99,7 +99,7 @@ class RowMutator:
         return with_columns(rows, readable, (ROW_EXISTS, *sorted(command.identifiers & set(readable.names))))
 
     def _matches(self, command: MutationCommand, inputs: pa.Table) -> np.ndarray:
-        return np.asarray(self._evaluate(command, command.predicate, _CONDITION, inputs).fill_null(0).to_numpy() != 0)
+        return np.asarray(self._evaluate(command, command.predicate, _CONDITION, inputs).fill_null(False).to_numpy())
 
     def _evaluate(self, command: MutationCommand, sql: str, data_type: DataType, inputs: pa.Table) -> pa.ChunkedArray:
         readable = self._readable

@@ -90,3 +90,18 @@ def test_a_column_with_the_name_of_the_table_is_not_a_qualifier(cluster, engine)
 def test_a_lightweight_update_is_visible_when_it_returns(cluster):
     cluster.sql("UPDATE t SET v = 7 WHERE k = 1", "r1")
     assert cluster.sql(ROWS, "r1") == [(1, 7), (2, 2)]
+
+
+def test_a_condition_of_any_type_selects_the_rows_where_it_is_not_zero(cluster):
+    cluster.sql(
+        """CREATE TABLE c (k UInt8, b Bool, n Nullable(Bool), l LowCardinality(UInt8), f Float32, v UInt8)
+        ENGINE = Memory; INSERT INTO c VALUES (0, false, NULL, 0, 0, 0), (1, true, true, 2, 0.5, 0)""",
+        "r1",
+    )
+    expected = dict.fromkeys(("b", "n", "l", "f", "-k", "k * 256", "toBool(k)", "b AND true", "abs(f)"), "[0,1]")
+    expected |= {"true": "[1,1]", "false": "[0,0]", "NULL": "[0,0]", "NOT b": "[1,0]", "NOT n": "[0,0]"}
+    found = {}
+    for condition in expected:
+        cluster.sql(f"ALTER TABLE c UPDATE v = 0 WHERE 1; ALTER TABLE c UPDATE v = 1 WHERE {condition}", "r1")
+        [(found[condition],)] = cluster.sql("SELECT toString(groupArray(v)) FROM c", "r1")
+    assert found == expected
