@@ -13,7 +13,7 @@ from clickhouse_sim.sql.select import Answer, Query, query_of
 from clickhouse_sim.sql.servers import Replica
 from replica.api.commands import KillMutation, Mutate
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled
-from replica.mutations.commands import ROW_EXISTS, VALIDATION_SETTINGS, statement_of
+from replica.mutations.commands import ROW_EXISTS, SESSION_TIME_ZONE, VALIDATION_SETTINGS, statement_of
 from replica.sql_engine.syntax import Node, children, parse, parse_expressions, string_node, to_sql, walk
 
 KILL_COLUMNS = ("kill_status", "database", "table", "mutation_id", "command")
@@ -74,7 +74,9 @@ def _update_action(tree: Node) -> Node:
 def _mutation(actions: Sequence[Node], name: tuple[str, str], context: Context, sync: int) -> Mutate:
     for action in actions:
         _bind(action, name, context)
-    settings = {key: text for key, text in context.settings.items() if key in VALIDATION_SETTINGS}
+    settings = {
+        key: text for key, text in context.settings.items() if key in (*VALIDATION_SETTINGS, SESSION_TIME_ZONE)
+    }
     return Mutate(*name, ", ".join(map(to_sql, actions)), sync, settings)
 
 

@@ -18,6 +18,7 @@ ROW_EXISTS = "_row_exists"
 """A lightweight DELETE is an UPDATE that sets this column to 0."""
 
 VALIDATION_SETTINGS = ("allow_nondeterministic_mutations", "validate_mutation_query", "number_of_mutations_to_throw")
+SESSION_TIME_ZONE = "session_timezone"
 
 _OBJECTS = ("COLUMN", "INDEX", "PROJECTION", "STATISTICS")
 _KINDS = (

@@ -9,14 +9,14 @@ import pyarrow as pa
 from replica.api.commands import Mutate
 from replica.mutations.rewrite import read_commands
 from replica.mutations.rows import RowMutator
-from replica.mutations.validation import ANY_PART, check_commands, without_qualifiers
+from replica.mutations.validation import ANY_PART, check_commands, without_session
 from replica.state.memory import MemoryTable
 from replica.state.stored_table import ServerShare
 
 
 async def mutate_memory(server: ServerShare, table: MemoryTable, statement: Mutate) -> None:
     """Raises ClickHouseError, and has then changed nothing."""
-    statement = await without_qualifiers(server, statement, table.schema)
+    statement = await without_session(server, statement, table.schema)
     commands, others = await read_commands(server, [statement.commands])
     await table.workers.run("check mutation", partial(check_commands, table.definition, statement, commands))
 

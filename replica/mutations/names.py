@@ -12,7 +12,7 @@ def drop_qualifiers(action: Node, database: str, table: str, schema: TableSchema
     """Change `t.x` and `db.t.x` to `x` in place, unless the qualifier is also the name of a column."""
     columns = {name.partition(".")[0] for name in schema.names}
     prefixes = [each for each in ([database, table], [table]) if each[0] not in columns]
-    for node in _in_scope(action):
+    for node in in_scope(action):
         parts = name_parts(node) if node["type"] == "Identifier" else []
         if rest := next((parts[len(each) :] for each in prefixes if parts[: len(each)] == each), None):
             node.update(name=".".join(rest), name_parts=rest)
@@ -20,10 +20,10 @@ def drop_qualifiers(action: Node, database: str, table: str, schema: TableSchema
 
 def self_contained(expression: Node, action: Node) -> str:
     """Return SQL for one expression of an action, with the aliases that it takes from the action's others."""
-    aliased = {node["alias"]: node for node in _in_scope(action) if "alias" in node}
+    aliased = {node["alias"]: node for node in in_scope(action) if "alias" in node}
     elements = [expression]
     for element in elements:  # grows while a definition uses further aliases
-        nodes = list(_in_scope(element))
+        nodes = list(in_scope(element))
         for node in nodes:
             aliased.pop(node.get("alias"), None)
         used = (name_parts(node)[0] for node in nodes if node["type"] == "Identifier")
@@ -33,7 +33,7 @@ def self_contained(expression: Node, action: Node) -> str:
     return f"tupleElement(tuple({', '.join(map(to_sql, elements))}), 1)"
 
 
-def _in_scope(tree: Node) -> Iterator[Node]:
+def in_scope(tree: Node) -> Iterator[Node]:
     """Yield the nodes of a tree, except those inside subqueries, which have their own names."""
     waiting = [tree]
     while waiting:

@@ -12,10 +12,18 @@ from replica.api.commands import CreateTable, Engine, Mutate, TableDefinition
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled, TooManyMutations
 from replica.expression.engine_evaluator import non_deterministic_functions
 from replica.metadata.shadow_table import normalised
-from replica.mutations.commands import ROW_EXISTS, VALIDATION_SETTINGS, MutationCommand, is_mutation, statement_of
+from replica.mutations.commands import (
+    ROW_EXISTS,
+    SESSION_TIME_ZONE,
+    VALIDATION_SETTINGS,
+    MutationCommand,
+    is_mutation,
+    statement_of,
+)
 from replica.mutations.names import drop_qualifiers
 from replica.mutations.rewrite import read_commands
 from replica.mutations.rows import RowMutator
+from replica.mutations.time_literals import add_time_zone
 from replica.protocol.part_name import PartName
 from replica.schema import TableSchema
 from replica.sql_engine.syntax import Node, children, parse_expressions, to_sql, walk
@@ -37,7 +45,7 @@ async def checked_mutation(table: StoredTable, statement: Mutate) -> tuple[str, 
     if statement.mutations_sync not in range(4):
         raise BadArguments(f"setting mutations_sync must be 0, 1, 2 or 3, not {statement.mutations_sync}")
     _check_backlog(table, statement.settings)
-    statement = await without_qualifiers(table.server, statement, table.structure.schema)
+    statement = await without_session(table.server, statement, table.structure.schema)
     commands, others = await read_commands(table.server, [statement.commands])
     definition, structure = table.definition, table.structure
     mutator = RowMutator(structure.schema, ANY_PART, table.environment.query_engine, others)
@@ -53,15 +61,18 @@ async def checked_mutation(table: StoredTable, statement: Mutate) -> tuple[str, 
     return ", ".join(command.text for command in commands), await table.environment.workers.run("check mutation", job)
 
 
-async def without_qualifiers(server: ServerShare, statement: Mutate, schema: TableSchema) -> Mutate:
-    """Return the statement with plain column names, which are valid whatever name a replica gives the table."""
-    if "." not in statement.commands:
+async def without_session(server: ServerShare, statement: Mutate, schema: TableSchema) -> Mutate:
+    """Return the statement in a form that needs neither this server's name for the table nor the session's zone."""
+    zone = statement.settings.get(SESSION_TIME_ZONE, "")
+    if not zone and "." not in statement.commands:
         return statement
 
     def job() -> Mutate:
         actions = children(statement_of(statement.commands), "command_list")
         for action in actions:
             drop_qualifiers(action, statement.database, statement.table, schema)
+            if zone:
+                add_time_zone(action, zone, schema)
         return replace(statement, commands=", ".join(map(to_sql, actions)))
 
     return await server.environment.workers.run("parse mutation", job)

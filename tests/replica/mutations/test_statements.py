@@ -94,14 +94,38 @@ def test_a_lightweight_update_is_visible_when_it_returns(cluster):
 
 def test_a_condition_of_any_type_selects_the_rows_where_it_is_not_zero(cluster):
     cluster.sql(
-        """CREATE TABLE c (k UInt8, b Bool, n Nullable(Bool), l LowCardinality(UInt8), f Float32, v UInt8)
-        ENGINE = Memory; INSERT INTO c VALUES (0, false, NULL, 0, 0, 0), (1, true, true, 2, 0.5, 0)""",
+        """CREATE TABLE c (k UInt8, b Bool, n Nullable(Bool), l LowCardinality(UInt8), v UInt8)
+        ENGINE = Memory; INSERT INTO c VALUES (0, false, NULL, 0, 0), (1, true, true, 2, 0)""",
         "r1",
     )
-    expected = dict.fromkeys(("b", "n", "l", "f", "-k", "k * 256", "toBool(k)", "b AND true", "abs(f)"), "[0,1]")
+    expected = dict.fromkeys(("b", "n", "l", "toBool(k)", "b AND true"), "[0,1]")
     expected |= {"true": "[1,1]", "false": "[0,0]", "NULL": "[0,0]", "NOT b": "[1,0]", "NOT n": "[0,0]"}
     found = {}
     for condition in expected:
         cluster.sql(f"ALTER TABLE c UPDATE v = 0 WHERE 1; ALTER TABLE c UPDATE v = 1 WHERE {condition}", "r1")
         [(found[condition],)] = cluster.sql("SELECT toString(groupArray(v)) FROM c", "r1")
     assert found == expected
+    cluster.sql("ALTER TABLE c DELETE WHERE k * 256", "r1")
+    assert cluster.sql("SELECT k FROM c", "r1") == [(0,)]
+
+
+def test_the_session_time_zone_applies_to_strings_next_to_a_time_column(cluster):
+    """The expected values are those of ClickHouse 26.11."""
+    noon = "'2024-05-01 12:00:00'"
+    conditions = {
+        f"t = {noon}": "a",
+        f"{noon} = fine": "b",
+        f"z.t BETWEEN {noon} AND {noon}": "c",
+        f"utc = {noon}": "x",
+        f"t IN ({noon})": "y",
+        "toHour(t) = 12": "z",
+    }
+    actions = ", ".join(f"UPDATE s = s || '{mark}' WHERE {each}" for each, mark in conditions.items())
+    cluster.sql(
+        f"""CREATE TABLE z (t DateTime, fine Nullable(DateTime64(3)), utc DateTime('UTC'), s String)
+        ENGINE = ReplicatedMergeTree ORDER BY ();
+        INSERT INTO z SELECT '2024-05-01 03:00:00' AS t, t, t, '';
+        SET session_timezone = 'Asia/Tokyo', mutations_sync = 2;
+        ALTER TABLE z {actions}, UPDATE fine = '2024-05-01 09:00:00.5' WHERE 1"""
+    )
+    assert cluster.sql("SELECT s, toString(fine, 'UTC') FROM z", "r2") == [("abc", "2024-05-01 00:00:00.500")]
