@@ -71,8 +71,13 @@ def parse_object_query(tree: Node, context: Context) -> Question:
             return DescribeQuery(to_sql(select))
         case "DESCRIBE TABLE":
             return DescribeTable(database, name)
-        case "EXISTS TABLE" | "EXISTS VIEW":
+        case "EXISTS TABLE":
             return ExistsTable(database, name)
+        case "EXISTS VIEW":
+            sql = (
+                "SELECT count() > 0 AS result FROM system.tables WHERE engine LIKE '%View' "
+                f"AND database = {string_literal(database)} AND name = {string_literal(name)}"
+            )
         case "SHOW CREATE DATABASE":
             return ShowCreateTable(name, "")
         case "EXISTS DATABASE":

@@ -22,6 +22,7 @@ from clickhouse_sim.sql.query.temporary_table import (
     hidden,
     is_merge_tree,
     merge_tree_engine,
+    name_columns,
 )
 from clickhouse_sim.sql.query.trivial import only_counts, rows_for_limit
 from clickhouse_sim.sql.query.usage import mentioned_names, takes_all_columns
@@ -170,7 +171,8 @@ class _Staging:
         if merging:
             columns = with_target_columns(columns, storage)
         calls = self._calls_as_columns(group) if all_replicas else {}
-        schema = TableSchema((*columns.columns, *(hidden(Column(each, parse_type("String"))) for each in calls)))
+        per_server = (hidden(Column(each, parse_type("String"))) for each in calls)
+        schema = TableSchema((*columns.columns, *per_server, *name_columns(name, storage, mentioned)))
         # Under its own name, the table keeps its qualified columns and appears as expected in messages.
         table = self._unused(name.table)
         engine = merge_tree_engine(storage.clauses) if is_sorted else "Memory"

@@ -6,8 +6,9 @@ from collections.abc import Collection, Mapping
 
 from clickhouse_sim.sql.query.sources import Storage
 from clickhouse_sim.sql.query.usage import needed_columns
+from clickhouse_sim.sql.references import TableName
 from replica.protocol.quoting import backquote, string_literal
-from replica.schema import Column, TableSchema
+from replica.schema import Column, TableSchema, parse_type
 from replica.schema.virtual_columns import VIRTUAL_COLUMNS
 
 LOADING = {
@@ -27,6 +28,15 @@ def copied_columns(storage: Storage, mentioned: Collection[str], *, whole: bool)
     if is_merge_tree(storage):
         columns += [hidden(each) for each in VIRTUAL_COLUMNS if each.name in mentioned and each.name not in schema]
     return TableSchema(tuple(each for each in columns if each.default_kind != "EPHEMERAL"))
+
+
+def name_columns(name: TableName, storage: Storage, mentioned: Collection[str]) -> list[Column]:
+    """Return the virtual columns `_database` and `_table`, for which the engine would give the copy's name."""
+    return [
+        Column(column, parse_type("LowCardinality(String)"), string_literal(value), "ALIAS")
+        for column, value in (("_database", name.database), ("_table", name.table))
+        if column in mentioned and column not in storage.schema
+    ]
 
 
 def hidden(column: Column) -> Column:

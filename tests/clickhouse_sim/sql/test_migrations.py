@@ -38,3 +38,18 @@ async def test_features_that_are_not_modeled_appear_unused(cluster: Cluster) -> 
     }
     assert {statement: await sql(statement) for statement in expected} == expected
     assert (await sql("DESCRIBE system.disks")).startswith("name\tString")
+
+
+async def test_queries_see_the_name_and_kind_of_a_table(cluster: Cluster) -> None:
+    sql = await session(cluster)
+    await sql("CREATE TABLE t (k UInt8) ENGINE = ReplacingMergeTree ORDER BY k")
+    await sql("CREATE VIEW v AS SELECT * FROM t")
+    await sql("INSERT INTO t VALUES (1)")
+    expected = {
+        "EXISTS VIEW t": "0",
+        "EXISTS VIEW v": "1",
+        "EXISTS VIEW missing.v": "0",
+        "SELECT _database, _table, * FROM t": "default t 1",
+        "SELECT a._table, b._database, b._table FROM t AS a, t AS b FINAL": "t default t",
+    }
+    assert {statement: " ".join((await sql(statement)).split()) for statement in expected} == expected
