@@ -24,7 +24,8 @@ _NUMBER = re.compile(r"(?:(?:Nullable|LowCardinality)\()*(U?Int(?:8|16|32|64)|Fl
 
 
 def selected_rows(connection: Connection, select: str, columns: TableSchema) -> pa.Table:
-    """Run a SELECT and cast its columns, by position, as ClickHouse's INSERT does."""
+    """Run a SELECT and cast its columns, by position, as ClickHouse does for a view: a NULL needs a Nullable."""
+    connection.set({"insert_null_as_default": "0"})
     staging = Staging(connection)
     staging.select(select, columns)
     return staging.rows(columns)
