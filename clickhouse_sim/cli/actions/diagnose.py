@@ -21,6 +21,7 @@ from clickhouse_sim.inspector.diagnosis.findings import Severity, exit_code
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.decoding import decode_tables
 from clickhouse_sim.inspector.model.entries import decode_part
+from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.selection import only_selected
@@ -33,7 +34,8 @@ def write_snapshot(table: str | None, output: Path, origin: Origin) -> None:
     snapshot = origin.capture(table, Detail.EVERYTHING)
     tables = decode_tables(snapshot)
     if table:
-        snapshot = only_selected(snapshot, {each.table_name for found in tables for each in found.replicas})
+        names = {each.table_name for found in tables for each in found.replicas}
+        snapshot = only_selected(snapshot, names | {each.table_name for each in selected_states(snapshot)})
     if output == Path("-"):
         write(b"".join(snapshot_lines(snapshot)))
     else:
@@ -72,6 +74,7 @@ def show_why(table: str | None, question: Question, stuck_after: float, origin: 
     explanations = diagnosis.explanations(question)
     print_explanations(explanations, renderer)
     unread = unread_notes(diagnosis.snapshot, diagnosis.tables)
+    unread += [each.evidence for each in diagnosis.unregistered() if question.replica in (None, each.replica)]
     notes = [*unread, *_whereabouts(diagnosis.tables, question)]
     if explanations:
         notes += diagnosis.limits()

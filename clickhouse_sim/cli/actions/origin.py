@@ -16,6 +16,7 @@ from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.errors import InvalidSource
+from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import load
@@ -70,11 +71,12 @@ class Origin:
         return LiveSource(cluster.coordinator_address(), self.rate, partial(_local_reports, cluster))
 
     def capture(self, table: str | None, detail: Detail) -> Snapshot:
-        """Raises UnknownTable if `table` selects nothing."""
+        """Raises UnknownTable if `table` selects nothing, either in the znodes or on a server."""
         source = self.source()
         with told_if_slow(f"Reading {source.name}. To read less, name a table or a path."):
             snapshot = source.snapshot(table or "", detail)
-        require_tables(table, snapshot.tables, snapshot.unsearched)
+        if not selected_states(snapshot):
+            require_tables(table, snapshot.tables, snapshot.unsearched)
         return snapshot
 
     @cached_property

@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from clickhouse_sim.inspector.model.table import ServerState, Table
-from clickhouse_sim.inspector.sources.discovery import TableName
-from clickhouse_sim.inspector.sources.snapshot import ServerReport
+from clickhouse_sim.inspector.sources.discovery import TableName, is_below, is_named
+from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 
 
 def server_states(report: ServerReport) -> Iterator[ServerState]:
@@ -27,6 +27,17 @@ def server_states(report: ServerReport) -> Iterator[ServerState]:
                 case "merges" | "replicated_fetches":
                     state.running[row["result_part_name"]] = {**row, "is_fetch": table != "merges"}
     yield from states.values()
+
+
+def selected_states(snapshot: Snapshot) -> list[ServerState]:
+    """Return the states of the tables in the snapshot's scope, whether or not their znodes exist."""
+    scope, paths = snapshot.scope or "/", set(snapshot.tables)
+    return [
+        state
+        for report in snapshot.servers
+        for state in server_states(report)
+        if _path(state) in paths or is_below(_path(state), scope) or is_named([state.table_name], scope)
+    ]
 
 
 def attach_servers(tables: list[Table], reports: list[ServerReport]) -> None:

@@ -51,7 +51,8 @@ class RecordedSource:
         return asyncio.run(run())
 
     def snapshot(self, scope: str = "", detail: Detail = Detail.DIAGNOSIS) -> Snapshot:
-        tables, unsearched = self.read(lambda reader: locate(reader, scope))
+        # A snapshot without znodes records that the search found no tables.
+        tables, unsearched = self.read(lambda reader: locate(reader, scope)) if self.recorded.nodes else ([], {})
         prefix = scope if scope.startswith("/") else "/"
         unsearched |= {path: reason for path, reason in self.recorded.unsearched.items() if is_below(path, prefix)}
         return replace(self.recorded, tables=tables, unsearched=unsearched, scope=scope or self.recorded.scope)

@@ -7,7 +7,8 @@ import pytest
 from clickhouse_sim.inspector.diagnosis.advice import KINDS, advice
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.findings import exit_code
-from tests.support.inspected import HEAD, Tree, alter, get, header, merge, mutate
+from clickhouse_sim.inspector.sources.snapshot_file import save
+from tests.support.inspected import HEAD, Tree, alter, chsim, get, header, merge, mutate, records
 from tests.support.paths import ROOT
 
 MERGE = merge("all_0_0_0", "all_1_1_0", "all_0_1_1")
@@ -246,6 +247,25 @@ def test_a_long_chain_is_followed_and_shortened():
 )
 def test_an_unreadable_znode_is_neither_healthy_nor_broken(path):
     assert exit_code(Tree().deny(path).check()) == 3
+
+
+@pytest.mark.parametrize(
+    ("scope", "is_table_gone"),
+    [((), False), (("t",), False), (("/tables/01",), False), ((), True), (("db.t",), True)],
+)
+@pytest.mark.parametrize(("is_readonly", "kind", "code"), [(0, "replica-not-found", 3), (1, "znodes-missing", 1)])
+def test_a_server_whose_znodes_are_gone_is_not_healthy(tmp_path, scope, is_table_gone, is_readonly, kind, code):
+    tree = Tree().remove("replicas/r2").report("r2", "replicas", is_readonly=is_readonly)
+    other = Tree("/tables/02/other", "other")
+    other.servers, tree.servers = tree.servers, {}
+    whole, part = tmp_path / "whole.jsonl", tmp_path / "part.jsonl"
+    save(other.snapshot() if is_table_gone else other.snapshot(tree), whole)
+    assert chsim("snapshot", *scope, "--snapshot", whole, "-o", part).exit_code == 0
+    for source in (("--snapshot", whole, *scope), ("--snapshot", part)):
+        assert [(each["kind"], each["replica"]) for each in records("check", *source)] == [(kind, "r2")]
+        assert chsim("check", *source).exit_code == code
+        assert "/tables/01/t/replicas/r2 was not found" in chsim("why", *source).stderr
+    assert chsim("check", "other", "--snapshot", whole).exit_code == 0
 
 
 def test_an_unknown_entry_type_does_not_hide_other_entries():
