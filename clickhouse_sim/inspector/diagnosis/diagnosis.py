@@ -23,6 +23,7 @@ _CHECKS = (
     replica_checks.queues,
     replica_checks.mutations,
     replica_checks.log_gaps,
+    replica_checks.log_pointers,
     replica_checks.lag,
     replica_checks.metadata,
     part_checks.intersections,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict, replica_cause
@@ -55,6 +56,30 @@ def log_gaps(waits: Waits) -> Iterator[Finding]:
                 f"{replica.log_pointer} and it is not marked as lost."
             )
             yield finding(Severity.ERROR, "log-gap", table, replica.name, evidence)
+
+
+def log_pointers(waits: Waits) -> Iterator[Finding]:
+    """Report a pointer beyond the end of the log. The replica skips new entries, and its queue stays empty."""
+    table, log = waits.table, waits.table.node("log")
+    if log.gap or log.data is None:
+        return
+    created = (log.stat.cversion + log.stat.num_children) // 2  # cversion counts creations and deletions
+    numbers = (int(name[4:]) for name in reversed(log.children) if re.fullmatch(r"log-[0-9]{10}", name))
+    end = max(created, next(numbers, -1) + 1)
+    for replica in table.replicas:
+        if replica.is_lost or replica.log_pointer is None or replica.log_pointer <= end:
+            continue
+        # An export of a busy table can list the log before it reads the pointer.
+        moved = table.node(f"replicas/{replica.name}/log_pointer").stat
+        is_certain = log.stat.pzxid > moved.mzxid or waits.is_overdue(moved.mtime / 1000)
+        evidence = (
+            f"The log_pointer of {replica.name} is {replica.log_pointer}, but the next log entry is log-{end:010}. "
+            f"{replica.name} skips the entries below its pointer."
+        )
+        if not is_certain:
+            evidence += " The pointer moved recently; repeat the check to rule out an inconsistent read."
+        severity = Severity.ERROR if is_certain else Severity.UNKNOWN
+        yield finding(severity, "log-pointer-ahead", table, replica.name, evidence)
 
 
 def lag(waits: Waits) -> Iterator[Finding]:

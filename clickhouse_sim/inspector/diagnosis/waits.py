@@ -25,6 +25,7 @@ from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType, Log
 from replica.protocol.part_name import PartName
 
 _MAX_DEPTH = 60
+_REJECTED_ENTRY = re.compile("Cannot read the log entry|LogEntry format version|Cannot parse")
 _DATA_IS_MISSING = ("part-lost", "part-on-inactive-replica")
 
 
@@ -123,10 +124,20 @@ class Waits:
         root = (
             f"{replica.name} is active but has not copied it from the log; its log_pointer is {replica.log_pointer}."
         )
-        if replica.server and (error := replica.server.status["last_queue_update_exception"]):
-            root += f" Its last error: {error.splitlines()[0]}"
+        first = replica.uncopied[0]
+        error = replica.server.status["last_queue_update_exception"] if replica.server else ""
         moved = self.table.node(f"replicas/{replica.name}/log_pointer").stat.mtime / 1000
-        is_late = self.is_overdue(max(moved, replica.uncopied[0].time))
+        is_late = self.is_overdue(max(moved, first.time))
+        is_damaged = first.entry is None and self.table.node(f"log/{first.znode}").data is not None
+        if error:
+            root += f" Its last error: {error.splitlines()[0].rstrip('.')}."
+        elif is_damaged:
+            root += f" {first.znode} cannot be decoded: {first.problem}."
+        # The server's error may be an old one, and the server may know a format that the inspector does not.
+        is_rejected = bool(_REJECTED_ENTRY.search(error)) and (is_damaged or is_late or first.znode in error)
+        if is_rejected or is_damaged:
+            verdict = Verdict.STUCK if is_rejected or is_late else Verdict.UNKNOWN
+            return Cause("log-entry-rejected", verdict, replica.name, root)
         verdict = Verdict.UNKNOWN if self.table.snapshot.is_time_estimated and not is_late else stuck_if(is_late)
         return Cause("log-not-copied", verdict, replica.name, root)
 

@@ -58,6 +58,10 @@ CAUSES = {
     "stuck replica-lost": Tree().put("replicas/r2/is_lost", "1"),
     "stuck replica-readonly": Tree().stop("r2").report("r2", "replicas", is_readonly=1),
     "stuck log-not-copied": Tree().put("log/log-0000000000", get("all_0_0_0")),
+    "stuck log-entry-rejected": Tree(age=1)
+    .put("log/log-0000000000", "garbage")
+    .report("r2", "replicas", last_queue_update_exception="Cannot parse input: expected 'format version: '"),
+    "unknown log-entry-rejected": Tree(age=1).put("log/log-0000000000", "garbage"),
     "stuck part-on-inactive-replica": Tree().behind(last_exception="Connection refused").stop("r1"),
     "stuck part-lost": Tree().queue("r2", MERGE).queue("r2", get("all_1_1_0")),
     "stuck fetches-stopped": Tree().behind(postpone_reason="because replicated fetches are cancelled now."),
@@ -102,6 +106,8 @@ FINDINGS = {
     "all-replicas-lost": Tree().put("replicas/r1/is_lost", "1").put("replicas/r2/is_lost", "1"),
     "log-gap log-not-copied": Tree().put("log/log-0000000005", get("all_0_0_0")),
     "part-on-inactive-replica replica-inactive": Tree(age=1).behind().stop("r1"),
+    "log-pointer-ahead": Tree().put("replicas/r2/log_pointer", "1"),
+    "log-entry-rejected unreadable": Tree().put("log/log-0000000000", "garbage"),
     "part-missing": Tree().parts("r1", "all_1_1_0"),
     "parts-differ": Tree().put("replicas/r2/parts/all_0_0_0", header(b"b")),
     "parts-intersect": Tree(replicas=["r1"]).parts("r1", "all_1_2_1", "all_2_3_1"),
@@ -131,6 +137,10 @@ HEALTHY = {
     "leadership was not recorded": following("r2").report("r1", "replicas"),
     "mutation behind a merge": merging(Tree(age=1200)).mutation(),
     "idle": Tree(),
+    "old parse error": Tree(age=1)
+    .put("log/log-0000000000", get("all_0_0_0"))
+    .report("r2", "replicas", last_queue_update_exception="Cannot parse input"),
+    "log trimmed completely": Tree(replicas=["r1"]).put("log", cversion=14).put("replicas/r1/log_pointer", "7"),
     "retried until merged": Tree(age=5).behind(last_exception="No active replica has part", num_tries=12),
     "quorum insert": locked(Tree(age=1)).behind().put("quorum/status", QUORUM),
     "new mutation": Tree(age=1).mutation(),
@@ -266,6 +276,19 @@ def test_a_server_whose_znodes_are_gone_is_not_healthy(tmp_path, scope, is_table
         assert chsim("check", *source).exit_code == code
         assert "/tables/01/t/replicas/r2 was not found" in chsim("why", *source).stderr
     assert chsim("check", "other", "--snapshot", whole).exit_code == 0
+
+
+@pytest.mark.parametrize(("log_changed", "code"), [(11, 1), (9, 3)])
+def test_a_recent_pointer_beyond_the_log_is_an_error_once_an_entry_is_skipped(log_changed, code):
+    tree = Tree(age=1).put("log", pzxid=log_changed).put("replicas/r2/log_pointer", "999", mzxid=10)
+    assert ([each.kind for each in tree.check()], exit_code(tree.check())) == (["log-pointer-ahead"], code)
+
+
+def test_an_entry_that_is_too_new_for_a_server_is_not_blamed_on_stopped_pulls():
+    error = "Cannot read the log entry in /tables/01/t/log/log-0000000000, so later entries are blocked"
+    tree = Tree(age=1).put("log/log-0000000000", get("all_0_0_0"))
+    (found,) = tree.report("r2", "replicas", last_queue_update_exception=error).why(replica="r2")
+    assert (found.verdict, found.cause, "upgrade r2" in found.remedy) == ("stuck", "log-entry-rejected", True)
 
 
 def test_an_unknown_entry_type_does_not_hide_other_entries():

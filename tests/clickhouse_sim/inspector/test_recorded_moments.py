@@ -85,6 +85,9 @@ def test_no_moment_is_reported_as_damaged():
         "parts-differ",
         "parts-intersect",
         "log-gap",
+        "log-pointer-ahead",
+        "log-entry-rejected",
+        "replica-not-found",
         "znodes-missing",
     }
     for name in moments():
