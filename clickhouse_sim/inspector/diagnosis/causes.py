@@ -76,6 +76,8 @@ def replica_cause(replica: Replica) -> Cause | None:
         return Cause("unreadable", Verdict.UNKNOWN, name, f"The znodes of {name} cannot be read.")
     if replica.server and replica.server.status["is_readonly"]:
         root = f"The server of {name} runs, but the table is read-only."
+        if error := replica.server.status["zookeeper_exception"].strip():
+            root += f" It reports: {error.splitlines()[0].rstrip('.')}."
         if replica.is_active:
             root += " Its is_active znode may belong to a previous session that has yet to expire."
         return Cause("replica-readonly", Verdict.STUCK, name, root)

@@ -18,11 +18,12 @@ from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
 _NAME = {"database": str, "table": str}
 _RUNNING = {**_NAME, "result_part_name": str, "elapsed": float, "progress": float}
 
-# None of these columns makes a server send requests to ZooKeeper.
 COLUMNS: dict[str, dict[str, type]] = {
     "replicas": {
         **_NAME,
-        **dict.fromkeys(("zookeeper_path", "replica_name", "last_queue_update_exception"), str),
+        **dict.fromkeys(
+            ("zookeeper_path", "replica_name", "last_queue_update_exception", "zookeeper_exception"), str
+        ),
         "is_readonly": int,
         "is_leader": int,
     },
@@ -38,6 +39,8 @@ COLUMNS: dict[str, dict[str, type]] = {
 }
 REQUIRED = ("replicas", "replication_queue")
 
+# Of these columns, only this one makes ClickHouse send requests to ZooKeeper, for each of its tables.
+_NOT_OVER_HTTP = {"zookeeper_exception"}
 _DEFAULTS = {"is_leader": 1}  # a snapshot without the column must not look leaderless
 _TIMEOUT_SECONDS = 20
 
@@ -90,7 +93,7 @@ class HttpServer:
     def _rows(self, connection: http.client.HTTPConnection, table: str) -> list[Row]:
         try:
             present = {row["name"] for row in self._query(connection, f"DESCRIBE TABLE system.{table}")}
-            columns = ", ".join(f"`{name}`" for name in COLUMNS[table] if name in present)
+            columns = ", ".join(f"`{name}`" for name in COLUMNS[table] if name in present - _NOT_OVER_HTTP)
             return self._query(connection, f"SELECT {columns} FROM system.{table}")
         except _QueryFailed:
             if table in REQUIRED:

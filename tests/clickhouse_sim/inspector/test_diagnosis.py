@@ -1,6 +1,7 @@
 """Each kind of broken table gets its cause, and ordinary work gets no finding."""
 
 import random
+import re
 
 import pytest
 
@@ -302,6 +303,21 @@ def test_a_server_is_matched_with_its_own_shard_below_a_chroot():
     first.report("r2", "replicas", zookeeper_path="/tables/01/t")
     tables = Diagnosis(first.snapshot(Tree("/prod/tables/02/t").behind())).tables
     assert [table.replicas[1].server is not None for table in tables] == [True, False]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_remedy_that_can_cost_rows_says_so(kind):
+    _, remedy, risk = advice(kind)
+    if re.search(r"DROP REPLICA|RESTORE REPLICA|is_lost|clones|\b(drop|recreate|delete)\b", remedy):
+        assert re.search("loses|lose rows|detach|miss the rows", risk)
+    if "RESTORE REPLICA" in remedy:
+        assert "the most data" in remedy
+
+
+def test_a_read_only_replica_is_shown_with_its_reason():
+    tree = Tree().stop("r2").report("r2", "replicas", is_readonly=1, zookeeper_exception="The disk may be wrong")
+    tree.servers["r2"]["replicas"].pop(0)
+    assert "read-only. It reports: The disk may be wrong." in tree.check()[0].evidence
 
 
 def test_remedies_quote_names():
