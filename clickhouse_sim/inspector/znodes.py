@@ -111,8 +111,10 @@ async def subtree(session: Reader, path: str, depth: int) -> list[Znode]:
         try:
             node = Znode(current, *await session.get(current))
         except RequestRefused as refusal:
-            if current == path and not isinstance(refusal, NotRecorded):
-                raise
+            if current == path:
+                if not isinstance(refusal, NotRecorded):
+                    raise
+                await session.exists(path)  # raises unless the snapshot has the path, at least as an ancestor
             if isinstance(refusal, NoNode):  # deleted since its parent was listed
                 return []
             node = Znode(current, b"", NO_STAT, refusal.meaning)

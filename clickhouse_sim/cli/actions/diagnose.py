@@ -18,7 +18,7 @@ from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.explanations import Question
 from clickhouse_sim.inspector.diagnosis.findings import Severity, exit_code
-from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.diagnosis.wording import entry_count, listed
 from clickhouse_sim.inspector.model.decoding import decode_tables
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.model.servers import selected_states
@@ -111,6 +111,15 @@ def _nothing_waits(tables: list[Table], question: Question) -> str:
     return f"No pending entry involves {question.part}" if question.part else "No entry or mutation is pending"
 
 
+def _pending_work(diagnosis: Diagnosis) -> str:
+    entries = sum(len(queue.entries) for waits in diagnosis.waits for queue in waits.queues.values())
+    mutations = sum(
+        len({each.id for progress in waits.mutations.values() for each in progress.unfinished})
+        for waits in diagnosis.waits
+    )
+    return listed(filter(None, [entries and entry_count(entries), mutations and counted(mutations, "mutation")]))
+
+
 def run_check(table: str | None, stuck_after: float, origin: Origin, renderer: Renderer) -> int:
     """Return the exit code."""
     diagnosis = Diagnosis(origin.capture(table, Detail.DIAGNOSIS), stuck_after)
@@ -118,6 +127,8 @@ def run_check(table: str | None, stuck_after: float, origin: Origin, renderer: R
     print_findings(findings, renderer)
     for note in diagnosis.limits():
         narrate(note)
+    if not findings and (pending := _pending_work(diagnosis)):
+        narrate(f"Pending but not overdue: {pending}. See `chsim why`.")
     counts = ", ".join(
         f"{severity}: {count:,}" for severity, count in Counter(each.severity for each in findings).items()
     )

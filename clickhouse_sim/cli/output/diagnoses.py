@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import textwrap
 from collections import defaultdict
@@ -17,6 +18,8 @@ from clickhouse_sim.terminal.escaping import printable
 
 _EXAMPLES = 3
 _INDENT = 13
+_QUOTED = re.compile(r"(?<!\w)(['`])(?:\\.|(?!\1)[^\\])*\1")
+_KEPT_SPACE = "\uffff"  # a noncharacter, at which textwrap does not break
 
 _Item = Explanation | Finding
 
@@ -37,8 +40,9 @@ def _print(items: Sequence[tuple[str, _Item]], renderer: Renderer) -> None:
         return
     # One server that is down affects all its tables in the same way.
     groups: dict[str, list[_Item]] = defaultdict(list)
-    for title, item in items:
-        groups[title + f" on {item.replica}" * bool(item.replica)].append(item)
+    for title, repeats in _across_replicas(items):
+        replicas = listed(each.replica for each in repeats if each.replica)
+        groups[title + f" on {replicas}" * bool(replicas)].append(repeats[0])
     for title, group in groups.items():
         for item in group if len(group) <= _EXAMPLES else group[:1]:
             write(
@@ -46,6 +50,20 @@ def _print(items: Sequence[tuple[str, _Item]], renderer: Renderer) -> None:
                     "\n".join([title, *(_field(*each) for each in _fields(item, group).items() if each[1]), "\n"])
                 )
             )
+
+
+def _across_replicas(items: Sequence[tuple[str, _Item]]) -> list[tuple[str, list[_Item]]]:
+    """Collect the items that have one remedy and differ only in the replica, its entry names and its attempts."""
+    repeats: dict[tuple[str, ...], list[_Item]] = defaultdict(list)
+    for position, (title, item) in enumerate(items):
+        text = (
+            item.evidence if isinstance(item, Finding) else f"{item.explanation} {len(item.entries)} {item.mutations}"
+        )
+        text = re.sub(rf"(?<!\w){re.escape(item.replica)}(?!\w)|queue-[0-9]+|[0-9,]+ attempts?", "", text)
+        key = (title, item.zookeeper_path, item.remedy, text)
+        is_distinct = not item.replica or any(each.replica == item.replica for each in repeats.get(key, ()))
+        repeats[(*key, str(position)) if is_distinct else key].append(item)
+    return [(key[0], found) for key, found in repeats.items()]
 
 
 def _fields(item: _Item, group: list[_Item]) -> dict[str, str]:
@@ -69,6 +87,8 @@ def _fields(item: _Item, group: list[_Item]) -> dict[str, str]:
 
 
 def _field(name: str, text: str) -> str:
+    if name == "Remedy":  # a line break in a quoted name would change the statement that is copied
+        text = _QUOTED.sub(lambda found: found[0].replace(" ", _KEPT_SPACE), text)
     return textwrap.fill(
         text,
         max(50, min(120, shutil.get_terminal_size((120, 0)).columns)),
@@ -76,4 +96,4 @@ def _field(name: str, text: str) -> str:
         subsequent_indent=" " * _INDENT,
         break_long_words=False,
         break_on_hyphens=False,
-    )
+    ).replace(_KEPT_SPACE, " ")

@@ -5,6 +5,7 @@ import gzip
 import io
 import json
 import random
+import re
 from contextlib import suppress
 
 import pytest
@@ -12,7 +13,7 @@ import pytest
 from clickhouse_sim.inspector.errors import InvalidSource
 from clickhouse_sim.inspector.sources.snapshot_file import load, save, snapshot_lines
 from replica.protocol.quoting import escape
-from tests.support.inspected import NOW, OLD, Tree, chsim, get, records
+from tests.support.inspected import NOW, OLD, Tree, chsim, get, mutate, records
 
 STUCK = Tree().behind(num_tries=3).stop("r1").put("log/log-0000000000", get("all_0_0_0")).put("binary", b"\xff\t\\")
 CONTENT = b"".join(snapshot_lines(STUCK.snapshot()))
@@ -158,6 +159,32 @@ def test_one_outage_in_many_tables_is_one_paragraph(saved):
     source = saved(*(Tree(f"/t/{number}", "\x1b[2J").stop("r1") for number in range(20)))
     text = chsim("check", source, "--format", "pretty").stdout
     assert (text.count("Remedy"), "19 more" in text, "\x1b" in text) == (1, True, False)
+
+
+@pytest.mark.parametrize("command", ["why", "check"])
+@pytest.mark.parametrize(("second", "titles"), [("Division by zero", ["r1 and r2"]), ("Cannot parse", ["r1", "r2"])])
+def test_one_failure_on_many_replicas_is_one_paragraph(saved, command, second, titles):
+    tree, entry = Tree().mutation(), mutate("all_0_0_0", "all_0_0_0_5")
+    tree.queue("r1", entry, last_exception="Division by zero", num_tries=12)
+    source = saved(tree.queue("r2", entry, last_exception=second, num_tries=13))
+    assert re.findall("mutation-failing on (.*)", chsim(command, source, "--format", "pretty").stdout) == titles
+
+
+def test_a_quoted_name_in_a_remedy_is_not_wrapped(saved):
+    name = "a " * 60 + "z"
+    source = saved(Tree(name=name).stop("r1"))
+    assert f"db.`{name}`" in chsim("check", source, "--format", "pretty").stdout
+
+
+def test_check_mentions_work_that_is_not_overdue_yet(saved):
+    result = chsim("check", saved(Tree(age=1).behind().mutation()))
+    assert (result.exit_code, "Pending but not overdue: 1 entry and 1 mutation" in result.stderr) == (0, True)
+
+
+def test_listing_a_path_outside_the_snapshot_fails(saved):
+    result = chsim("znodes", "/elsewhere", saved(STUCK))
+    assert (result.exit_code, result.stdout, "not in the snapshot" in result.stderr) == (1, "", True)
+    assert chsim("znodes", "/tables", saved(STUCK)).exit_code == 0
 
 
 @pytest.mark.parametrize(
