@@ -85,7 +85,7 @@ def scenario(file: Path, accept: bool, runs: Path) -> int:
         golden.write_text("".join(f"{line}\n" for line in transcript), "utf-8")
         narrate(f"Wrote {golden}")
     elif verdict.ending is Ending.HELD and golden.exists():
-        verdict = _compared(transcript, golden.read_text("utf-8").splitlines(), golden)
+        verdict = _compared(transcript, _text_of(golden).splitlines(), golden)
     folder = _new_folder(runs, file.stem)
     write_run(folder, story.title, None, tape, verdict, recording)
     narrate(_sentence(story.title, verdict))
@@ -95,7 +95,7 @@ def scenario(file: Path, accept: bool, runs: Path) -> int:
 
 def _text_of(file: Path) -> str:
     try:
-        return file.read_text("utf-8")
+        return file.read_text("utf-8-sig")
     except UnicodeDecodeError as problem:
         raise ScenarioError(f"{file} is not UTF-8 text: {problem}") from problem
 

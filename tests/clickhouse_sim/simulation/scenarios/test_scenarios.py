@@ -84,6 +84,18 @@ def test_what_cannot_be_read_is_refused_with_its_line(text: str, problem: str) -
         Scenario.parse(text)
 
 
+def test_files_saved_by_a_windows_editor(tmp_path: Path) -> None:
+    story, golden = tmp_path / "story.txt", tmp_path / "story.golden"
+    story.write_text("# A comment\nA title\nr1 is killed\n")
+    assert play(story, tmp_path, "--accept")[0] == 0
+    for file in (story, golden):
+        file.write_text(file.read_text("utf-8"), "utf-8-sig", newline="\r\n")
+    assert play(story, tmp_path)[0] == 0
+    golden.write_text("A title\n", "utf-16")
+    exit_code, output = play(story, tmp_path)
+    assert (exit_code, "story.golden is not UTF-8 text" in output) == (2, True)
+
+
 def test_a_scenario_that_cannot_be_read_is_wrong_usage(tmp_path: Path) -> None:
     story = tmp_path / "wrong.txt"
     story.write_text("Title\nalice asks r1: FROBNICATE TABLE t\n")
