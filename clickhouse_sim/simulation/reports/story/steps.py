@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import ast
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 
 from clickhouse_sim.simulation.harness.recording import Event, Operation, Recording
 from clickhouse_sim.simulation.world.marks import Mark
@@ -53,6 +55,7 @@ _LOCAL = {
     Mark.BROKEN: "{rest}",
 }
 _SENTENCES = _TO_COORDINATOR | _FROM_COORDINATOR | _LOCAL
+_EMPTY: tuple[object, ...] = ("", None, [], (), {})
 
 
 def servers_of(recording: Recording) -> list[str]:
@@ -66,8 +69,25 @@ def operation_of(event: Event, recording: Recording) -> Operation:
 def request_text(operation: Operation, length: int = 160) -> str:
     """Return the kind of request and its arguments, without the empty ones."""
     kind, *arguments = operation.asked.items() or [("", "request")]
-    shown = ", ".join(f"{name}={value}" for name, value in arguments if value not in ("", None, [], ()))
-    return abbreviated(f"{kind[1]} {shown}".rstrip(), length)
+    return abbreviated(f"{kind[1]} {_arguments_text(arguments)}".rstrip(), length)
+
+
+def _arguments_text(arguments: Iterable[tuple[str, object]]) -> str:
+    return ", ".join(f"{name}={_value_text(name, value)}" for name, value in arguments if value not in _EMPTY)
+
+
+def _value_text(name: str, value: object) -> str:
+    match value:
+        case {"name": column, "type": type_name}:
+            return f"{column} {type_name}"
+        case dict():
+            return f"({_arguments_text(value.items())})"
+        case list() | tuple():
+            return f"({', '.join(_value_text(name, each) for each in value)})"
+        case str() if name == "rows":  # an insert records the repr of a list with its first and last row
+            with suppress(ValueError, SyntaxError, TypeError):
+                return " … ".join(ast.literal_eval(value)) if value.startswith("[") else value
+    return str(value)
 
 
 def steps_of(recording: Recording) -> Iterator[Step]:

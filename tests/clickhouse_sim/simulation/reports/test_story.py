@@ -10,9 +10,10 @@ import pytest
 
 from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.harness.protocol_events import ProtocolReader
-from clickhouse_sim.simulation.harness.recording import Event, Recording
+from clickhouse_sim.simulation.harness.recording import Event, Operation, Recording
 from clickhouse_sim.simulation.reports.run_folder import write_run
 from clickhouse_sim.simulation.reports.story.path import path_to
+from clickhouse_sim.simulation.reports.story.steps import request_text
 from clickhouse_sim.simulation.reports.verdict import Ending, Verdict
 from clickhouse_sim.simulation.world.ailments import Habits
 from clickhouse_sim.simulation.world.marks import Mark
@@ -130,3 +131,19 @@ def test_a_fault_that_began_shortly_before_is_on_the_way() -> None:
         (Mark.PART_REGISTERED, "r3", "p_1_1_0"),
     )
     assert told(path_to("p_1_1_0 is not whole", events)) == ["gets spoiled parts", "p_1_1_0"]
+
+
+@pytest.mark.parametrize(
+    ("asked", "text"),
+    [
+        (
+            {"kind": "CreateTable", "columns": [{"name": "k", "type": "UInt64", "codec": ""}], "settings": {}},
+            "CreateTable columns=(k UInt64)",
+        ),
+        ({"kind": "AlterSettings", "settings": {"a": "1", "b": 0}}, "AlterSettings settings=(a=1, b=0)"),
+        ({"what": "insert", "rows": str([str({"k": 1}), str({"k": 4})])}, "insert rows={'k': 1} … {'k': 4}"),
+        ({"what": "insert", "rows": "[not a list"}, "insert rows=[not a list"),
+    ],
+)
+def test_requests_are_shown_without_nested_quoting(asked: dict[str, object], text: str) -> None:
+    assert request_text(Operation(0, "c0", "r1", asked, 0.0)) == text
