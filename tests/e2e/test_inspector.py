@@ -48,6 +48,16 @@ def test_the_printed_remedy_works(cluster):
     wait_until(lambda: records(*why) == [])
 
 
+def test_a_replica_whose_znodes_are_gone_is_not_healthy(cluster):
+    folder, r1, r2 = cluster
+    table = r1.create()
+    r2.sql(f"DETACH TABLE {table}")
+    r1.sql(f"SYSTEM DROP REPLICA 'r2' FROM TABLE {table}")
+    r2.sql(f"ATTACH TABLE {table}")
+    assert [each["kind"] for each in records("check", table, "--dir", folder)] == ["znodes-missing"]
+    assert "/replicas/r2 was not found" in chsim("queue", table, "--dir", folder).stderr
+
+
 def test_a_killed_replica_is_reported_before_its_session_expires(cluster):
     folder, r1, _ = cluster
     table = r1.create()

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from clickhouse_sim.cli.actions.origin import Origin
-from clickhouse_sim.cli.actions.znode_queues import unread_notes
+from clickhouse_sim.cli.actions.znode_queues import unread_notes, unregistered_notes
 from clickhouse_sim.cli.output.diagnoses import print_explanations, print_findings
 from clickhouse_sim.cli.output.messages import counted, narrate
 from clickhouse_sim.cli.output.render import Renderer
@@ -74,7 +74,7 @@ def show_why(table: str | None, question: Question, stuck_after: float, origin: 
     explanations = diagnosis.explanations(question)
     print_explanations(explanations, renderer)
     unread = unread_notes(diagnosis.snapshot, diagnosis.tables)
-    unread += [each.evidence for each in diagnosis.unregistered() if question.replica in (None, each.replica)]
+    unread += unregistered_notes(diagnosis.snapshot, diagnosis.tables, question.replica)
     notes = [*unread, *_whereabouts(diagnosis.tables, question)]
     if explanations:
         notes += diagnosis.limits()

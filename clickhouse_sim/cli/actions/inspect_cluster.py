@@ -11,7 +11,14 @@ from typing import Any
 from clickhouse_sim.cli.actions.diagnose import require_replica
 from clickhouse_sim.cli.actions.origin import Origin, require_tables
 from clickhouse_sim.cli.actions.system_tables import system_rows
-from clickhouse_sim.cli.actions.znode_queues import empty_note, queue_note, queue_rows, quorums_of, unread_notes
+from clickhouse_sim.cli.actions.znode_queues import (
+    empty_note,
+    queue_note,
+    queue_rows,
+    quorums_of,
+    unread_notes,
+    unregistered_notes,
+)
 from clickhouse_sim.cli.output.listing import Listing
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterUnreachable
@@ -19,6 +26,7 @@ from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.runtime import Condition
 from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.model.decoding import decode_log, decode_tables
+from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.capture import Detail, capture
 from clickhouse_sim.inspector.sources.discovery import is_below
@@ -79,12 +87,13 @@ def queue_listing(table: str | None, replica: str | None, folder: Path | Origin)
     if origin.is_local:
         return _local_queues(Cluster(ClusterFolder(origin.folder)), table, replica, origin.rate)
     snapshot = origin.source().snapshot(table or "", Detail.QUEUES)
-    require_tables(table, snapshot.tables, snapshot.unsearched)
+    if not selected_states(snapshot):
+        require_tables(table, snapshot.tables, snapshot.unsearched)
     tables = decode_tables(snapshot)
     require_replica(replica, tables)
     queues = _queues(tables, replica)
     rows = [row for queue in queues for row in queue_rows(*queue)]
-    unread = unread_notes(snapshot, tables)
+    unread = unread_notes(snapshot, tables) + unregistered_notes(snapshot, tables, replica)
     notes = [queue_note(found, each) for found, each in queues if each.uncopied or each.is_lost or not each.is_active]
     if any(row["told_by"] == "znodes" for row in rows):
         notes.append("Znodes have no attempt counts or postpone reasons. See `chsim why`, or add --clickhouse URL.")
@@ -111,6 +120,7 @@ def _local_queues(cluster: Cluster, table: str | None, replica: str | None, rate
         if (found.path, each.name) not in queried:
             rows += queue_rows(found, each)
             notes.append(queue_note(found, each, _process_state(cluster, found, each)))
+    unread = unread or _without_znodes(known, tables, table, replica)
     notes += [*_lacking(known, table, replica), *unread]
     return _queue_listing(rows, notes, empty_note([each for _, each in queues], not unread))
 
@@ -187,6 +197,22 @@ def _lacking(known: dict[str, list[_Table]], table: str | None, replica: str | N
         if replica in (None, name)
         for each in asked
         if each not in names[name]
+    ]
+
+
+def _without_znodes(
+    known: dict[str, list[_Table]], tables: list[Table], table: str | None, replica: str | None
+) -> list[str]:
+    """Return a note for each table of a running replica whose znodes are gone, which leaves its queue empty."""
+    registered = {(found.path, each.name) for found in tables for each in found.replicas}
+    return [
+        f"{name} has the table {each.database}.{each.name}, but {each.zookeeper_path}/replicas/{each.replica_name} "
+        "was not found. See `chsim check`."
+        for name, own in known.items()
+        for each in own
+        if replica in (None, name)
+        and each.is_selected(table)
+        and (each.zookeeper_path.rstrip("/"), each.replica_name) not in registered
     ]
 
 

@@ -14,7 +14,10 @@ def serve_page(table: str | None, port: int, refresh: float | None, stuck_after:
     documents = Documents(origin.source, table or "", stuck_after, refresh or (1 if origin.is_local else 10))
     with PageServer(documents, port) as server:
         with told_if_slow("Reading the tables. To read less, name a table or a path."):
-            require_tables(table, [each["path"] for each in documents.overview()["tables"]], {})
+            overview = documents.overview()
+        # A table whose znodes are gone appears only in findings.
+        if not any(each["table"] for each in overview["findings"]):
+            require_tables(table, [each["path"] for each in overview["tables"]], {})
         write(f"{server.url}\n")
         narrate("Open this URL in a browser. Press Ctrl-C to stop.")
         server.serve_forever()

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import suppress
 
-from clickhouse_sim.inspector.diagnosis.diagnosis import source_findings
+from clickhouse_sim.inspector.diagnosis.diagnosis import source_findings, unregistered
 from clickhouse_sim.inspector.diagnosis.table_checks import unreadable
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.pending_quorums import PendingQuorum, pending_quorums
@@ -43,6 +43,10 @@ def queue_note(table: Table, replica: Replica, state: str = "") -> str:
 def unread_notes(snapshot: Snapshot, tables: list[Table]) -> list[str]:
     found = [*source_findings(snapshot), *(each for table in tables for each in unreadable(table))]
     return [each.evidence for each in found]
+
+
+def unregistered_notes(snapshot: Snapshot, tables: list[Table], replica: str | None) -> list[str]:
+    return [each.evidence for each in unregistered(snapshot, tables) if replica in (None, each.replica)]
 
 
 def empty_note(replicas: list[Replica], is_everything_read: bool) -> str:

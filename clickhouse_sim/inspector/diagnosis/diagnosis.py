@@ -13,6 +13,7 @@ from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.decoding import decode_tables
 from clickhouse_sim.inspector.model.servers import selected_states
+from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import is_below
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
 
@@ -52,7 +53,7 @@ class Diagnosis:
     def findings(self) -> list[Finding]:
         """Return the findings, the worst first."""
         found = [each for waits in self.waits for check in _CHECKS for each in check(waits)]
-        found += [*self.unregistered(), *source_findings(self.snapshot)]
+        found += [*unregistered(self.snapshot, self.tables), *source_findings(self.snapshot)]
         return sorted(found, key=lambda each: list(Severity).index(each.severity))
 
     def limits(self) -> list[str]:
@@ -72,32 +73,33 @@ class Diagnosis:
             )
         return notes
 
-    def unregistered(self) -> Iterator[Finding]:
-        """Report the tables of servers that have no znodes here.
 
-        A server can stay writable for a while after its znodes are deleted. From here, that looks the same as a table
-        in another ZooKeeper, or one that was created after the znodes were read.
-        """
-        states = (replica.server for table in self.tables for replica in table.replicas)
-        matched = {(state.server, state.table_name) for state in states if state}
-        hidden = [*self.snapshot.unsearched, *(table.path for table in self.tables if table.node("replicas").gap)]
-        for state in selected_states(self.snapshot):
-            name, path, replica = state.table_name, state.status["zookeeper_path"], state.status["replica_name"]
-            if (state.server, name) in matched:
-                continue
-            is_hidden, absent = (
-                any(is_below(path, each) for each in hidden),
-                f"{path}/replicas/{replica} was not found",
-            )
-            if state.status["is_readonly"]:
-                severity, kind = Severity.ERROR, "replica-readonly" if is_hidden else "znodes-missing"
-                evidence = f"The table is read-only on {state.server}, and {absent}."
-            elif is_hidden:
-                continue  # already reported as unreadable
-            else:
-                severity, kind = Severity.UNKNOWN, "replica-not-found"
-                evidence = f"{state.server} has the table {'.'.join(name)}, but {absent}."
-            yield Finding(severity, kind, ".".join(name), path, replica, evidence, *advice(kind, name, path, replica))
+def unregistered(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
+    """Report the tables of servers that have no znodes here.
+
+    A server can stay writable for a while after its znodes are deleted. From here, that looks the same as a table
+    in another ZooKeeper, or one that was created after the znodes were read.
+    """
+    states = (replica.server for table in tables for replica in table.replicas)
+    matched = {(state.server, state.table_name) for state in states if state}
+    hidden = [*snapshot.unsearched, *(table.path for table in tables if table.node("replicas").gap)]
+    for state in selected_states(snapshot):
+        name, path, replica = state.table_name, state.status["zookeeper_path"], state.status["replica_name"]
+        if (state.server, name) in matched:
+            continue
+        is_hidden, absent = (
+            any(is_below(path, each) for each in hidden),
+            f"{path}/replicas/{replica} was not found",
+        )
+        if state.status["is_readonly"]:
+            severity, kind = Severity.ERROR, "replica-readonly" if is_hidden else "znodes-missing"
+            evidence = f"The table is read-only on {state.server}, and {absent}."
+        elif is_hidden:
+            continue  # already reported as unreadable
+        else:
+            severity, kind = Severity.UNKNOWN, "replica-not-found"
+            evidence = f"{state.server} has the table {'.'.join(name)}, but {absent}."
+        yield Finding(severity, kind, ".".join(name), path, replica, evidence, *advice(kind, name, path, replica))
 
 
 def source_findings(snapshot: Snapshot) -> Iterator[Finding]:

@@ -128,6 +128,7 @@ REMEDIES = {
     "stuck wait-cycle": "always_fetch_merged_part = 0",
     "stuck mutation-not-assigned": "SYSTEM START MERGES db.t",
     "stuck no-leader": "replicated_can_become_leader = 1",
+    "stuck stale-lock": "A persistent znode survives",
     "stuck table-detached": "ATTACH TABLE db.t",
     "stuck sends-stopped": "SYSTEM START REPLICATED SENDS db.t",
 }
@@ -275,7 +276,8 @@ def test_a_server_whose_znodes_are_gone_is_not_healthy(tmp_path, scope, is_table
     for source in (("--snapshot", whole, *scope), ("--snapshot", part)):
         assert [(each["kind"], each["replica"]) for each in records("check", *source)] == [(kind, "r2")]
         assert chsim("check", *source).exit_code == code
-        assert "/tables/01/t/replicas/r2 was not found" in chsim("why", *source).stderr
+        for command in ("why", "queue"):
+            assert "/tables/01/t/replicas/r2 was not found" in chsim(command, *source).stderr
     assert chsim("check", "other", "--snapshot", whole).exit_code == 0
 
 
