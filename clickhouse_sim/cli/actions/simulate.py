@@ -9,7 +9,9 @@ from pathlib import Path
 
 import click
 
+from clickhouse_sim.cli.output.failures import INTERRUPTED
 from clickhouse_sim.cli.output.messages import counted, narrate
+from clickhouse_sim.cli.output.progress import progress_bar
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cli.output.simulation_reports import (
     compared_lines,
@@ -129,14 +131,21 @@ def shrink(folder: Path, histories: int, runs: Path, renderer: Renderer) -> int:
     silence()
     if _failing(run, run.draws) is None:
         return _does_not_fail(run, folder, renderer)
-    shrinker = Shrinker(run.draws, lambda draws: _failing(run, draws), histories)
-    before = shrinker.cost
-    shrinker.run()
+    narrate(f"Running up to {counted(histories, 'simulation')}. Press Ctrl-C to record the simplest run so far.")
+    with progress_bar("Shrinking") as update:
+
+        def play(draws: Sequence[Draw]) -> Sequence[Draw] | None:
+            update(f"Shrinking: {counted(shrinker.cost.chosen, 'non-default choice')}", shrinker.played, histories)
+            return _failing(run, draws)
+
+        shrinker = Shrinker(run.draws, play, histories)
+        before = shrinker.cost
+        shrinker.run()
     verdict, shrunk = _record(run.seed, run.plan_name, Tape.replaying(shrinker.best), runs)
     said = [_sentence(f"seed {run.seed}", verdict), *(f"  {line}" for line in shrunk_lines(before, shrinker))]
     renderer.record(_values(run.seed, verdict, shrunk) | shrunk_values(before, shrinker), "\n".join(said))
     _tell_more(verdict, shrunk)
-    return verdict.ending.exit_code
+    return INTERRUPTED if shrinker.is_interrupted else verdict.ending.exit_code
 
 
 def _does_not_fail(run: RecordedRun, folder: Path, renderer: Renderer) -> int:

@@ -107,6 +107,8 @@ def shrunk_lines(before: Cost, shrinker: Shrinker) -> list[str]:
     """For people: how much simpler the tape is, and what it still chooses."""
     after = shrinker.cost
     end = "the limit set by --histories" if shrinker.is_used_up else "no further reduction found"
+    if shrinker.is_interrupted:
+        end = "then interrupted"
     left = ", ".join(f"{count:,} × {label}" for label, count in _left(shrinker).items()) or "nothing"
     return [
         f"non-default choices: {before.chosen:,}, now {after.chosen:,}",
@@ -122,7 +124,7 @@ def shrunk_values(before: Cost, shrinker: Shrinker) -> dict[str, Any]:
         "chosen": {"recorded": before.chosen, "shrunk": shrinker.cost.chosen},
         "choices": {"recorded": before.length, "shrunk": shrinker.cost.length},
         "histories": shrinker.played,
-        "finished": not shrinker.is_used_up,
+        "finished": not (shrinker.is_used_up or shrinker.is_interrupted),
         "still_chosen": _left(shrinker),
     }
 

@@ -35,11 +35,18 @@ class Shrinker:
         """`draws` are of a history that fails."""
         self.best = _without_end(draws)
         self.played = 0
+        self.is_interrupted = False
         self._play = play
         self._budget = budget
 
     def run(self) -> None:
-        """Go on until nothing helps any more or the budget is used up."""
+        """Continue until no edit helps, the budget is used up, or the user presses Ctrl-C."""
+        try:
+            self._reduce()
+        except KeyboardInterrupt:
+            self.is_interrupted = True
+
+    def _reduce(self) -> None:
         before = None
         while before != self.cost and not self.is_used_up:
             before = self.cost

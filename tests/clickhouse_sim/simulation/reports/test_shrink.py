@@ -32,6 +32,19 @@ def test_what_does_not_matter_becomes_plain_and_what_matters_stays() -> None:
     assert not shrinker.is_used_up
 
 
+def test_an_interrupt_keeps_the_best_tape_so_far() -> None:
+    def play(draws: Sequence[Draw]) -> Sequence[Draw]:
+        if shrinker.played == 2:
+            raise KeyboardInterrupt
+        return draws
+
+    shrinker = Shrinker(tape(400), play, budget=100)
+    before = shrinker.cost
+    shrinker.run()
+    assert (shrinker.is_interrupted, shrinker.played) == (True, 2)
+    assert shrinker.cost < before
+
+
 def test_the_budget_is_kept_and_the_best_so_far_still_fails() -> None:
     def fails(draws: Sequence[Draw]) -> bool:
         return any(draw.taken == 3 for draw in draws)
