@@ -220,9 +220,11 @@ class Cluster:
         """Return the coordinator's address. Raises ClusterUnreachable when none of its members serves."""
         settings = self.folder.settings()
         members = self._runtime(settings)
-        if settings.coordinator_names == (COORDINATOR,):
-            return _serving(members.state(COORDINATOR), "the coordinator")
         names = settings.coordinator_names
+        if names and not any(_runs(members.state(name)) for name in (*names, *settings.replica_names)):
+            raise ClusterUnreachable("the cluster is not running: start it with chsim up")
+        if names == (COORDINATOR,):
+            return _serving(members.state(COORDINATOR), "the coordinator")
         if names and not any(members.state(name).running for name in names):
             raise ClusterUnreachable(f"none of {', '.join(names)} is running: start one with chsim start {names[0]}")
         return members.coordinator_address()
@@ -235,7 +237,9 @@ class Cluster:
         if name is None:
             living = self.living_replicas()
             if not living:
-                raise ClusterUnreachable("no replica is running: see chsim status, or start one with chsim start r1")
+                raise ClusterUnreachable(
+                    "no replica is running: start the cluster with chsim up, or one replica with chsim start r1"
+                )
             return next(iter(living.items()))
         self.folder.require_replica(name)
         return name, _serving(self.member(name), name)

@@ -136,6 +136,25 @@ def test_start_gives_up_at_last(toy_cluster: Any, monkeypatch: pytest.MonkeyPatc
         writable.wait_until_writable(Cluster(toy_cluster.folder), "r1")
 
 
+def test_read_only_tables_are_grouped_by_reason(monkeypatch):
+    reasons = {"a": "x", "b": "y", "c": "x", "d": "x", "e": "x", "f": ""}
+    rows = [
+        {"database": "db", "table": name, "is_readonly": bool(why), "zookeeper_exception": why}
+        for name, why in reasons.items()
+    ]
+    monkeypatch.setattr(writable, "system_rows", lambda *_: rows)
+    assert writable._reasons("") == "db.a, db.c, db.d and 1 more: x; db.b: y"
+
+
+def test_a_stopped_cluster_is_started_with_up(toy_cluster):
+    for name in ("r1", "r2"):
+        toy_cluster.bury(name)
+    for command in (["log"], ["sql", "SELECT 1"]):
+        result = toy_cluster.chsim(*command)
+        assert result.exit_code == 69
+        assert "with chsim up" in result.stderr
+
+
 def test_start_of_one_that_dies_again_is_told(toy_cluster: Any) -> None:
     toy_cluster.bury("r1")
     with pytest.raises(ClusterUnreachable, match="chsim start r1"):

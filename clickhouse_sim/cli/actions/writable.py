@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
+from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -23,6 +24,7 @@ _FOR_WANT_OF_A_SESSION = (Aborted, KeeperException, TableIsReadOnly, UnknownStat
 _QUIET_SECONDS = 3.0
 _LOOK_AGAIN_SECONDS = 2.0
 _ANSWER_SECONDS = 2.0
+_NAMED_TABLES = 3
 
 
 def wait_until_writable(cluster: Cluster, member: str) -> None:
@@ -109,16 +111,24 @@ def _of_the_coordinator(cluster: Cluster) -> str:
 
 
 def _reasons(address: str, seconds: float = _SLACK_SECONDS) -> str:
-    """Which tables are read-only and why; "" when none is."""
-    tables = system_rows(address, "replicas", seconds)
-    return "; ".join(_reason(table) for table in tables if table["is_readonly"])
+    """Return the read-only tables, grouped by reason; "" if there are none."""
+    names: defaultdict[str, list[str]] = defaultdict(list)
+    for table in system_rows(address, "replicas", seconds):
+        if table["is_readonly"]:
+            names[_reason(table)].append(f"{table['database']}.{table['table']}")
+    return "; ".join(f"{_listed(tables)}: {reason}" for reason, tables in names.items())
+
+
+def _listed(tables: list[str]) -> str:
+    others = len(tables) - _NAMED_TABLES
+    return ", ".join(tables[:_NAMED_TABLES]) + f" and {others} more" * (others > 0)
 
 
 def _reason(table: dict[str, Any]) -> str:
-    why = table["zookeeper_exception"] or "no reason reported"
+    why: str = table["zookeeper_exception"] or "no reason reported"
     if "already active" in why:
-        why = "its previous session has not expired yet (or another server runs under its name)"
-    return f"{table['database']}.{table['table']}: {why}"
+        return "its previous session has not expired yet (or another server runs under its name)"
+    return why
 
 
 def _is_starting(reasons: str) -> bool:

@@ -32,7 +32,6 @@ class ServerPacket(IntEnum):
 class Since(IntEnum):
     """The revision that introduced each feature. A connection uses the lower revision of its two sides."""
 
-    LOW_CARDINALITY = 54405
     WRITE_PROGRESS = 54420
     TEXT_SETTINGS = 54429
     INTERSERVER_SECRET = 54441
