@@ -144,7 +144,7 @@ def _nested_sibling(column: Column, schema: TableSchema, present: frozenset[str]
 def _arrays_like(sibling: pa.ChunkedArray, array_type: DataType) -> pa.Array:
     """Return arrays of default elements with the sibling's lengths. ClickHouse: addMissingDefaults.cpp."""
     offsets = np.concatenate(([0], np.cumsum(pc.list_value_length(sibling).to_numpy(), dtype=np.int64)))
-    elements = pa.repeat(array_type.nested[0].default, max(1, offsets[-1]))
+    elements = pa.repeat(array_type.value_type.nested[0].default, max(1, offsets[-1]))
     return pa.LargeListArray.from_arrays(offsets, elements).cast(array_type.arrow)
 
 
@@ -153,6 +153,8 @@ def _converted(vector: Vector, column: Column, rows: int) -> pa.Array:
     target = column.type.value_type
     if not (_is_numeric(vector.type) and _is_numeric(target)) or target.kind is Kind.FLOAT:
         values = vector.to_arrow(rows)
+        if vector.type.kind is Kind.BOOL and target.kind is Kind.FLOAT:
+            return values.cast(target.arrow)
         is_digits = vector.type.is_integer and target.kind is Kind.STRING
         return pc.cast(values, pa.large_string()) if is_digits else values
     numbers = vector.values
