@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
-from replica.api.errors import ClickHouseError
+from replica.api.errors import ClickHouseError, SizesOfArraysDontMatch
 from replica.expression.compile import compile_expression
 from replica.expression.defaults import with_columns
 from replica.expression.engine_evaluator import evaluate_in_engine
@@ -63,9 +64,17 @@ class _Conversion:
     def _missing(self, column: Column) -> pa.ChunkedArray:
         siblings = next((names for names in self._new.nested_siblings if column.name in names), ())
         present = [name for name in siblings if name in self._sources]
-        if column.default is None and present:
-            self.add(present[0])  # the arrays of a Nested have equal sizes
-        return self._default(column)
+        if not present:
+            return self._default(column)
+        self.add(present[0])  # the arrays of a Nested have equal sizes
+        values = self._default(column)
+        if not pc.list_value_length(values).equals(pc.list_value_length(self.block[present[0]])):
+            # A merge must not store such rows, because no query could read them.
+            raise SizesOfArraysDontMatch(
+                f"The default of {backquote(column.name)} and the stored {backquote(present[0])} have different "
+                f"lengths: run ALTER TABLE … MODIFY COLUMN {backquote(column.name)} REMOVE DEFAULT"
+            )
+        return values
 
     def _default(self, column: Column) -> pa.ChunkedArray:
         if column.default is not None:

@@ -63,6 +63,15 @@ def test_a_mutated_part_that_lacks_an_added_column_can_be_attached(cluster, muta
     assert cluster.sql(READ, "r1") == cluster.sql(READ, "r2") == [row]
 
 
+def test_a_nested_default_of_another_length_is_never_stored(cluster):
+    cluster.sql("CREATE TABLE n (`n.x` Array(Int8)) ENGINE = MergeTree ORDER BY (); INSERT INTO n VALUES ([1, 2])")
+    cluster.sql("ALTER TABLE n ADD COLUMN `n.y` Array(Int8) DEFAULT [7]")
+    for statement in ("SELECT * FROM n", "OPTIMIZE TABLE n FINAL"):
+        assert error_of(cluster, statement, "r1") == "SIZES_OF_ARRAYS_DONT_MATCH"
+    cluster.sql("ALTER TABLE n MODIFY COLUMN `n.y` REMOVE DEFAULT")
+    assert cluster.sql("OPTIMIZE TABLE n FINAL; SELECT * FROM n", "r1") == [([1, 2], [0, 0])]
+
+
 def test_a_new_replica_needs_the_current_columns(cluster):
     cluster.sql("DROP TABLE t SYNC", "r2")
     alter(cluster, "RENAME COLUMN a TO c")
