@@ -79,6 +79,7 @@ SELECT * FROM orders FINAL
 SELECT 1 SETTINGS no_such_setting = 1
 SELECT 1 FORMAT NoSuchFormat
 SELECT table_name, table_type FROM information_schema.tables WHERE table_schema = 'shop' ORDER BY ALL
+SELECT column_name, numeric_precision, numeric_scale FROM information_schema.columns WHERE table_name = 'orders'
 DESCRIBE archive.orders
 DESCRIBE (SELECT id + 1 FROM orders) FORMAT JSONEachRow
 SHOW TABLES
