@@ -26,13 +26,15 @@ _HIGHER_ORDER = re.compile(
     re.IGNORECASE,
 )
 _ADVICE = "SQL cannot use files or the network. Send data with INSERT … FORMAT or `chsim insert`"
+_KNOWN_SOURCES = ". The supported table functions include numbers, values, format, generateRandom, view and cluster"
 
 
 def check_access(tree: Node) -> None:
     """Raise AccessDenied if a statement or expression names an external resource."""
     for node in walk(tree):
         if found := _external(node):
-            raise AccessDenied(f"{found} is not allowed: {_ADVICE}")
+            known = _KNOWN_SOURCES if found.startswith("Table function") else ""
+            raise AccessDenied(f"{found} is not allowed: {_ADVICE}{known}")
 
 
 def _external(node: Node) -> str:
