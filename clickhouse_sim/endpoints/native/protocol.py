@@ -32,6 +32,7 @@ class ServerPacket(IntEnum):
 class Since(IntEnum):
     """The revision that introduced each feature. A connection uses the lower revision of its two sides."""
 
+    LOW_CARDINALITY = 54405
     WRITE_PROGRESS = 54420
     TEXT_SETTINGS = 54429
     INTERSERVER_SECRET = 54441
@@ -45,7 +46,7 @@ class Since(IntEnum):
     ELAPSED_TIME = 54460
 
 
-OLDEST_REVISION, REVISION = int(min(Since)), int(max(Since))
+OLDEST_REVISION, REVISION = int(Since.LOW_CARDINALITY), int(max(Since))
 
 
 def unexpected_packet(kind: int, expected: str) -> ClickHouseError:
