@@ -15,6 +15,7 @@ from benchmarks.processes import NotMeasured
 from benchmarks.report import Row, compared, in_turns
 
 _ROUNDS = 3
+_SELECT_TARGET = 5
 _INSERT = "INSERT INTO default.t FORMAT RowBinary"
 
 
@@ -48,4 +49,5 @@ def _latency(what: str, ours: Pair, real: Pair | None, query: str, bodies: list[
             settings = {"async_insert": 0} if pair is ours and query == _INSERT else {}  # 18.16 lacks the setting
             works.append(partial(one_round, connection, settings, iter(bodies)))
         mine, *theirs = (1000 * seconds / count for seconds in in_turns(works, _ROUNDS))
-    return compared(what, mine, real.name if real else "", theirs[0] if theirs else None, "{:,.2f} ms", False)
+    target = None if query == _INSERT else _SELECT_TARGET
+    return compared(what, mine, real.name if real else "", theirs[0] if theirs else None, "{:,.2f} ms", False, target)

@@ -58,7 +58,9 @@ def _latencies(client: Client, http: HttpConnection, first_key: int, size: int, 
 
     ours, *others = in_turns([lambda: _insert(client, packets.pop()), *map(over_http, bodies)], rounds)
     return [
-        compared(f"TCP insert, {size:,}-row block", 1000 * ours, f"HTTP, {name}", 1000 * other, "{:,.2f} ms", False)
+        compared(
+            f"TCP insert, {size:,}-row block", 1000 * ours, f"HTTP, {name}", 1000 * other, "{:,.2f} ms", False, 1
+        )
         for name, other in zip(bodies, others, strict=True)
     ]
 

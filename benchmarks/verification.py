@@ -35,7 +35,7 @@ def verification() -> list[Row]:
         seconds, output = _timed("verify", "--schema", str(schema), "--format", "json", "--", *program)
     runs = json.loads(output)["runs"]
     seconds -= sum(run["program_seconds"] for run in runs)
-    return [compared(f"chsim verify, {len(runs)} runs", seconds, "chsim up --replicas 3", up, "{:,.1f} s", False)]
+    return [compared(f"chsim verify, {len(runs)} runs", seconds, "chsim up --replicas 3", up, "{:,.1f} s", False, 30)]
 
 
 def _up_seconds(folder: str) -> float:
