@@ -13,6 +13,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import clickhouse_connect
+import clickhouse_driver
 import docker
 import pytest
 
@@ -39,6 +41,23 @@ def contained(tmp_path: Path) -> Iterator[RealCluster]:
     yield contained
     if contained.cluster.folder.has_cluster():
         contained.cluster.down(data=True)
+
+
+def check_clients(chsim):
+    """Insert a block over HTTP, retry it over TCP on another replica, and read it once on the third."""
+    r1, r2, r3 = (each for each in chsim.records("status") if each["http"])
+    first, third = (clickhouse_connect.get_client(dsn=each["http"]) for each in (r1, r3))
+    first.command("CREATE TABLE clients ON CLUSTER default (k UInt8) ENGINE = ReplicatedMergeTree ORDER BY k")
+    first.insert("clients", [(1,)])
+    with clickhouse_driver.Client(*r2["native"].split(":")) as second:
+        second.execute("INSERT INTO clients VALUES", [(1,)])
+    third.command("SYSTEM SYNC REPLICA clients")
+    assert third.query("SELECT k FROM clients").result_rows == [(1,)]
+
+
+def test_clients_reach_the_published_ports(contained, tmp_path):
+    contained.up()
+    check_clients(Chsim(tmp_path / "cluster"))
 
 
 def test_the_zookeeper_leader_is_killed_and_the_next_cut_off(contained: RealCluster) -> None:
@@ -266,6 +285,7 @@ def test_a_cluster_of_compose(kind: str, tmp_path: Path) -> None:
 
     try:
         up()
+        check_clients(chsim)
         chsim.records("sql", CREATE)
         chsim.records("sql", "INSERT INTO t VALUES (1)", "--replica", "r1")
         chsim.records("partition", "r3", "coordinator")
