@@ -32,6 +32,14 @@ class Destruction:
         self._table = table
         self._leaving: dict[str, set[int]] = {}
         self.keys: set[int] = set()
+        self._destroyed: list[tuple[PartName, list[PartName]]] = []  # each with the copies that existed then
+
+    def has_destroyed(self, block: PartName) -> bool:
+        """Return whether corruption or a lost disk took the last part that contained an inserted part."""
+        return any(
+            part.contains(block) and not any(copy.contains(block) for copy in copies)
+            for part, copies in self._destroyed
+        )
 
     def lose_disk(self, name: str) -> None:
         """All parts of a replica that is down are gone, `detached/` too; its catalog is on another disk."""
@@ -91,15 +99,18 @@ class Destruction:
         The parts that cover it here stay.
         """
         image = self._world.images[name]
-        others = self._keys_beside(name)
-        others.update(key for each in covering for key in keys_in(image, each))
-        self.keys.update(set(keys_in(image, part)) - others)
+        copies = self._copies_beside(name) + [(each, keys_in(image, each)) for each in covering]
+        self.keys.update(set(keys_in(image, part)).difference(*(keys for _, keys in copies)))
+        self._destroyed.append((part, [copy for copy, keys in copies if keys]))
 
     def _keys_beside(self, name: str) -> set[int]:
-        return {key for other in sorted(self._world.images) if other != name for key in self._keys_at(other)}
+        return {key for _, keys in self._copies_beside(name) for key in keys}
 
-    def _keys_at(self, name: str) -> Iterator[int]:
-        """The keys that a replica has registered and whole on its disk; none if it is lost and is going to clone."""
+    def _copies_beside(self, name: str) -> list[tuple[PartName, list[int]]]:
+        return [copy for other in sorted(self._world.images) if other != name for copy in self._copies_at(other)]
+
+    def _copies_at(self, name: str) -> Iterator[tuple[PartName, list[int]]]:
+        """Yield a replica's registered parts with their readable keys; none if it is lost and is going to clone."""
         nodes = self._world.service.processor.tree.nodes()
         znodes = self._table.replica(name)
         is_lost = nodes.get(znodes.is_lost)
@@ -109,7 +120,7 @@ class Destruction:
         # A registered part covers its sources even after a restart has found it broken and detached it.
         prefix = f"{znodes.parts}/"
         for part in PartSet(PartName.parse(path.removeprefix(prefix)) for path in nodes if path.startswith(prefix)):
-            yield from keys_in(image, part)
+            yield part, keys_in(image, part)
 
     def _parts(self, image: DiskImage) -> list[PartName]:
         if not image.exists(FOLDER):

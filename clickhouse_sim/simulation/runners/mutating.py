@@ -110,7 +110,7 @@ class _Run:
         self._feed = LogFeed(model) if plan.replicated else DiskFeed(model, world.images[names[0]])
         world.trace.on_mark = self._see
         destruction = Destruction(world, TABLE)
-        model.destroyed_keys = destruction.keys
+        model.destroyed_keys, model.is_destroyed = destruction.keys, destruction.has_destroyed
         self._scene = Scene(
             world, tape, names, cluster.start, cluster.habits, destruction if plan.destruction else None
         )

@@ -6,7 +6,7 @@ The model shares no code with the replicas' assignment and evaluation of mutatio
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Set
+from collections.abc import Callable, Iterable, Set
 from dataclasses import dataclass, field
 from math import inf
 
@@ -65,6 +65,7 @@ class RowModel:
         self.blocks: list[Block] = []
         self.recorded: dict[str, Recorded] = {}
         self.destroyed_keys: Set[int] = frozenset()
+        self.is_destroyed: Callable[[PartName], bool] = lambda block: False
         self.sometimes = dict.fromkeys((PART_MUTATED, KILLED, CLEANED_UP, UNKNOWN_STATUS), 0)
         self.acknowledged: Counter[str] = Counter()
         self._sent: Counter[str] = Counter()
@@ -111,7 +112,14 @@ class RowModel:
         """A replica has written or fetched a part. A block of it must not be left behind the part's data version."""
         self.sometimes[PART_MUTATED] += bool(part.mutation)
         expected = [row for block in self.parts[part] for row in block.rows_at(part.data_version)]
-        self._compare(APPLIES_ONCE, f"part {part} on {replica}", rows, expected)
+        # A row that a later mutation had deleted was not in the destroyed part, but is lost with its block.
+        deleted = {
+            key
+            for block in self.parts[part]
+            if self.is_destroyed(block.part)
+            for key in {row.k for row in block.rows} - {row.k for row in block.rows_at(inf)}
+        }
+        self._compare(APPLIES_ONCE, f"part {part} on {replica}", rows, expected, deleted)
 
     def check_table(self, replica: str, parts: Iterable[PartName], rows: list[Row]) -> None:
         """After quiescence: the replica shows the blocks of these parts, with all their mutations."""
@@ -128,9 +136,12 @@ class RowModel:
                     f"{sql}: {sent} sent, {self.acknowledged[sql]} acknowledged, {counts[sql]} recorded",
                 )
 
-    def _compare(self, invariant: str, where: str, rows: list[Row], expected: list[Row]) -> None:
+    def _compare(
+        self, invariant: str, where: str, rows: list[Row], expected: list[Row], also_lost: Set[int] = frozenset()
+    ) -> None:
+        lost = self.destroyed_keys | also_lost
         extra = list(Counter(rows) - Counter(expected))
-        missing = [row for row in Counter(expected) - Counter(rows) if row.k not in self.destroyed_keys]
+        missing = [row for row in Counter(expected) - Counter(rows) if row.k not in lost]
         if extra or missing:
             raise PropertyBroken(
                 invariant, f"{where} lacks the rows {missing[:3]} and has the extra rows {extra[:3]}"

@@ -34,6 +34,7 @@ def test_sources_of_a_broken_registered_part_are_not_copies(broken: bool) -> Non
         small.destruction.lose_disk("r1")
         gone = {key for key in keys_of(1, 2) if broken and key % 2 == 0}
         assert small.destruction.keys == gone
+        assert small.destruction.has_destroyed(PartName.parse("0_0_0_0")) == broken
 
         small.world.network.heal("r2", "coordinator")
         await small.start("r1")
