@@ -115,6 +115,13 @@ INSERT_TIMES = {
 }
 
 
+def without_carried_time(write: tuple[Change, ...]) -> tuple[Change, ...]:
+    """A pull that overtakes the removal of an entry also writes that removal's time; see docs/differences.md."""
+    if ("setData", "/replicas/R/log_pointer") not in write:
+        return write
+    return tuple(each for each in write if each != ("setData", "/replicas/R/max_processed_insert_time"))
+
+
 @pytest.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
     cluster = Cluster(tmp_path)
@@ -142,7 +149,7 @@ async def test_inserts_fetches_merges_and_copies_of_the_log(cluster: Cluster) ->
     await even(cluster)
     ours: set[tuple[Change, ...]] = set()
     for name, replica in cluster.replicas.items():
-        ours |= comparable_writes(after_start(our_writes(replica, name)))
+        ours |= comparable_writes(map(without_carried_time, after_start(our_writes(replica, name))))
     # Which insert times change in which write is chance: every combination has to be a real one, but not all come.
     assert ours <= set().union(*map(real_kinds, histories()))
     assert {kind for kind in real_kinds(history("02-merges")) - ours if not set(kind) <= INSERT_TIMES} == set()
