@@ -138,12 +138,14 @@ async def test_of_two_equal_inserts_on_two_replicas_one_is_stored(cluster: Clust
     await cluster.create_table()
     r1, r2 = cluster.replicas["r1"], cluster.replicas["r2"]
     await r1.insert(rows(2))  # the partition is there, so that both take their number at once
+    await cluster.settled()  # a fetch publishes too, and must not meet the barrier
     ready = asyncio.Barrier(2)
     for replica in (r1, r2):
         store = replica.table().state.store
         publish = store.publish
 
-        async def both_have_a_number(*arguments, publish=publish):  # type: ignore[no-untyped-def]
+        async def both_have_a_number(*arguments, store=store, publish=publish):
+            store.publish = publish
             await ready.wait()
             return await publish(*arguments)
 

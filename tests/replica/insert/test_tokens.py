@@ -275,6 +275,7 @@ async def test_of_blocks_that_share_a_token_each_row_is_stored_once(cluster: Clu
         await cluster.start(name)
     await cluster.create_table()
     await cluster.replicas["r1"].insert(rows(100))  # the partition is there, so that both take their number at once
+    await cluster.settled()  # a fetch publishes too, and must not meet the barrier
     ready = asyncio.Barrier(2)
 
     async def insert(name: str, *parts: tuple[str, int]) -> PartOutcome:
