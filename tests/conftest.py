@@ -16,7 +16,13 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-pytest_plugins = ["tests.support.cluster_fixtures", "tests.support.coordinators", "tests.support.toy_cluster"]
+pytest_plugins = [
+    "tests.support.cluster_fixtures",
+    "tests.support.coordinators",
+    "tests.support.jitter",
+    "tests.support.teardown_timeout",
+    "tests.support.toy_cluster",
+]
 
 # How long an example takes says how busy the machine is.
 settings.register_profile("untimed", deadline=None, suppress_health_check=[HealthCheck.too_slow])
