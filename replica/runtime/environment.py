@@ -1,6 +1,6 @@
-"""The ports through which a replica touches the world, bundled as one `Environment`.
+"""The ports through which a replica does I/O, bundled as one `Environment`.
 
-No line of `replica/` asks whether the world behind a port is real or simulated. The real adapters stand in
+Code in `replica/` never checks whether a port is real or simulated. The real adapters are in
 `replica/storage/disk.py`, `replica/transfer/`, `replica/runtime/workers.py` and `replica/runtime/clock.py`; the
 simulated ones in `clickhouse_sim/simulation/`.
 """
@@ -9,13 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple, Protocol, TypeVar, runtime_checkable
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar, runtime_checkable
 
 import pyarrow as pa
 
 from coordinator.api import Coordinator
 from replica.runtime.fault_points import FaultPoints
-from replica.schema.table import TableSchema
+
+if TYPE_CHECKING:  # the CLI's Flight client imports this module and needs no column types
+    from replica.schema.table import TableSchema
 
 T = TypeVar("T")
 

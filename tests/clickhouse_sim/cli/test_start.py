@@ -158,3 +158,10 @@ def test_queue_and_sql_start_without_the_slowest_libraries() -> None:
     program = f"import sys, {actions}.sql, {actions}.inspect_cluster; print(*sys.modules)"
     modules = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=True)
     assert {"aiohttp", "chdb", "numba", "sqlglot"}.isdisjoint(modules.stdout.split())
+
+
+@pytest.mark.slow
+def test_queue_starts_without_column_types_or_compute_functions() -> None:
+    program = "import sys, clickhouse_sim.cli.actions.inspect_cluster; print(*sys.modules)"
+    modules = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=True)
+    assert {"pyarrow.compute", "replica.schema"}.isdisjoint(modules.stdout.split())
