@@ -13,11 +13,13 @@ from replica.metadata.table_structure import TableStructure
 from replica.metadata.ttl import TtlKind, TtlRule
 from replica.protocol.quoting import backquote
 from replica.runtime.environment import PartCodec
-from replica.schema import TableSchema
+from replica.schema import Column, TableSchema, parse_type
 from replica.sql_engine.engine import connect
 from replica.sql_engine.rows import column_list, create_table, insert_rows, select_rows
 from replica.storage.part_files import PartImage, build_part
 from replica.storage.ttl_file import TtlRange
+
+_POSITION, _RUN = "__position", "__run"
 
 
 def part_with_ttl(rows: pa.Table, structure: TableStructure, codec: PartCodec, time: int | None = None) -> PartImage:
@@ -53,19 +55,25 @@ def _apply(rule: TtlRule, rows: pa.Table, structure: TableStructure, time: int) 
         positions = np.where(expired, len(rows) + np.cumsum(expired) - 1, np.arange(len(rows)))
         return pa.concat_tables([rows, cleared]).take(positions)
     if rule.kind is TtlKind.GROUP_BY:
-        groups = _aggregated(rule, rows.filter(expired), structure.schema.stored)
-        return sort_block(pa.concat_tables([groups, rows.filter(~expired)]), structure.sorting_key)
+        return sort_block(_aggregated(rule, rows, expired, structure.schema.stored), structure.sorting_key)
     return rows.filter(~expired)
 
 
-def _aggregated(rule: TtlRule, rows: pa.Table, schema: TableSchema) -> pa.Table:
+def _aggregated(rule: TtlRule, rows: pa.Table, expired: np.ndarray, schema: TableSchema) -> pa.Table:
+    """Replace each run of adjacent expired rows with equal keys by one row (TTLAggregationAlgorithm.cpp)."""
     assigned = dict(rule.assignments)
     values = ", ".join(assigned.get(name, f"any({backquote(name)})") for name in schema.names)
-    keys = ", ".join(rule.group_by)
+    positions = np.arange(len(rows))
+    placed = TableSchema((*schema.columns, Column(_POSITION, parse_type("Int64"))))
+    in_runs = TableSchema((*placed.columns, Column(_RUN, parse_type("Int64"))))
+    columns = [*rows.columns, pa.array(positions), pa.array(np.cumsum(~expired))]
     with connect() as connection:
         connection.set({"max_threads": "1"})
-        for table in ("expired", "grouped"):
-            create_table(connection, table, column_list(schema))
-        insert_rows(connection, "expired", rows, schema)
-        connection.query(f"INSERT INTO grouped SELECT {values} FROM expired GROUP BY {keys} ORDER BY {keys}")
-        return select_rows(connection, "SELECT * FROM grouped", schema)
+        create_table(connection, "expired", column_list(in_runs))
+        create_table(connection, "grouped", column_list(placed))
+        insert_rows(connection, "expired", pa.table(columns, schema=in_runs.arrow_schema).filter(expired), in_runs)
+        keys = ", ".join((*rule.group_by, _RUN))
+        connection.query(f"INSERT INTO grouped SELECT {values}, min({_POSITION}) FROM expired GROUP BY {keys}")
+        groups = select_rows(connection, "SELECT * FROM grouped", placed)
+    order = np.argsort(np.concatenate([groups[_POSITION].to_numpy(), positions[~expired]]))
+    return pa.concat_tables([groups.drop_columns([_POSITION]), rows.filter(~expired)]).take(order)

@@ -92,3 +92,19 @@ def test_ttl(cluster, replicated, ttl):
             assert_same(cluster, reference, "*")
     if replicated:
         assert_each_replica_merged_the_same(cluster)
+
+
+def test_ttl_groups_adjacent_expired_rows_at_every_merge(cluster, replicated):
+    rows = "SELECT intDiv(number, 7), if(number % 4 = 2, '2100-01-01', '2001-01-01'), number, 1 FROM numbers(20)"
+    head = "TABLE t (k UInt8, d Date, v UInt32, w UInt32) ENGINE = "
+    tail = f"""MergeTree ORDER BY k TTL d GROUP BY k SET v = sum(v), w = max(v) + max(w)
+        {SETTINGS}, max_number_of_merges_with_ttl_in_pool = 0"""
+    with connect() as reference:
+        reference.query(f"CREATE TEMPORARY {head}{tail}")
+        cluster.sql(f"CREATE {head}{replicated}{tail}")
+        for statement in (f"INSERT INTO t {rows}", "OPTIMIZE TABLE t FINAL", "OPTIMIZE TABLE t FINAL"):
+            reference.query(statement)
+            cluster.sql(statement, "r1")
+            assert_same(cluster, reference, "_part_offset, *")
+    if replicated:
+        assert_each_replica_merged_the_same(cluster)
