@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -94,3 +96,16 @@ def test_blocks_go_through_chains_and_aliases_on_all_ways_to_insert(chsim: Chsim
     refused = chsim.run("sql", "INSERT INTO source VALUES (9, 'late')")
     assert "Target table default.last of alias default.door, used by view default.b, does not exist" in refused.stderr
     assert len(chsim.sql("SELECT k FROM source")) == 4
+
+
+def test_a_failure_in_a_view_is_reported_with_its_own_code(chsim: Chsim, tmp_path: Path) -> None:
+    chsim.sql("CREATE MATERIALIZED VIEW failing TO big AS SELECT intDiv(1, k) AS k, v FROM t")
+    (tmp_path / "zero.csv").write_text("k,v\n0,file\n")
+    try:
+        for command in (("sql", "INSERT INTO t VALUES (0, 'inline')"), ("insert", "t", str(tmp_path / "zero.csv"))):
+            failed = chsim.run(*command, "--format", "jsonl")
+            assert (failed.returncode, json.loads(failed.stdout)["status"]) == (1, "not stored")
+            assert failed.stderr.rstrip().endswith("(ILLEGAL_DIVISION)")
+            assert failed.stderr.count("ILLEGAL_DIVISION") == 1
+    finally:
+        chsim.sql("DROP VIEW failing; TRUNCATE TABLE t")

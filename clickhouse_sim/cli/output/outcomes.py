@@ -78,8 +78,11 @@ def told_if_unanswered(number: int, rows: int, tell: Tell) -> Iterator[None]:
 
 
 def refuse_unstored(options: InsertOptions, outcome: BlockOutcome) -> None:
-    """Raises UnknownStatusOfInsert or Aborted for a block that is not known to be everywhere whole."""
-    kind = UnknownStatusOfInsert if outcome.status is InsertStatus.UNKNOWN else Aborted
+    """Raise if the block may be missing from the table or a view: UnknownStatusOfInsert, or else the cause."""
+    failure = outcome.failure()
+    if failure is None:
+        return
+    kind = UnknownStatusOfInsert if outcome.status is InsertStatus.UNKNOWN else type(failure)
     advice = retry_advice(options, outcome)
     if bad := _bad(outcome.parts):
         partitions = ", ".join(part.partition_id for part in bad if part.partition_id)
@@ -89,7 +92,7 @@ def refuse_unstored(options: InsertOptions, outcome: BlockOutcome) -> None:
         if error := view.error or ", ".join(part.error for part in _bad(view.parts)[:1]):
             raise kind(
                 f"block {outcome.source_number} is in the table but failed in view {_name(view)}: "
-                f"{error.rstrip('.')}; {advice}"
+                f"{error.removesuffix(f' ({kind.name})').rstrip('.')}; {advice}"
             )
 
 
