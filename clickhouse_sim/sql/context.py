@@ -21,6 +21,7 @@ class Context:
     user: str = "default"
     query_id: str = ""
     warn: Callable[[str], None] = field(default=lambda message: None, compare=False)
+    temporary_tables: frozenset[str] = frozenset()
 
     @property
     def effective_settings(self) -> dict[str, str]:

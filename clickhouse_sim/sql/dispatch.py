@@ -31,6 +31,7 @@ from clickhouse_sim.sql.show import DescribeQuery, ExistsTable, Question, ShowTa
 from clickhouse_sim.sql.small_insert import queued_only_if_small
 from clickhouse_sim.sql.statements import Parsed, Statement
 from clickhouse_sim.sql.table_statements import run_check
+from clickhouse_sim.sql.temporary.routing import SessionServers, is_temporary
 from replica.api.commands import (
     AlterSettings,
     AlterTable,
@@ -111,15 +112,19 @@ class Dispatcher:
             with self._local() as replica:
                 replica.execute(ShowCreateTable(name, ""))
 
+    @property
+    def _servers(self) -> Servers:
+        return SessionServers(self.servers, self.session.temporary)
+
     def _local(self) -> AbstractContextManager[Replica]:
-        return self.servers.connect(self.servers.local())
+        return self._servers.connect(self._servers.local())
 
     def _step(self, step: Statement, parsed: Parsed) -> Iterator[Result]:
         if isinstance(step, ContextChange):
             self.require_database(step.database or "default")
             self.session.context = step.applied_to(self.session.context)
         elif isinstance(step, Query):
-            yield run.result_of(step, self.servers, self.cancellation)
+            yield run.result_of(step, self._servers, self.cancellation)
         elif isinstance(step, Question | KillMutations):
             found = self._kill(step, parsed) if isinstance(step, KillMutations) else self._answer(step, parsed)
             columns = ", ".join(f"{name} {'UInt8' if name in _FLAGS else 'String'}" for name in found.columns)
@@ -159,7 +164,7 @@ class Dispatcher:
     def _insert(self, step: InsertStatement) -> Iterator[PendingInsert]:
         with self._local() as replica:
             schema = run.schema_of(replica, step.database, step.table)
-            with closing(run.inserted_blocks(step, schema, self.servers, self.data, self.cancellation)) as blocks:
+            with closing(run.inserted_blocks(step, schema, self._servers, self.data, self.cancellation)) as blocks:
                 yield PendingInsert(replica, step.database, step.table, *queued_only_if_small(step.options, blocks))
 
     def _create_derived(self, step: DerivedCreate, parsed: Parsed) -> Iterator[Result]:
@@ -176,13 +181,13 @@ class Dispatcher:
         assert isinstance(insert, InsertSelect)
         schema = TableSchema.from_definitions(getattr(definition, "columns", ()) or selected)
         # Select first: a failure then creates nothing, and OR REPLACE may read the table that it replaces.
-        blocks = list(run.inserted_blocks(insert, schema, self.servers, self.data, self.cancellation))
-        if not replaces or not isinstance(definition, TableDefinition):
+        blocks = list(run.inserted_blocks(insert, schema, self._servers, self.data, self.cancellation))
+        if not replaces or is_temporary(definition) or not isinstance(definition, TableDefinition):
             yield self._command(definition, parsed)
             yield from self._fill(definition, parsed, insert.options, blocks)
             return
         scope = self._scope(definition, parsed)
-        with replacement(definition, str(self.new_uuid()), self.servers, scope) as temporary:
+        with replacement(definition, str(self.new_uuid()), self._servers, scope) as temporary:
             yield from self._fill(temporary, parsed, insert.options, blocks)
         if _is_for_cluster(definition, parsed):
             outcomes = [run.DdlOutcome(each.name, None) for each in scope if each.address]
@@ -194,9 +199,9 @@ class Dispatcher:
         self, definition: Definition, parsed: Parsed, options: InsertOptions, blocks: list[pa.Table]
     ) -> Iterator[PendingInsert]:
         name = (definition.database, definition.table)
-        members = [self.servers.local()] if self._is_replicated(*name) else self._scope(definition, parsed)
+        members = [self._servers.local()] if self._is_replicated(*name) else self._scope(definition, parsed)
         for member in filter(lambda each: each.address, members):
-            with self.servers.connect(member) as replica:
+            with self._servers.connect(member) as replica:
                 yield PendingInsert(replica, *name, options, iter(blocks))
 
     def _mutate(self, step: Mutate, parsed: Parsed) -> Result:
@@ -207,9 +212,9 @@ class Dispatcher:
 
     def _kill(self, step: KillMutations, parsed: Parsed) -> Answer:
         answers = []
-        for member in self.servers.members() if parsed.on_cluster else [self.servers.local()]:
+        for member in self._servers.members() if parsed.on_cluster else [self._servers.local()]:
             if member.address or not parsed.on_cluster:
-                with self.servers.connect(member) as replica:
+                with self._servers.connect(member) as replica:
                     answers.append(step.run(replica))
         return Answer(KILL_COLUMNS, tuple(row for each in answers for row in each.rows))
 
@@ -223,18 +228,24 @@ class Dispatcher:
         return result
 
     def _command(self, command: Command, parsed: Parsed) -> Executed | ExecutedOnCluster:
+        if is_temporary(command):
+            rows = self.session.temporary.execute(command)
+            self.session.context = replace(self.session.context, temporary_tables=self.session.temporary.names)
+            return Executed(command, rows)
         if not _is_for_cluster(command, parsed):
             with self._local() as replica:
                 return Executed(command, replica.execute(command))
         if isinstance(command, AlterTable) and is_logged(command) and self._has_log(command.database, command.table):
             command = replace(command, wait_for_peers=parsed.on_cluster or not self.pinned)
-            members = [self.servers.local()]
+            members = [self._servers.local()]
         else:
             members = self._scope(command, parsed)
         if isinstance(command, Definition) and not command.uuid:
             command = replace(command, uuid=str(self.new_uuid()))
         with ExitStack() as stack:
-            clients = {each.name: stack.enter_context(self.servers.connect(each)) for each in members if each.address}
+            clients = {
+                each.name: stack.enter_context(self._servers.connect(each)) for each in members if each.address
+            }
             outcomes = run.run_on_each(command, clients)
         errors = [each.error for each in outcomes if each.error is not None]
         if len(errors) == len(outcomes):
@@ -243,8 +254,9 @@ class Dispatcher:
 
     def _scope(self, command: Command, parsed: Parsed) -> list[Member]:
         """Return the servers that run a command (DDLWorker.cpp, `taskShouldBeExecutedOnLeader`)."""
-        local = self.servers.local()
-        if not parsed.on_cluster and (self.pinned or not parsed.context.profile.ddl_on_cluster):
+        local = self._servers.local()
+        is_implied = parsed.context.profile.ddl_on_cluster and not self.pinned
+        if is_temporary(command) or not (parsed.on_cluster or is_implied):
             return [local]
         if (
             isinstance(command, Logged)
@@ -252,7 +264,7 @@ class Dispatcher:
             and self._is_replicated(command.database, command.table)
         ):
             return [local]
-        return list(self.servers.members())
+        return list(self._servers.members())
 
     def _has_log(self, database: str, table: str) -> bool:
         """Unlike `_is_replicated`, this is false for a Distributed table or a view, whose columns are its own."""

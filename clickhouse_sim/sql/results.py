@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
-from itertools import chain
+from itertools import chain, repeat
 from typing import Any
 
 import pyarrow as pa
@@ -50,11 +51,19 @@ class PendingInsert:
 
     def run(self, send: Callable[[BlockSink, pa.Table], None]) -> None:
         """Call `send` for each block. It passes the block to the sink, and raises if the outcome is a failure."""
+        with self.opened() as blocks:
+            for sink, block in blocks:
+                send(sink, block)
+
+    @contextmanager
+    def opened(self) -> Iterator[Iterable[tuple[BlockSink, pa.Table]]]:
+        """Yield each block with the sink to send it to. Without a block, the server is not contacted."""
         first = next(self.blocks, None)
-        if first is not None:
-            with self.replica.insert(self.database, self.table, first.schema, self.options) as sink:
-                for block in chain([first], self.blocks):
-                    send(sink, block)
+        if first is None:
+            yield ()
+            return
+        with self.replica.insert(self.database, self.table, first.schema, self.options) as sink:
+            yield zip(repeat(sink), chain([first], self.blocks))
 
 
 Result = QueryResult | PendingInsert | Executed | ExecutedOnCluster

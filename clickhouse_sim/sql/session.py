@@ -8,14 +8,16 @@ from dataclasses import dataclass, field, replace
 from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.profiles import CLICKHOUSE, Profile
 from clickhouse_sim.sql.query_settings import canonical_name, checked_settings
+from clickhouse_sim.sql.temporary.tables import TemporaryTables
 from replica.sql_engine.syntax import Node, settings_of
 
 
 class Session:
-    """Holds the context between statements. For one statement at a time."""
+    """Holds the context and the temporary tables between statements. For one statement at a time."""
 
     def __init__(self, profile: Profile = CLICKHOUSE) -> None:
         self.context = Context(profile=profile)
+        self.temporary = TemporaryTables()
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass
 
 from clickhouse_sim.sql.context import Context, name_at
-from clickhouse_sim.sql.query.system_views import CLUSTERS, ENGINE_TABLES, FIXED_TABLES, SETTINGS
+from clickhouse_sim.sql.query.system_views import CLUSTERS, ENGINE_TABLES, FIXED_TABLES, SETTINGS, constant_select
 from clickhouse_sim.sql.query_settings import canonical_name
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.select import Query, query_of
@@ -15,7 +15,9 @@ from replica.api.errors import NotImplementedInModel
 from replica.protocol.quoting import string_literal
 from replica.sql_engine.syntax import Node, children, formatted, name_parts, parse, to_sql
 
-_ABOUT_ONE_OBJECT = re.compile(r"((?:DESCRIBE|EXISTS|SHOW CREATE) (?:TABLE|VIEW|DATABASE)|SHOW SETTING) (.*)", re.S)
+_ABOUT_ONE_OBJECT = re.compile(
+    r"((?:DESCRIBE|EXISTS|SHOW CREATE) (?:(?:TEMPORARY )?TABLE|VIEW|DATABASE)|SHOW SETTING) (.*)", re.S
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +59,12 @@ def object_query_tree(sql: str) -> Node:
     (select,) = children(tree, "list_of_selects")
     if "settings" in select:
         tree["settings_ast"] = select.pop("settings")
-    return {**tree, "type": "ObjectQuery", "keywords": found[1]}
+    return {
+        **tree,
+        "type": "ObjectQuery",
+        "keywords": found[1].replace("TEMPORARY ", ""),
+        "is_temporary": "TEMPORARY" in found[1],
+    }
 
 
 def parse_object_query(tree: Node, context: Context) -> Question:
@@ -65,7 +72,7 @@ def parse_object_query(tree: Node, context: Context) -> Question:
     named = children(select, "tables")[0]["table_expression"].get("database_and_table_name")
     if named is None:
         return DescribeQuery(to_sql(select))
-    database, name = [context.database, *name_parts(named)][-2:]
+    database, name = [name_at(tree, "database") or context.database, *name_parts(named)][-2:]
     match tree["keywords"]:
         case "DESCRIBE TABLE" if TableName(database, name) in (*ENGINE_TABLES, *FIXED_TABLES, CLUSTERS, SETTINGS):
             return DescribeQuery(to_sql(select))
@@ -127,7 +134,10 @@ def _listing(tree: Node, context: Context) -> tuple[str, str]:
         )
     if tree.get("dictionaries"):
         return "SELECT name FROM system.dictionaries WHERE 1", "name"
-    if other := [key for key in ("merges", "caches", "temporary") if tree.get(key)]:
+    if tree.get("temporary"):
+        names = constant_select("name String", [(name,) for name in context.temporary_tables])
+        return f"{names} WHERE 1", "name"
+    if other := [key for key in ("merges", "caches") if tree.get(key)]:
         raise NotImplementedInModel(f"SHOW {other[0].upper()} is not supported")
     database = string_literal(name_at(tree, "from") or context.database)
     columns = "name, engine" if tree.get("full") else "name"

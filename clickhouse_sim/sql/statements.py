@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from clickhouse_sim.sql.alter import parse_alter, parse_truncate
 from clickhouse_sim.sql.alter_definition import parse_index_statement
@@ -26,7 +26,8 @@ from clickhouse_sim.sql.show import Question, object_query_tree, parse_object_qu
 from clickhouse_sim.sql.system import parse_system
 from clickhouse_sim.sql.table_name import parse_table_name
 from clickhouse_sim.sql.table_statements import parse_attach, parse_check, parse_detach, parse_rename
-from replica.api.commands import Command
+from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE, bind_temporary
+from replica.api.commands import Command, CreateMemoryTable, DropTable
 from replica.api.errors import BadArguments, ClickHouseError, NotImplementedInModel, SqlSyntaxError
 from replica.sql_engine.guard import check_access
 from replica.sql_engine.syntax import Node, children, name_parts, parse, to_sql
@@ -71,7 +72,7 @@ def first_words(text: str) -> list[str]:
 
 
 def parse_script(text: str, context: Context) -> list[Parsed]:
-    """Parse all statements, each in the context left by earlier SET and USE. Raises ClickHouseError."""
+    """Parse all statements, each in the context that the earlier ones will leave. Raises ClickHouseError."""
     texts = split_script(text)
     if not texts:
         raise SqlSyntaxError("there is no statement")
@@ -85,8 +86,23 @@ def parse_script(text: str, context: Context) -> list[Parsed]:
             which = f"statement {number} of {len(texts)} ({each.beginning})"
             raise type(error)(f"{which}: {error.message}; none was run") from None
         for step in script[-1].steps:
-            context = step.applied_to(context) if isinstance(step, ContextChange) else context
+            context = _context_after(step, context)
     return script
+
+
+def _context_after(step: Statement, context: Context) -> Context:
+    if isinstance(step, ContextChange):
+        return step.applied_to(context)
+    if isinstance(step, DerivedCreate):
+        database, table = context.table_of(step.tree)
+    elif isinstance(step, CreateMemoryTable | DropTable):
+        database, table = step.database, step.table
+    else:
+        return context
+    if database != TEMPORARY_DATABASE:
+        return context
+    names = context.temporary_tables
+    return replace(context, temporary_tables=names - {table} if isinstance(step, DropTable) else names | {table})
 
 
 def parse_statement(text: StatementText, context: Context) -> Parsed:
@@ -104,7 +120,11 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
     context = parse_change(tree.pop("settings_ast", {})).applied_to(context)
     output_format = tree.pop("format_ast", {}).get("name", "")
     on_cluster = isinstance(tree.get("cluster"), str) and bool(tree.pop("cluster"))
-    return Parsed(_steps(tree, context, text.data), context, output_format, on_cluster, bool(tree.get("if_exists")))
+    steps: list[Statement] = []
+    for each in _for_each_table(tree):
+        bind_temporary(each, context, on_cluster=on_cluster)
+        steps += _steps(each, context, text.data)
+    return Parsed(steps, context, output_format, on_cluster, bool(tree.get("if_exists")))
 
 
 def _steps(tree: Node, context: Context, data: str | None) -> Sequence[Statement]:
@@ -116,7 +136,7 @@ def _steps(tree: Node, context: Context, data: str | None) -> Sequence[Statement
         case "CreateQuery" if tree.get("attach"):
             return [parse_attach(tree, context)]
         case "DropQuery" if tree["kind"] == "Detach":
-            return [parse_detach(each, context) for each in _for_each_table(tree)]
+            return [parse_detach(tree, context)]
         case "RenameQuery":
             return [parse_rename(tree, context)]
         case "CheckTableQuery":
@@ -127,7 +147,7 @@ def _steps(tree: Node, context: Context, data: str | None) -> Sequence[Statement
             return []  # there are no dictionaries
         case "DropQuery":
             parse_one = parse_truncate if tree["kind"] == "Truncate" else parse_drop
-            return [parse_one(each, context) for each in _for_each_table(tree)]
+            return [parse_one(tree, context)]
         case "AlterQuery":
             return parse_alter(tree, context)
         case "DeleteQuery":

@@ -531,6 +531,10 @@ class InvalidLimitExpression(ClickHouseError):
     code, name = 440, "INVALID_LIMIT_EXPRESSION"
 
 
+class BadDatabaseForTemporaryTable(ClickHouseError):
+    code, name = 442, "BAD_DATABASE_FOR_TEMPORARY_TABLE"
+
+
 class BadTtlExpression(ClickHouseError):
     code, name = 450, "BAD_TTL_EXPRESSION"
 

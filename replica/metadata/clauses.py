@@ -123,3 +123,15 @@ def _merge_tree(table: CreateTable) -> str:
     }
     engine = engine_name(table) + (f"({', '.join(arguments)})" if arguments else "")
     return words(engine, *(f"{keyword} {text}" for keyword, text in clauses.items() if text))
+
+
+def described_column(column: ColumnDefinition, *, full: bool) -> dict[str, str]:
+    """Return a row of DESCRIBE."""
+    row = {
+        "name": column.name,
+        "type": column.type,
+        "default_type": "" if column.default is None else column.default_kind,
+        "default_expression": column.default or "",
+    }
+    codec = column.codec.removeprefix("CODEC(").removesuffix(")")
+    return row | {"comment": column.comment, "codec_expression": codec, "ttl_expression": column.ttl} if full else row

@@ -21,7 +21,7 @@ from replica.api.commands import (
 from replica.api.errors import BadArguments, CannotGetCreateTableQuery, NotImplementedInModel, UnknownTable
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Forwarder, Name, Table, Views
-from replica.metadata.clauses import comment_clause, engine_name, words
+from replica.metadata.clauses import comment_clause, described_column, engine_name, words
 from replica.metadata.create_statement import canonical, create_table_query
 from replica.metadata.create_view import create_dependent_query
 from replica.metadata.inner_table import inner_name
@@ -86,7 +86,7 @@ class TableRegistry:
         else:
             self.views.schema(name)  # raises for an Alias without a target
             columns = self.views.columns(name)
-        return [_described(column, full=command.full) for column in columns]
+        return [described_column(column, full=command.full) for column in columns]
 
     def describe_storage(self, command: DescribeStorage) -> dict[str, str]:
         row = {"engine": "System", "select": "", "order_by": "", "partition_by": "", "sample_by": ""}
@@ -126,14 +126,3 @@ class TableRegistry:
         own = [{"database": each.database, "name": each.table, "engine": engine_name(each)} for each in definitions]
         system = [{"database": "system", "name": name, "engine": "System"} for name in sorted(SYSTEM_TABLES)]
         return own + system
-
-
-def _described(column: ColumnDefinition, *, full: bool) -> dict[str, str]:
-    row = {
-        "name": column.name,
-        "type": column.type,
-        "default_type": "" if column.default is None else column.default_kind,
-        "default_expression": column.default or "",
-    }
-    codec = column.codec.removeprefix("CODEC(").removesuffix(")")
-    return row | {"comment": column.comment, "codec_expression": codec, "ttl_expression": column.ttl} if full else row

@@ -38,6 +38,7 @@ from clickhouse_sim.sql.run import OPTIMIZE_COLUMNS
 from clickhouse_sim.sql.servers import BlockSink, Member
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.statements import Parsed, first_words, parse_script
+from clickhouse_sim.sql.temporary.routing import is_temporary
 from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.terminal.standard_streams import standard_input
 from replica.api.commands import (
@@ -140,7 +141,9 @@ class SqlClient:
             narrate("There were no rows to insert.")
 
     def _show_executed(self, result: Executed, local: Member) -> None:
-        if isinstance(result.command, OptimizeTable):
+        if is_temporary(result.command):
+            narrate("Done; a temporary table exists only in this session.")
+        elif isinstance(result.command, OptimizeTable):
             rows = [tuple(row[column] for column in OPTIMIZE_COLUMNS) for row in result.rows]
             self.renderer.listing(Listing(OPTIMIZE_COLUMNS, rows, when_empty=_NO_ROWS))
         elif isinstance(result.command, Mutate):

@@ -80,11 +80,10 @@ class Link:
                     elif isinstance(result, ExecutedOnCluster):
                         result.check()
                     elif isinstance(result, PendingInsert):
-                        assert isinstance(result.replica, Link)
-                        sink = _Sink(result.replica, (result.database, result.table), result.options)
-                        for last in map(sink.send, result.blocks):
-                            if last.failure():
-                                return last
+                        with result.opened() as blocks:
+                            for sink, block in blocks:
+                                if (last := sink.send(block)).failure():
+                                    return last
         return last
 
     def local(self) -> Member:

@@ -11,14 +11,14 @@ from clickhouse_sim.sql.ddl.tables import copy_structure, parse_table, set_colum
 from clickhouse_sim.sql.ddl.views import apply_aliases, parse_materialized_view, parse_plain_view, target_of
 from clickhouse_sim.sql.references import Reference, identifier, qualify, references
 from clickhouse_sim.sql.servers import Replica
+from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
 from replica.api.commands import CreateDatabase, Definition, ListTables
-from replica.api.errors import NotImplementedInModel, UnknownDatabaseEngine
+from replica.api.errors import IncorrectQuery, NotImplementedInModel, UnknownDatabaseEngine
 from replica.metadata.table_syntax import comment_of
 from replica.sql_engine.syntax import Node, children, name_parts, to_sql
 
 _UNSUPPORTED = {
     "is_dictionary": "CREATE DICTIONARY is not supported: use a table and a JOIN",
-    "is_temporary": "TEMPORARY tables are not supported: use ENGINE = Memory",
     "is_window_view": "WINDOW VIEW is not supported: use a materialized view",
     "is_clone_as": "CLONE AS is not supported: use CREATE TABLE … AS, then ATTACH PARTITION … FROM",
     "as_table_function": "CREATE TABLE … AS a table function is not supported: use CREATE VIEW",
@@ -60,6 +60,8 @@ def parse_create(tree: Node, context: Context) -> Definition | CreateDatabase | 
     if not name_at(tree, "table"):
         return _database(tree)
     tree = deepcopy(tree)
+    if name_at(tree, "database") == TEMPORARY_DATABASE:
+        _set_temporary_engine(tree, context)
     if tree.get("as_table"):
         return DerivedCreate(tree, context)
     if "select" in tree:
@@ -70,6 +72,15 @@ def parse_create(tree: Node, context: Context) -> Definition | CreateDatabase | 
         if fills or target_of(tree, context) is None or _ambiguous_names(tree, context):
             return DerivedCreate(tree, context, to_sql(tree["select"]) if fills else "")
     return _definition(tree, context)
+
+
+def _set_temporary_engine(tree: Node, context: Context) -> None:
+    default = {"name": context.settings.get("default_temporary_table_engine", "Memory")}
+    engine = tree.setdefault("storage", {}).setdefault("engine", default)["name"]
+    if engine.startswith("Replicated"):
+        raise IncorrectQuery("A temporary table cannot be replicated: remove ENGINE")
+    if engine not in ("Memory", "Null"):
+        raise NotImplementedInModel(f"A temporary table with engine {engine} is not supported: use Memory")
 
 
 def _ambiguous_names(tree: Node, context: Context) -> list[Reference]:

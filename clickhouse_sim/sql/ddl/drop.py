@@ -12,9 +12,8 @@ _SYNCHRONOUS = "database_atomic_wait_for_drop_and_detach_synchronously"
 
 def parse_drop(tree: Node, context: Context) -> DropTable | DropDatabase:
     """Return the command for one table or database. Raises NotImplementedInModel."""
-    for key, what in (("is_dictionary", "DICTIONARY"), ("is_temporary", "TEMPORARY TABLE")):
-        if tree.get(key):
-            raise NotImplementedInModel(f"DROP {what}: only databases, tables and views are supported")
+    if tree.get("is_dictionary"):
+        raise NotImplementedInModel("DROP DICTIONARY: only databases, tables and views are supported")
     database, table = context.table_of(tree)
     if_exists, if_empty = bool(tree.get("if_exists")), bool(tree.get("if_empty"))
     sync = bool(tree.get("sync")) or context.is_on(_SYNCHRONOUS, default=True)

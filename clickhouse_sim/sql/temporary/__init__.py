@@ -1,0 +1,1 @@
+"""Temporary tables, which belong to a session and never reach a server's catalog."""
