@@ -8,13 +8,14 @@ from dataclasses import replace
 import pyarrow as pa
 
 from replica.api.commands import BlockOutcome, InsertOptions
+from replica.api.commands.inserts import accepted
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken
 from replica.expression import rows_to_store
 from replica.insert.dependents import Route
 from replica.insert.sink import push_to_views, refuse_too_many_parts
 from replica.schema import conform
-from replica.state.memory import MemoryTable, accepted
+from replica.state.memory import MemoryTable
 
 
 async def insert_into_memory(

@@ -8,7 +8,8 @@ from functools import partial
 
 import pyarrow as pa
 
-from replica.api.commands import CreateMemoryTable, InsertStatus, PartOutcome
+from replica.api.commands import CreateMemoryTable, PartOutcome
+from replica.api.commands.inserts import accepted
 from replica.dedup.mode import Deduplication
 from replica.expression.conversion import converted
 from replica.metadata.clauses import engine_name
@@ -61,8 +62,3 @@ class MemoryTable:
 
     def truncate(self) -> None:
         self._blocks.clear()
-
-
-def accepted(rows: int) -> tuple[PartOutcome, ...]:
-    """Return the outcome of rows that went into a table without parts."""
-    return (PartOutcome("all", InsertStatus.STORED, rows),) if rows else ()

@@ -24,6 +24,7 @@ from replica.api.commands import (
     ListTables,
     ShowCreateTable,
 )
+from replica.api.commands.inserts import accepted
 from replica.api.errors import (
     IncorrectQuery,
     NotImplementedInModel,
@@ -39,7 +40,6 @@ from replica.metadata.clauses import described_column, engine_name
 from replica.metadata.create_statement import create_table_query, laid_out
 from replica.metadata.table_structure import compile_schema
 from replica.schema import TableSchema, conform
-from replica.state.memory import accepted
 
 
 @dataclass(frozen=True, slots=True)

@@ -175,3 +175,8 @@ def _failure(parts: tuple[PartOutcome, ...], where: str) -> ClickHouseError | No
         if part.status is InsertStatus.NOT_STORED:
             return error_with_code(part.error_code, part.error + where)
     return None
+
+
+def accepted(rows: int) -> tuple[PartOutcome, ...]:
+    """Return the outcome of rows that went into a table without parts."""
+    return (PartOutcome("all", InsertStatus.STORED, rows),) if rows else ()
