@@ -1,4 +1,4 @@
-"""Limit the teardown of a failed test. pytest-timeout stops its timer at the first failure, to allow for a debugger."""
+"""Limit the teardown of a failed test: pytest-timeout stops its timer at the first failure."""
 
 from __future__ import annotations
 
