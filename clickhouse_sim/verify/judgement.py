@@ -156,7 +156,15 @@ def judge_fault(seen: Observation, clean: Observation, keys: Keys) -> Judgement:
 def _unfinished(seen: Observation) -> Judgement | None:
     if seen.exit.status is None:
         why = f"The program or a process that it started was still running after {seen.exit.seconds:.0f} s."
+        if seen.exit.left_running:
+            why += f" Left running: {', '.join(seen.exit.left_running)}."
         return inconclusive("timeout", why, "Make all its processes exit when the input ends, or raise --timeout.")
+    if seen.has_late_inserts:
+        return inconclusive(
+            "late-insert",
+            "An insert arrived after the program and the processes that could be followed had exited.",
+            "Run the loader in the foreground, or make the command wait for it.",
+        )
     if seen.problem:
         why = f"The tables could not be compared: {seen.problem}."
         return inconclusive(

@@ -20,13 +20,17 @@ _SETTLE_SECONDS = 60.0
 
 @dataclass(frozen=True, slots=True)
 class Observation:
-    """If the cluster did not recover, `problem` says why and `tables` is empty."""
+    """If the cluster did not recover, `problem` says why and `tables` is empty.
+
+    With `has_late_inserts`, a process that could not be followed was still inserting while the tables were read.
+    """
 
     trial: Trial
     exit: Exit
     tables: Tables
     failed_inserts: tuple[ClickHouseError, ...]
     problem: str
+    has_late_inserts: bool = False
 
 
 def observe(cluster: ThrowawayCluster, options: Options, schema: str, injection: Injection | None) -> Observation:
@@ -41,23 +45,27 @@ def observe(cluster: ThrowawayCluster, options: Options, schema: str, injection:
         raise BadOptions(f"Cannot apply {options.schema}: {error.message} ({error.name})") from None
     cluster.replicas.restarts = trial.is_recording = True
     exit = program.run()
-    tables, problem = Tables({}, {}), ""
+    tables, problem, is_late = Tables({}, {}), "", False
     try:
-        cluster.call(_settle(cluster, trial), _SETTLE_SECONDS)
+        inserts = cluster.call(_settle(cluster, trial), _SETTLE_SECONDS)
         tables = read_tables(cluster)
+        is_late = len(trial.attempts) > inserts
     except ClickHouseError as error:
         problem = f"{error.message} ({error.name})"
-    return Observation(trial, exit, tables, tuple(cluster.failed_inserts), problem)
+    return Observation(trial, exit, tables, tuple(cluster.failed_inserts), problem, is_late)
 
 
-async def _settle(cluster: ThrowawayCluster, trial: Trial) -> None:
+async def _settle(cluster: ThrowawayCluster, trial: Trial) -> int:
+    """Return the number of inserts that the tables are known to reflect."""
     trial.move_on()
     while cluster.running_queries:  # those that the program abandoned
         await asyncio.sleep(0.005)
+    inserts = len(trial.attempts)
     await cluster.replicas.flush()
     await cluster.replicas.heal()
     await cluster.replicas.sync()
     await cluster.replicas.finish_mutations()
+    return inserts
 
 
 def _environment(cluster: ThrowawayCluster) -> dict[str, str]:

@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import tempfile
+import threading
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -15,6 +16,7 @@ from typing import IO
 import psutil
 
 from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.processes import STATE_VARIABLE, ProcessFinder
 
 _OUTPUT_BYTES = 2000
 _POLL_SECONDS = 0.02
@@ -22,11 +24,15 @@ _POLL_SECONDS = 0.02
 
 @dataclass(frozen=True, slots=True)
 class Exit:
-    """`status` is None after a timeout. `output` is the end of stdout and stderr."""
+    """`status` is None after a timeout. `output` is the end of stdout and stderr.
+
+    `left_running` names the processes that outlived the first one until the timeout.
+    """
 
     status: int | None
     seconds: float
     output: str
+    left_running: tuple[str, ...] = ()
 
 
 class Program:
@@ -37,22 +43,30 @@ class Program:
         self._environment = environment
         self._timeout = timeout
         self._process: subprocess.Popen[bytes] | None = None
+        self._finder: ProcessFinder | None = None
+        self._left_running: tuple[str, ...] = ()
         self._restarts = False
+        self._killing = threading.Lock()
 
     def run(self) -> Exit:
         """Raises BadOptions if the command cannot start."""
         started = time.monotonic()
-        with tempfile.TemporaryDirectory(prefix="chsim-state-") as state, tempfile.TemporaryFile() as output:
+        with tempfile.TemporaryDirectory(prefix="chsim-state-") as state, tempfile.NamedTemporaryFile() as output:
+            self._finder = ProcessFinder(state, output.name)
             status = self._run_once(state, output)
-            if self._restarts:
+            with self._killing:  # the restarted program must not be found by the search for the killed one
+                restarts = self._restarts
+            if restarts:
                 status = self._run_once(state, output)
             output.seek(max(0, output.seek(0, os.SEEK_END) - _OUTPUT_BYTES))
-            return Exit(status, time.monotonic() - started, output.read().decode(errors="replace").strip())
+            text = output.read().decode(errors="replace").strip()
+            return Exit(status, time.monotonic() - started, text, self._left_running)
 
     def kill_and_restart(self) -> None:
         """Call from another thread while `run` waits."""
-        self._restarts = True
-        self._kill()
+        with self._killing:
+            self._restarts = True
+            self._kill()
 
     def _run_once(self, state: str, output: IO[bytes]) -> int | None:
         try:
@@ -61,13 +75,14 @@ class Program:
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
-                env={**os.environ, **self._environment, "CHSIM_STATE_DIR": state},
+                env={**os.environ, **self._environment, STATE_VARIABLE: state},
                 start_new_session=True,
             )
             deadline = time.monotonic() + self._timeout
             status = self._process.wait(self._timeout)
-            while status == 0 and _session_members(self._process.pid):
+            while status == 0 and (running := self._running()):
                 if time.monotonic() > deadline:
+                    self._left_running = _names(running)
                     return None
                 time.sleep(_POLL_SECONDS)
             return status
@@ -82,6 +97,11 @@ class Program:
                 self._kill()
                 self._process.wait()
 
+    def _running(self) -> list[psutil.Process]:
+        assert self._process is not None
+        assert self._finder is not None
+        return self._finder.running(self._process.pid)
+
     def _kill(self) -> None:
         assert self._process is not None
         process, descendants = self._process, []
@@ -90,16 +110,18 @@ class Program:
                 descendants = psutil.Process(process.pid).children(recursive=True)
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(process.pid, signal.SIGKILL)
-        for each in descendants + _session_members(process.pid):  # those that have left the process group
-            with suppress(psutil.Error):
-                each.kill()
+        killed: set[psutil.Process] = set()
+        # Those that have left the process group may fork until they are killed.
+        while left := {*descendants, *self._running()} - killed:
+            killed |= left
+            for each in left:
+                with suppress(psutil.Error):
+                    each.kill()
 
 
-def _session_members(session: int) -> list[psutil.Process]:
-    """Return the running processes of a session, including those whose parent has exited."""
-    members = []
-    for pid in psutil.pids():
-        with suppress(OSError, psutil.Error):
-            if os.getsid(pid) == session and (process := psutil.Process(pid)).status() != psutil.STATUS_ZOMBIE:
-                members.append(process)
-    return members
+def _names(processes: Sequence[psutil.Process]) -> tuple[str, ...]:
+    names = set()
+    for each in processes:
+        with suppress(psutil.Error):
+            names.add(each.name())
+    return tuple(sorted(names))

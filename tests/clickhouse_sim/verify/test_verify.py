@@ -15,30 +15,13 @@ import pytest
 from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
-from tests.support.paths import ROOT
+from tests.clickhouse_sim.verify.programs import EXAMPLES, NATIVE, PASSED, TABLE, events, finding
 
 pytestmark = pytest.mark.slow
 
-EXAMPLES = ROOT / "examples"
-TABLE = (EXAMPLES / "schema.sql").read_text()
 TOTALS = (
     "CREATE MATERIALIZED VIEW totals ENGINE = ReplicatedSummingMergeTree ORDER BY k AS SELECT 1 AS k, id FROM events"
 )
-PRELUDE = """
-import os, sys, time, uuid
-from urllib.request import urlopen
-from common import BATCHES, EVENTS, insert
-def sql(text): return urlopen(os.environ["CLICKHOUSE_URL"], text.encode()).read().decode().strip()
-def retry(rows, **settings):
-    while insert(rows, **settings): pass
-"""
-NATIVE = """
-from clickhouse_driver import Client, errors
-client = Client(os.environ["CLICKHOUSE_HOST"], int(os.environ["CLICKHOUSE_NATIVE_PORT"]))
-def insert(rows, **settings):
-    try: client.execute(f"INSERT INTO events ({', '.join(rows[0])}) VALUES", list(rows), settings=settings)
-    except (errors.Error, EOFError, OSError) as error: return error
-"""
 CHECKS_FIRST = "while insert(EVENTS) and sql('SELECT count() FROM events') == '0': pass"
 INSERTS_AFTER_ITS_PARENT = """
 retry(BATCHES[0])
@@ -47,33 +30,6 @@ if not os.fork():
     while os.getppid() == parent: time.sleep(0.01)
     insert(BATCHES[1])
 """
-PASSED = ("exactly once", None)
-
-
-@pytest.fixture(autouse=True)
-def import_path(monkeypatch):
-    monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, (ROOT, EXAMPLES))))
-
-
-@pytest.fixture
-def verify(tmp_path):
-    def verify(options, program, schema=TABLE):
-        (tmp_path / "schema.sql").write_text(schema)
-        given = ["--schema", str(tmp_path / "schema.sql")] * bool(schema)
-        command = [sys.executable, "-c", PRELUDE + program] if isinstance(program, str) else program
-        arguments = ["verify", "--format", "json", *given, *options.split(), "--", *map(str, command)]
-        return CliRunner().invoke(main, arguments, catch_exceptions=False)
-
-    return verify
-
-
-def finding(result):
-    """Return the verdict and the kind of its cause, after checking the exit code."""
-    report = json.loads(result.stdout)
-    verdict = report["verdict"]
-    assert result.exit_code == {"exactly once": 0, "lost": 1, "duplicated": 1}.get(verdict, 3)
-    (kind,) = {run["cause"] and run["cause"]["kind"] for run in report["runs"] if run["verdict"] == verdict}
-    return verdict, kind
 
 
 @pytest.mark.parametrize(
@@ -184,10 +140,6 @@ def test_a_key_does_not_hide_doubled_totals_in_a_view(verify):
 def test_final_absorbs_duplicates_in_a_table_that_the_program_creates_on_one_server(verify):
     program = "sql('CREATE TABLE events (id UInt64) ENGINE = ReplacingMergeTree ORDER BY id'); retry(EVENTS)"
     assert finding(verify("--faults kill-after-commit", program, schema="")) == PASSED
-
-
-def events(engine, columns="name String"):
-    return f"CREATE TABLE events (id UInt64, {columns}) ENGINE = Replicated{engine} ORDER BY id"
 
 
 REPLACING = events("ReplacingMergeTree", "name String, attempt UInt8, at DateTime64(6) DEFAULT now64(6)")

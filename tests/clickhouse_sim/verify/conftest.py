@@ -1,0 +1,26 @@
+import os
+import sys
+
+import pytest
+from click.testing import CliRunner
+
+from clickhouse_sim.cli.main import main
+from tests.clickhouse_sim.verify.programs import EXAMPLES, PRELUDE, TABLE
+from tests.support.paths import ROOT
+
+
+@pytest.fixture(autouse=True)
+def import_path(monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, (ROOT, EXAMPLES))))
+
+
+@pytest.fixture
+def verify(tmp_path):
+    def verify(options, program, schema=TABLE):
+        (tmp_path / "schema.sql").write_text(schema)
+        given = ["--schema", str(tmp_path / "schema.sql")] * bool(schema)
+        command = [sys.executable, "-c", PRELUDE + program] if isinstance(program, str) else program
+        arguments = ["verify", "--format", "json", *given, *options.split(), "--", *map(str, command)]
+        return CliRunner().invoke(main, arguments, catch_exceptions=False)
+
+    return verify

@@ -1,0 +1,37 @@
+"""Schemas and clients for the programs that the tests verify."""
+
+import json
+
+from tests.support.paths import ROOT
+
+EXAMPLES = ROOT / "examples"
+TABLE = (EXAMPLES / "schema.sql").read_text()
+PRELUDE = """
+import os, sys, time, uuid
+from urllib.request import urlopen
+from common import BATCHES, EVENTS, insert
+def sql(text): return urlopen(os.environ["CLICKHOUSE_URL"], text.encode()).read().decode().strip()
+def retry(rows, **settings):
+    while insert(rows, **settings): pass
+"""
+NATIVE = """
+from clickhouse_driver import Client, errors
+client = Client(os.environ["CLICKHOUSE_HOST"], int(os.environ["CLICKHOUSE_NATIVE_PORT"]))
+def insert(rows, **settings):
+    try: client.execute(f"INSERT INTO events ({', '.join(rows[0])}) VALUES", list(rows), settings=settings)
+    except (errors.Error, EOFError, OSError) as error: return error
+"""
+PASSED = ("exactly once", None)
+
+
+def events(engine, columns="name String"):
+    return f"CREATE TABLE events (id UInt64, {columns}) ENGINE = Replicated{engine} ORDER BY id"
+
+
+def finding(result):
+    """Return the verdict and the kind of its cause, after checking the exit code."""
+    report = json.loads(result.stdout)
+    verdict = report["verdict"]
+    assert result.exit_code == {"exactly once": 0, "lost": 1, "duplicated": 1}.get(verdict, 3)
+    (kind,) = {run["cause"] and run["cause"]["kind"] for run in report["runs"] if run["verdict"] == verdict}
+    return verdict, kind
