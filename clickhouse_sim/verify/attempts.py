@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import filterfalse
 
 import pyarrow as pa
 
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
 from replica.api.fault_points import Point
 from replica.schema import readable
+
+_EMPTY = re.compile(r"(?:1970-01-01)?[0 .:-]*|False|None|\[\]")
 
 
 @dataclass(eq=False)
@@ -53,9 +57,13 @@ class Attempt:
     def has_rows_of(self, other: Attempt) -> bool:
         return self.block.equals(other.block) or self.rows == other.rows
 
+    @cached_property
+    def distinct(self) -> dict[str, set[str]]:
+        """The distinct values of each column as text, except for empty ones such as 0, NULL and 1970-01-01."""
+        return {name: set(filterfalse(_EMPTY.fullmatch, set(texts))) for name, texts in _texts(self.block).items()}
+
     def sample(self, count: int) -> tuple[str, ...]:
-        columns = map(_values, readable(self.block.slice(0, count)).columns)
-        return tuple("\t".join(map(str, row)) for row in zip(*columns, strict=True))
+        return tuple(map("\t".join, zip(*_texts(self.block.slice(0, count)).values(), strict=True)))
 
     def parts(self) -> list[tuple[str, PartOutcome]]:
         """Return the parts in the table and in the targets of its views, each with its table's name."""
@@ -69,6 +77,17 @@ class Attempt:
         return [
             (name, part) for name, part in self.parts() if part.removed_rows or part.status is InsertStatus.DUPLICATE
         ]
+
+
+def _texts(block: pa.Table) -> dict[str, list[str]]:
+    shown = readable(block)
+    return {name: list(map(_text, _values(shown[name]))) for name in shown.column_names}
+
+
+def _text(value: object) -> str:
+    if isinstance(value, dict | list | tuple):
+        return f"[{', '.join(map(_text, value.values() if isinstance(value, dict) else value))}]"
+    return value.decode(errors="replace") if isinstance(value, bytes) else str(value)
 
 
 def _values(column: pa.ChunkedArray) -> list[object]:

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.attempts import Attempt
 from clickhouse_sim.verify.comparison import SAMPLE_ROWS
 from clickhouse_sim.verify.observation import Observation
 from clickhouse_sim.verify.report import Cause, Difference
+from clickhouse_sim.verify.retries import repeated_inserts, retry_of
 from replica.api.commands import InsertStatus, RowSource
 from replica.api.errors import UnknownStatusOfInsert
+from replica.api.fault_points import Point
 from replica.protocol.plurals import counted
 
-_RETRY_CANDIDATES = 50
 _SAME_BATCH = "Retry with the same rows in the same order, and put new rows into the next batch."
 _OWN_TOKEN = (
     "Give each batch its own insert_deduplication_token, such as its source and offsets, and keep it on retries."
@@ -84,6 +86,12 @@ def cause_of_loss(seen: Observation, clean: Observation, target: Attempt, effect
         return cause
     if _rows_sent(seen, target.table) > _rows_sent(clean, target.table):
         return None
+    if any(each.table == target.table and each.has_rows_of(target) for each in seen.trial.attempts[target.number :]):
+        return Cause(
+            "skipped-insert",
+            f"The program repeated {insert}, but then left out other rows that it sends without the fault.",
+            "Count progress by acknowledged batches, not by attempts or by the rows that a SELECT finds.",
+        )
     if effect is Effect.KILL_PROGRAM:
         return Cause(
             "early-checkpoint",
@@ -115,12 +123,24 @@ def deleted_before_retry(seen: Observation, tables: set[str]) -> Cause | None:
     return None
 
 
-def cause_of_duplicates(seen: Observation, target: Attempt, effect: Effect, tables: set[str]) -> Cause | None:
+def cause_of_duplicates(
+    seen: Observation, clean: Observation, target: Attempt, effect: Effect, tables: set[str]
+) -> Cause | None:
     """`tables` are those that have duplicates."""
-    later = [each for each in seen.trial.attempts[target.number :] if each.table == target.table]
-    if not later:
-        return None
-    retry = max(later[:_RETRY_CANDIDATES], key=lambda each: _similarity(target, each))
+    pairs = [each for each in repeated_inserts(seen, clean, tables) if each[0] is not target]
+    if (retry := retry_of(target, seen, clean)) and tables & seen.tables_written([target, retry]):
+        was_stored = any(point in (Point.AFTER_COMMIT, Point.BEFORE_RESPONSE) for point, _ in target.points)
+        pairs.insert(0 if was_stored else len(pairs), (target, retry))
+    for original, again in pairs:
+        if cause := _cause_in_retry(seen, original, again, effect, tables):
+            first = f"After the fault, the program also repeated insert {original.number}, which had succeeded. "
+            return replace(cause, explanation=first * (original is not target) + cause.explanation)
+    return None
+
+
+def _cause_in_retry(
+    seen: Observation, target: Attempt, retry: Attempt, effect: Effect, tables: set[str]
+) -> Cause | None:
     if cause := _deduplication_off(seen, target, retry, tables) or _changed_retry(target, retry):
         return cause
     if effect is Effect.EVICT_IDS:
@@ -193,11 +213,6 @@ def _changed_retry(target: Attempt, retry: Attempt) -> Cause | None:
         f"{target.block.num_rows:,}"
     )
     return Cause("rebuilt-batch", f"{because} the batch was rebuilt: {sizes}.", _SAME_BATCH)
-
-
-def _similarity(one: Attempt, other: Attempt) -> int:
-    """Count shared distinct values, which gives identifying columns the most weight."""
-    return sum(len(set(values) & set(other.values.get(name, ()))) for name, values in one.values.items())
 
 
 def _rows_sent(seen: Observation, table: str) -> int:

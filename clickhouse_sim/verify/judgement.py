@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
+from clickhouse_sim.faults.catalog import Fault
+from clickhouse_sim.verify.attempts import Attempt
 from clickhouse_sim.verify.causes import (
     cause_of_duplicates,
     cause_of_loss,
@@ -16,7 +18,9 @@ from clickhouse_sim.verify.causes import (
 from clickhouse_sim.verify.comparison import Keys, differences, diverged, unchecked_totals, varying_columns
 from clickhouse_sim.verify.observation import Observation
 from clickhouse_sim.verify.report import Cause, Difference, Verdict
+from clickhouse_sim.verify.retries import was_stored_by_retry
 from clickhouse_sim.verify.safer_model import reliance
+from clickhouse_sim.verify.side_tables import SideWrites, side_writes
 
 _UNEXPLAINED = Cause(
     "unexplained",
@@ -30,6 +34,7 @@ class Judgement:
     verdict: Verdict
     cause: Cause | None = None
     differences: Sequence[Difference] = ()
+    error_logs: Sequence[str] = ()  # tables that were not compared
 
 
 PASSED = Judgement(Verdict.EXACTLY_ONCE)
@@ -119,9 +124,56 @@ def judge_fault(seen: Observation, clean: Observation, keys: Keys) -> Judgement:
         return inconclusive(
             "not-fired", why, "Make the program send the same batches in the same order in every run."
         )
-    effect, found = injection.fault.effect, list(differences(clean.tables, seen.tables, keys))
+    found = list(differences(clean.tables, seen.tables, keys))
+    side = side_writes(seen, clean, found)
+    own = [each for each in found if each.table not in side.tables]
+    judgement = _judge_differences(seen, clean, keys, own, injection.fault, target)
+    if not side.tables:
+        return judgement
+    if side.is_error_log:
+        return replace(judgement, error_logs=side.tables)
+    added = [each.as_added() for each in found if each.table in side.tables]
+    judgement = _with_side_writes(judgement, side, seen, clean, target, added)
+    return replace(judgement, differences=[*own, *added])
+
+
+def _with_side_writes(
+    judgement: Judgement,
+    side: SideWrites,
+    seen: Observation,
+    clean: Observation,
+    target: Attempt,
+    added: Sequence[Difference],
+) -> Judgement:
+    """Revise the judgement of the other tables. Rows in a dead-letter table are not lost silently."""
+    tables, kind = ", ".join(side.tables), judgement.cause.kind if judgement.cause else ""
+    passed = judgement.verdict is Verdict.EXACTLY_ONCE
+    lost = sum(each.lost for each in judgement.differences if each.table == seen.tables.shown(target.table))
+    is_kept = side.has_batch and lost <= max(target.block.num_rows, *(each.added for each in added))
+    is_abandoned = not was_stored_by_retry(target, seen, clean)
+    if is_kept and is_abandoned and (passed or kind in ("ignored-error", "unknown-status", "gave-up")):
+        why = f"After {target.error or 'a late response'}, the program wrote insert {target.number} to {tables}."
+        if passed:
+            why += " The insert had been stored, so its rows are now in both places."
+        remedy = (
+            "Retry the same insert first, and keep dead letters for rejected data. A failed insert may have been "
+            "stored, so replay it with its original insert_deduplication_token, within the deduplication window."
+        )
+        return Judgement(Verdict.GAVE_UP, Cause("dead-letter", why, remedy))
+    if not passed:
+        return judgement
+    if side.has_batch and side.unused:
+        why = f"The retry of insert {target.number} succeeded, but the program also left its rows in {tables}."
+        return inconclusive("dead-letter", why, "Write a dead letter only after the last attempt, or remove it.")
+    why = f"{tables} got more rows than without the fault, from inserts that do not repeat earlier ones."
+    return inconclusive("added-rows", why, "If they record failures, write them to a table of their own.")
+
+
+def _judge_differences(
+    seen: Observation, clean: Observation, keys: Keys, found: Sequence[Difference], fault: Fault, target: Attempt
+) -> Judgement:
     duplicated = {each.table for each in found if each.duplicated}
-    duplication = cause_of_duplicates(seen, target, effect, duplicated) if duplicated else None
+    duplication = cause_of_duplicates(seen, clean, target, fault.effect, duplicated) if duplicated else None
     if seen.exit.status and not duplication:
         why = (
             f"The program exited with status {seen.exit.status} after {target.error or 'the fault'} at insert "
@@ -138,9 +190,14 @@ def judge_fault(seen: Observation, clean: Observation, keys: Keys) -> Judgement:
             return inconclusive(
                 "unchecked-total", why, "Add a column that counts the rows, or make the total repeatable."
             )
-        relied = reliance(seen.trial, target, injection.fault)
+        relied = reliance(seen.trial, target, fault)
         return Judgement(Verdict.INCONCLUSIVE, relied) if relied else PASSED
-    loss = None if seen.exit.status else cause_of_loss(seen, clean, target, effect)
+    loss = None if seen.exit.status else cause_of_loss(seen, clean, target, fault.effect)
+    own = seen.tables_written([target]) | clean.tables_written(
+        clean.trial.attempts[target.number - 1 : target.number]
+    )
+    if not any(each.table in own or each.missing_sample for each in found):
+        loss = None  # the insert was stored, although the program did not learn of it
     if (any(each.lost for each in found) and not seen.exit.status) or (loss and not duplication):
         loss = loss or deleted_before_retry(seen, {each.table for each in found if each.lost})
         return Judgement(Verdict.LOST, loss or _UNEXPLAINED, found)

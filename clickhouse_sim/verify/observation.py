@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import os
+from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import partial
 
 from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.verify.attempts import Attempt
 from clickhouse_sim.verify.contents import Tables, read_tables
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.program import Exit, Program
@@ -31,6 +33,11 @@ class Observation:
     failed_inserts: tuple[ClickHouseError, ...]
     problem: str
     has_late_inserts: bool = False
+
+    def tables_written(self, attempts: Iterable[Attempt]) -> set[str]:
+        """Return the tables that the inserts name or reach through views."""
+        names = (name for each in attempts for name in (each.table, *(table for table, _ in each.parts())))
+        return set(map(self.tables.shown, names))
 
 
 def observe(cluster: ThrowawayCluster, options: Options, schema: str, injection: Injection | None) -> Observation:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from enum import StrEnum
 from typing import Any
 
@@ -50,11 +50,18 @@ class Difference:
     changed: int = 0
     missing_sample: tuple[str, ...] = ()
     extra_sample: tuple[str, ...] = ()
+    added: int = 0
+
+    def as_added(self) -> Difference:
+        """Count the extra rows as new ones, such as dead letters, instead of duplicates."""
+        return replace(self, duplicated=0, added=self.duplicated + self.changed, changed=0)
 
     @property
     def summary(self) -> str:
         counts = [
-            f"{getattr(self, name):,} {name}" for name in ("lost", "duplicated", "changed") if getattr(self, name)
+            f"{getattr(self, name):,} {name}"
+            for name in ("lost", "duplicated", "changed", "added")
+            if getattr(self, name)
         ]
         where = f" on {', '.join(self.replicas)}" * bool(self.replicas)
         totals = f"expected {counted(self.expected, 'row')}, found {self.found:,}"

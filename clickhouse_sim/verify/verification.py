@@ -23,7 +23,7 @@ from clickhouse_sim.verify.judgement import (
 from clickhouse_sim.verify.keys import attempt_columns, with_repeatable_columns
 from clickhouse_sim.verify.observation import Observation, observe
 from clickhouse_sim.verify.options import BadOptions, Options
-from clickhouse_sim.verify.report import Report, Run
+from clickhouse_sim.verify.report import Report, Run, Verdict
 from clickhouse_sim.verify.trial import Injection
 from replica.metadata.releases import CURRENT
 from replica.protocol.plurals import counted
@@ -95,7 +95,10 @@ class _Verification:
                 continue
             self._progress(f"{fault.name} at insert {injection.position}", done, len(plan))
             seen = self._observe(injection)
-            passed = self._add(seen, judge_fault(seen, clean, self._compared(seen, clean, given, keys)))
+            judgement = judge_fault(seen, clean, self._compared(seen, clean, given, keys))
+            passed = self._add(seen, judgement)
+            for table in judgement.error_logs:
+                self._note(f"{table} gets rows only after a fault, as an error log does, and was not compared.")
             if seen.exit.status is None:
                 finished.add(fault)
             elif passed and seen.trial.outwaited:
@@ -110,13 +113,15 @@ class _Verification:
         compared = dict(keys)
         for table, column in attempt_columns(given, keys, clean, seen):
             compared[table] = tuple(name for name in compared[table] if name != column)
-            note = (
+            self._note(
                 f"`{column}` of {table} got new values after a fault and was not compared in those runs. "
                 "If it must not change, add it to --key."
             )
-            if note not in self.report.notes:
-                self.report.notes.append(note)
         return compared
+
+    def _note(self, note: str) -> None:
+        if note not in self.report.notes:
+            self.report.notes.append(note)
 
     def _note_empty_tables(self, clean: Observation) -> None:
         written = {clean.tables.shown(name) for each in clean.trial.attempts for name, _ in each.parts()}
@@ -168,7 +173,7 @@ class _Verification:
 
     def _add(self, seen: Observation, judgement: Judgement) -> bool:
         """Add a run to the report, and return True if it passed."""
-        injection, failed = seen.trial.injection, judgement is not PASSED
+        injection, failed = seen.trial.injection, judgement.verdict is not Verdict.EXACTLY_ONCE
         fault, position = (injection.fault.name, injection.position) if injection else ("", 0)
         self.report.runs.append(
             Run(

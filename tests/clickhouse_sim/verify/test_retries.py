@@ -1,0 +1,46 @@
+"""The cause names the insert that was repeated, which need not be the one that failed."""
+
+import json
+
+import pytest
+
+from tests.clickhouse_sim.verify.programs import TABLE, finding
+
+pytestmark = pytest.mark.slow
+
+REPEATS_BOTH_INSERTS = """
+for attempt in range(9):
+    sql(f"INSERT INTO orders VALUES (1, 'order', {attempt})")
+    if not insert(EVENTS): break
+"""
+STARTS_OVER = """
+attempt = 0
+while any(insert([each | {"loaded_at": attempt} for each in batch]) for batch in BATCHES): attempt += 1
+"""
+COUNTS_ATTEMPTS = """
+done = 0
+for _ in BATCHES: done += not insert(BATCHES[done])
+"""
+
+
+@pytest.mark.parametrize(
+    ("program", "key"), [(REPEATS_BOTH_INSERTS, ""), (STARTS_OVER, "--key events=id")], ids=["step", "input"]
+)
+def test_an_earlier_insert_is_repeated_with_other_values(verify, program, key):
+    schema = TABLE + TABLE.replace("events", "orders")
+    result = verify(f"--faults lost-request --position 2 {key}", program, schema)
+    assert finding(result) == ("duplicated", "changed-value")
+    explanation = json.loads(result.stdout)["runs"][-1]["cause"]["explanation"]
+    assert "The retry of insert 1 has another block id because column `loaded_at` changed" in explanation
+
+
+def test_the_next_batch_is_not_taken_for_a_retry(verify):
+    program = (
+        "failed = insert(BATCHES[0]); retry(BATCHES[1]); failed and sql('INSERT INTO copy SELECT * FROM events')"
+    )
+    result = verify("--faults lost-response --position 1", program, TABLE + TABLE.replace("events", "copy"))
+    assert finding(result) == ("duplicated", "unexplained")
+
+
+def test_a_program_that_retries_is_not_said_to_ignore_the_error(verify):
+    assert finding(verify("--faults lost-request --position 1", COUNTS_ATTEMPTS)) == ("lost", "skipped-insert")
