@@ -38,13 +38,15 @@ def column_roles(definition: CreateTable, schema: TableSchema) -> Roles:
     )
 
 
+def mentions(expression: str, column: str) -> bool:
+    return bool(re.search(rf"(?<!\w){re.escape(column)}(?![\w(])", expression))
+
+
 def _function(column: Column, definition: CreateTable) -> str:
     """Return the aggregate function that a merge applies to the column."""
     if declared := _FUNCTION.match(column.type.text):
         return declared[1]
-    in_key = re.search(
-        rf"(?<!\w){re.escape(column.name)}(?![\w(])", f"{definition.order_by} {definition.partition_by}"
-    )
+    in_key = mentions(f"{definition.order_by} {definition.partition_by}", column.name)
     if definition.merging_mode is MergingMode.AGGREGATING or in_key:
         return "any"
     if column.name.partition(".")[0].endswith("Map"):

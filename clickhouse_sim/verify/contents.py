@@ -5,14 +5,14 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import ClusterSource
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.testing.cluster import ThrowawayCluster
-from clickhouse_sim.verify.column_roles import Roles, column_roles
+from clickhouse_sim.verify.column_roles import Roles, column_roles, mentions
 from replica.protocol.quoting import backquote
 from replica.schema import TableSchema
 
@@ -38,6 +38,10 @@ class Contents:
     def rows(self) -> Rows:
         return next(iter(self.copies.values()))
 
+    def distinct(self, column: str) -> set[str]:
+        place = self.columns.index(column)
+        return {row[place] for row in self.rows}
+
     def projected(self, columns: tuple[str, ...]) -> Contents:
         """Keep the given columns, as far as the table has them."""
         places = [self.columns.index(name) for name in columns if name in self.columns]
@@ -53,12 +57,13 @@ class Contents:
 class Tables:
     """`contents` is by table name. An inner table has the name of its view, since its own differs between runs.
 
-    `distributed` names the Distributed tables.
+    `distributed` names the Distributed tables, and `partition_columns` the columns in each table's partition key.
     """
 
     contents: Mapping[str, Contents]
     views: Mapping[str, str]
     distributed: tuple[str, ...] = ()
+    partition_columns: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
     def shown(self, table: str) -> str:
         return self.views.get(table, table)
@@ -68,9 +73,10 @@ def read_tables(cluster: ThrowawayCluster) -> Tables:
     contents: dict[str, Contents] = {}
     views: dict[str, str] = {}
     distributed: set[str] = set()
+    partition_columns: dict[str, tuple[str, ...]] = {}
     for replica in cluster.urls:
         source = ClusterSource(cluster.servers(replica))
-        for name, shown, engine in _tables(source):
+        for name, shown, engine, partition_key in _tables(source):
             if engine == "Distributed":
                 distributed.add(shown)
                 continue
@@ -81,22 +87,23 @@ def read_tables(cluster: ThrowawayCluster) -> Tables:
                 roles = column_roles(stored.state.definition, schema)
                 unmerged = Contents(schema.names, {}, roles)
             table = contents.setdefault(shown, Contents(schema.names, {}, roles, unmerged))
+            partition_columns[shown] = tuple(each for each in table.columns if mentions(partition_key, each))
             copy = replica if engine.startswith("Replicated") else ""
             table.copies.setdefault(copy, Counter()).update(_read(source, name, schema, roles, final=final))
             if table.unmerged:
                 rows = _read(source, name, schema, roles, final=False)
                 table.unmerged.copies.setdefault(copy, Counter()).update(rows)
-    return Tables(contents, views, tuple(sorted(distributed)))
+    return Tables(contents, views, tuple(sorted(distributed)), partition_columns)
 
 
-def _tables(source: ClusterSource) -> Iterator[tuple[TableName, str, str]]:
+def _tables(source: ClusterSource) -> Iterator[tuple[TableName, str, str, str]]:
     with source.servers.connect(source.servers.local()) as server:
-        tables = server.scan("system", "tables", ["database", "name", "engine", "uuid"]).to_pylist()
+        tables = server.scan("system", "tables", ["database", "name", "engine", "uuid", "partition_key"]).to_pylist()
     owners = {f"{_INNER}{each['uuid']}": each["name"] for each in tables}
     for each in tables:
         if each["engine"].endswith(("MergeTree", "Memory", "Distributed")):
             shown = f"{each['database']}.{owners.get(each['name'], each['name'])}"
-            yield TableName(each["database"], each["name"]), shown, each["engine"]
+            yield TableName(each["database"], each["name"]), shown, each["engine"], each["partition_key"]
 
 
 def _read(source: ClusterSource, name: TableName, schema: TableSchema, roles: Roles, *, final: bool) -> Rows:

@@ -11,6 +11,7 @@ from clickhouse_sim.faults.catalog import FAULTS, Fault
 from clickhouse_sim.faults.injector import can_fire
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.attempts import Attempt
+from clickhouse_sim.verify.clock_values import Clock, clock_notes
 from clickhouse_sim.verify.comparison import Keys, differences, resolved_keys
 from clickhouse_sim.verify.judgement import (
     PASSED,
@@ -61,6 +62,7 @@ class _Verification:
 
     def run(self) -> None:
         self._progress("no fault", 0, 0)
+        started = time.time()
         clean = self._observe(None)
         self.report.inserts = len(clean.trial.attempts)
         self.report.rows = {table: each.rows.total() for table, each in clean.tables.contents.items()}
@@ -69,6 +71,8 @@ class _Verification:
         given = resolved_keys(self._options.keys, clean.tables)
         time.sleep(_CLOCK_TICK_SECONDS - time.time() % _CLOCK_TICK_SECONDS)  # so that timestamps in rows differ
         again = self._observe(None)
+        is_old = self._options.clickhouse_version != CURRENT
+        self.report.notes += clock_notes(clean, again, Clock(started, time.time()), hashes_defaults=is_old)
         keys = with_repeatable_columns(given, clean.tables, again.tables)
         if not self._add(again, judge_repetition(clean, again, keys)):
             return
