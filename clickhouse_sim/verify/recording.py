@@ -30,6 +30,10 @@ class Observer(Protocol):
         """There are several attempts if they are flushed together."""
         ...
 
+    async def sending(self, replica: str) -> None:
+        """Called before the replica sends a part to another one."""
+        ...
+
     def answered(self, attempt: Attempt) -> None: ...
 
     def scanned(self, replica: str, table: str) -> None: ...
@@ -38,12 +42,15 @@ class Observer(Protocol):
 
 
 class _ObservedPoints(FaultPoints):
-    def __init__(self, inner: FaultPoints, observer: Observer) -> None:
+    def __init__(self, inner: FaultPoints, observer: Observer, replica: str) -> None:
         self._inner = inner
+        self._replica = replica
         self._observer = observer
 
     async def reach(self, point: Point, table: str, zookeeper_path: str = "") -> None:
         await self._inner.reach(point, table, zookeeper_path)
+        if point is Point.BEFORE_SENDING_PART:
+            await self._observer.sending(self._replica)
         for attempt in (attempts := _CURRENT.get()):
             attempt.points.add((point, zookeeper_path))
         if attempts:
@@ -53,7 +60,7 @@ class _ObservedPoints(FaultPoints):
 class RecordingServer(Server):
     def __init__(self, observer: Observer, environment: Environment, config: ServerConfig) -> None:
         super().__init__(
-            replace(environment, fault_points=_ObservedPoints(environment.fault_points, observer)),
+            replace(environment, fault_points=_ObservedPoints(environment.fault_points, observer, config.name)),
             replace(config, preserves_rows=True),
         )
         self._observer = observer

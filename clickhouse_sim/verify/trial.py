@@ -60,6 +60,7 @@ class Trial:
         self.mutations: list[tuple[str, int]] = []  # each with its table and the number of inserts before it
         self._fails_over = False
         self._moved_on = asyncio.Event()
+        self._lag_ended = asyncio.Event()
 
     async def received(self, replica: str, table: str, options: InsertOptions, block: pa.Table) -> Attempt:
         attempt = Attempt(len(self.attempts) + 1, replica, table, options, block)
@@ -88,6 +89,12 @@ class Trial:
             self.fired = True
             await self._fire(injection, target, table)
 
+    async def sending(self, replica: str) -> None:
+        """A killed replica restarts with a new injector, which would let the others catch up early."""
+        is_killed = self.fired and self.injection and self.injection.fault.effect is Effect.KILL_REPLICA
+        if is_killed and self.target and replica == self.target.replica:
+            await self._lag_ended.wait()
+
     def answered(self, attempt: Attempt) -> None:
         if self.is_recording:
             status = attempt.outcome.status if attempt.outcome else ""
@@ -108,6 +115,7 @@ class Trial:
         self._moved_on.set()
 
     def _end_lag(self) -> None:
+        self._lag_ended.set()
         if not self._moved_on.is_set():
             for host in self._cluster.replicas.running.values():
                 host.injector.sends_allowed.set()

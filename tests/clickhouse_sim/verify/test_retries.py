@@ -1,10 +1,11 @@
-"""The cause names the insert that was repeated, which need not be the one that failed."""
+"""What a retry finds on the replicas, and which insert the cause names as repeated."""
 
 import json
 
 import pytest
 
-from tests.clickhouse_sim.verify.programs import TABLE, finding
+from clickhouse_sim.verify import trial
+from tests.clickhouse_sim.verify.programs import PASSED, TABLE, finding
 
 pytestmark = pytest.mark.slow
 
@@ -16,6 +17,13 @@ for attempt in range(9):
 STARTS_OVER = """
 attempt = 0
 while any(insert([each | {"loaded_at": attempt} for each in batch]) for batch in BATCHES): attempt += 1
+"""
+CHECKS_AFTER_A_PAUSE = """
+def is_stored():
+    sql("SELECT 1")  # restarts the killed replica
+    time.sleep(1)  # enough for a fetch, if it were allowed
+    return sql("SELECT count() FROM events") != "0"
+while insert(EVENTS, insert_deduplication_token=uuid.uuid4()) and not is_stored(): pass
 """
 COUNTS_ATTEMPTS = """
 done = 0
@@ -44,3 +52,14 @@ def test_the_next_batch_is_not_taken_for_a_retry(verify):
 
 def test_a_program_that_retries_is_not_said_to_ignore_the_error(verify):
     assert finding(verify("--faults lost-request --position 1", COUNTS_ATTEMPTS)) == ("lost", "skipped-insert")
+
+
+def test_other_replicas_still_lag_after_the_killed_one_has_restarted(verify, monkeypatch):
+    monkeypatch.setattr(trial, "_LAG_SECONDS", 600)
+    result = verify("--faults kill-after-commit", CHECKS_AFTER_A_PAUSE)
+    assert finding(result) == ("duplicated", "changed-token")
+
+
+def test_the_lag_ends_for_a_program_that_waits_for_replication(verify):
+    program = "if insert(EVENTS): sql('SYSTEM SYNC REPLICA events')"
+    assert finding(verify("--faults kill-after-commit", program)) == PASSED
