@@ -31,7 +31,7 @@ from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.capture import Detail, capture
 from clickhouse_sim.inspector.sources.discovery import is_below
 from clickhouse_sim.inspector.sources.readers import PacedReader
-from clickhouse_sim.inspector.sources.snapshot import Row
+from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
 from clickhouse_sim.sql.table_name import parse_table_name
 from coordinator.api import CoordinationError
 from replica.api.errors import BadArguments, UnknownTable
@@ -74,6 +74,7 @@ class _Table:
     name: str
     zookeeper_path: str
     replica_name: str
+    status: Row  # of system.replicas
 
     def is_selected(self, table: str | None) -> bool:
         if table is None or table.startswith("/"):
@@ -107,7 +108,7 @@ def _local_queues(cluster: Cluster, table: str | None, replica: str | None, rate
     known = {name: _tables_of(address) for name, address in cluster.living_replicas().items()}
     rows = [row for name, address in living.items() for row in _asked_queue(name, address, table, known[name])]
     is_optional = replica in living or len(known) == len(cluster.folder.settings().replica_names)
-    tables, unread = _local_tables(cluster, _scope(table, known), rate, is_optional)
+    tables, unread = _local_tables(cluster, known, table, replica, rate, is_optional)
     if table is not None and not tables and not _is_replicated(table, known.values()):
         if table.startswith("/"):
             require_tables(table, [], {})
@@ -120,7 +121,6 @@ def _local_queues(cluster: Cluster, table: str | None, replica: str | None, rate
         if (found.path, each.name) not in queried:
             rows += queue_rows(found, each)
             notes.append(queue_note(found, each, _process_state(cluster, found, each)))
-    unread = unread or _without_znodes(known, tables, table, replica)
     notes += [*_lacking(known, table, replica), *unread]
     return _queue_listing(rows, notes, empty_note([each for _, each in queues], not unread))
 
@@ -182,7 +182,7 @@ def _living(cluster: Cluster, replica: str | None) -> dict[str, str]:
 
 def _tables_of(address: str) -> list[_Table]:
     return [
-        _Table(row["database"], row["table"], row["zookeeper_path"], row["replica_name"])
+        _Table(row["database"], row["table"], row["zookeeper_path"], row["replica_name"], row)
         for row in system_rows(address, "replicas")
     ]
 
@@ -197,22 +197,6 @@ def _lacking(known: dict[str, list[_Table]], table: str | None, replica: str | N
         if replica in (None, name)
         for each in asked
         if each not in names[name]
-    ]
-
-
-def _without_znodes(
-    known: dict[str, list[_Table]], tables: list[Table], table: str | None, replica: str | None
-) -> list[str]:
-    """Return a note for each table of a running replica whose znodes are gone, which leaves its queue empty."""
-    registered = {(found.path, each.name) for found in tables for each in found.replicas}
-    return [
-        f"{name} has the table {each.database}.{each.name}, but {each.zookeeper_path}/replicas/{each.replica_name} "
-        "was not found. See `chsim check`."
-        for name, own in known.items()
-        for each in own
-        if replica in (None, name)
-        and each.is_selected(table)
-        and (each.zookeeper_path.rstrip("/"), each.replica_name) not in registered
     ]
 
 
@@ -257,21 +241,33 @@ def _reasons(known: dict[str, list[_Table]], rows: Iterable[Row]) -> dict[str, d
 # --- what znodes say -----------------------------------------------------------------------------------------
 
 
-def _local_tables(cluster: Cluster, scope: str, rate: float, is_optional: bool) -> tuple[list[Table], list[str]]:
+def _local_tables(
+    cluster: Cluster,
+    known: dict[str, list[_Table]],
+    table: str | None,
+    replica: str | None,
+    rate: float,
+    is_optional: bool,
+) -> tuple[list[Table], list[str]]:
     """Return the tables and notes on what could not be read, which `is_optional` extends to the coordinator."""
     seconds = _COORDINATOR_SECONDS if is_optional else znodes.CONNECT_SECONDS
     try:
         snapshot = znodes.with_session(
             cluster.coordinator_address(),
-            lambda session: capture(PacedReader(session, rate), scope, Detail.QUEUES),
+            lambda session: capture(PacedReader(session, rate), _scope(table, known), Detail.QUEUES),
             seconds,
         )
     except (ClusterUnreachable, CoordinationError) as error:
         if not is_optional:
             raise
         return [], [f"Cannot read the znodes: {error}"]
+    snapshot.servers = [
+        ServerReport(name, {"replicas": [each.status for each in own if each.is_selected(table)]})
+        for name, own in known.items()
+    ]
     tables = decode_tables(snapshot)
-    return tables, unread_notes(snapshot, tables) if tables or snapshot.unsearched else []
+    unread = unread_notes(snapshot, tables) if tables or snapshot.unsearched else []
+    return tables, unread + unregistered_notes(snapshot, tables, replica)
 
 
 def _queues(tables: list[Table], replica: str | None) -> list[tuple[Table, Replica]]:
