@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, NoReturn, Protocol
@@ -56,6 +57,8 @@ class Injector(FaultPoints):
             fault = fault_named(command.name)
             if fault.effect is Effect.KILL_PROGRAM:
                 raise BadArguments(f"{fault.name} works only in `chsim verify`, which runs the program")
+            if command.skip < 0 or not 0 <= command.seconds < math.inf:
+                raise BadArguments("The skip and seconds of a fault must be finite and not negative")
             self._armed.append(_Armed(fault, command, command.skip))
         elif command.clear:
             self._armed.clear()

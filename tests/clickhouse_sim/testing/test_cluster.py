@@ -119,3 +119,10 @@ def test_the_example_in_the_manual(chsim_cluster):  # noqa: F811
 def test_a_new_cluster_logs_no_warning(caplog):
     with ThrowawayCluster(1):
         assert [each.message for each in caplog.records if each.name.startswith("replica.")] == []
+
+
+def test_a_fault_with_impossible_arguments_is_not_armed(cluster):
+    for arguments in ({"skip": -1}, {"seconds": -1}, {"seconds": float("nan")}, {"seconds": float("inf")}):
+        with pytest.raises(BadArguments, match="finite and not negative"):
+            cluster.inject("slow-response", **arguments)
+    assert cluster.pending_faults() == []
