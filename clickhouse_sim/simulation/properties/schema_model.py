@@ -9,10 +9,12 @@ import pyarrow as pa
 from clickhouse_sim.simulation.model.alter_statements import EXPLICIT_VALUES, NAMES, AddedColumn, AlterStatement
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from replica.api.commands import CreateTable
+from replica.api.errors import ClickHouseError, IncompatibleColumns
 
 ONE_SCHEMA = "replicas converge on one schema"
 ALTER_IS_KEPT = "an acknowledged ALTER is applied once"
 VALUES_ARE_KEPT = "altered columns equal the reference model"
+OWN_PARTS_FIT = "a table accepts the columns of its own detached parts"
 
 
 class SchemaModel:
@@ -55,3 +57,12 @@ def check_values(replica: str, rows: pa.Table, columns: Mapping[str, AddedColumn
                 raise PropertyBroken(
                     VALUES_ARE_KEPT, f"{replica} has {name} = {value!r} at k = {key}, not {expected}"
                 )
+
+
+def check_attach_failure(error: ClickHouseError) -> None:
+    """Raise PropertyBroken if ATTACH PARTITION refused a part for its columns. The plans' ALTERs always convert.
+
+    A part may be refused for its metadata version, which is ahead of a lagging replica's.
+    """
+    if isinstance(error, IncompatibleColumns) and "different columns" in error.message:
+        raise PropertyBroken(OWN_PARTS_FIT, error.message)

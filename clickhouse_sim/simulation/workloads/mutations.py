@@ -11,6 +11,7 @@ from clickhouse_sim.simulation.model.merging_tables import MATERIALIZE_TTL
 from clickhouse_sim.simulation.model.mutation_statements import PARTITIONS, draw_mutation
 from clickhouse_sim.simulation.model.plans import MutationPlan
 from clickhouse_sim.simulation.properties.mutations.row_model import RowModel
+from clickhouse_sim.simulation.properties.schema_model import check_attach_failure
 from clickhouse_sim.simulation.workloads.partitions import SOURCE_TABLE
 from replica.api.commands import (
     AttachPartition,
@@ -94,7 +95,9 @@ class MutationWorkload:
     async def _try(self, command: Command) -> bool:
         try:
             await self.client.execute(self.chance.choose("replica of a statement", self.replicas), command)
-        except ClickHouseError:
+        except ClickHouseError as error:
+            if isinstance(command, AttachPartition):
+                check_attach_failure(error)
             return False
         return True
 
