@@ -67,12 +67,13 @@ class Staging:
 
     def select(self, select: str, listed: TableSchema, table: TableSchema | None = None) -> None:
         """Replace `TABLE` with the result of a SELECT, cast by position as an INSERT casts it."""
-        self._create(listed, table)
+        # A DateTime column keeps the time zone that was in effect at its creation, and casts use that zone.
+        self._create(listed, table, ", session_timezone = ''")
         self.connection.query(
             f"INSERT INTO {TABLE} ({_names(listed)}) SETTINGS max_insert_threads = 1, async_insert = 0 {select}"
         )
 
-    def _create(self, listed: TableSchema, table: TableSchema | None) -> None:
+    def _create(self, listed: TableSchema, table: TableSchema | None, settings: str = "") -> None:
         """Omitted values get their defaults, which may read other columns of `table`."""
         definitions = [_definition(column, "DEFAULT") for column in listed.columns]
         if table is not None and any(column.default for column in listed.columns):
@@ -81,7 +82,10 @@ class Staging:
             self.connection.query(f"DROP TEMPORARY TABLE IF EXISTS {TABLE}")
         self._exists = True
         create_table(
-            self.connection, TABLE, ", ".join(definitions), f"Memory SETTINGS compress = {int(self.compress)}"
+            self.connection,
+            TABLE,
+            ", ".join(definitions),
+            f"Memory SETTINGS compress = {int(self.compress)}{settings}",
         )
 
     def rows(self, listed: TableSchema) -> pa.Table:

@@ -13,7 +13,7 @@ from clickhouse_sim.formats.insert_data import listed_columns, read_insert_data,
 from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.sql.columns import matched_columns
 from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.query_settings import engine_settings
+from clickhouse_sim.sql.query_settings import engine_settings, view_settings
 from clickhouse_sim.sql.references import Reference, TableName, identifier
 from clickhouse_sim.sql.select import Query, query_of
 from clickhouse_sim.sql.settings import INSERT_SETTINGS, insert_options
@@ -112,6 +112,8 @@ def parse_insert(tree: Node, context: Context, data: str | None = None) -> Inser
     options = insert_options(
         {name: text for name, text in context.effective_settings.items() if name in INSERT_SETTINGS}
     )
+    if inherited := view_settings(context.settings):
+        options = replace(options, view_settings=inherited)
     if not context.is_on("throw_on_max_partitions_per_insert_block", default=True):
         options = replace(options, max_partitions_per_insert_block=0)
     if "select" in tree:

@@ -7,6 +7,7 @@ replication is either modelled, cannot affect results, or is listed in `_NOT_MOD
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache, lru_cache
@@ -37,6 +38,8 @@ _NOT_MODELLED = frozenset(
 _FREE_TEXT = ("insert_deduplication_token", "log_comment")
 _WITHHELD = ("log_comment", "readonly", "allow_ddl", "use_query_cache", "send_logs_level", "workload")
 """Enforced by the dispatcher, or without effect on results. In the engine they would disturb our own statements."""
+
+_NOT_FOR_VIEWS = re.compile(r"^(input_|output_)?format_|threads")
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +106,15 @@ def select_settings(settings: Mapping[str, str]) -> dict[str, str]:
         for name, value in engine_settings(settings).items()
         if name not in INSERT_SETTINGS and "http" not in name
     }
+
+
+def view_settings(settings: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
+    """Return the settings of an INSERT that its materialized views inherit.
+
+    Threads are left out, so that a retry gives a view's rows in the same order.
+    """
+    inherited = select_settings(settings).items()
+    return tuple(sorted(each for each in inherited if not _NOT_FOR_VIEWS.search(each[0])))
 
 
 def amount(value: str) -> float:

@@ -19,7 +19,7 @@ _SAME = {"async_insert_busy_timeout_ms": "async_insert_busy_timeout_max_ms"}
 INSERT_SETTINGS: Mapping[str, type] = {
     field.name: int if field.default is None else type(field.default)
     for field in fields(InsertOptions)
-    if field.name != "row_source"
+    if field.name not in ("row_source", "view_settings")
 }
 
 _MOST_DIGITS = 18

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import pyarrow as pa
 
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import INSERTED_BLOCK, GivenSource
+from clickhouse_sim.sql.query_settings import checked_settings, view_settings
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.selected import selected_rows
 from replica.runtime.environment import OtherTables, Snapshot
@@ -26,6 +29,7 @@ class ViewEngine:
         schema: TableSchema,
         target: TableSchema,
         others: OtherTables | None = None,
+        settings: Sequence[tuple[str, str]] = (),
     ) -> pa.Table:
         if rows.num_rows:  # without rows, the caller is validating a materialized view or reading a plain one
             select = _first_branch(select)
@@ -33,10 +37,8 @@ class ViewEngine:
         tables = {name: (each.rows, each.schema) for name, each in joined.items()}
         clauses = {name: {"copy_engine": each.copy_engine} for name, each in joined.items()}
         tables[TableName(*source)], clauses[TableName(*source)] = (rows, schema), INSERTED_BLOCK
-        with QueryResult(select, Context(source[0]), GivenSource(tables, None, clauses)).staged() as (
-            connection,
-            sql,
-        ):
+        context = Context(source[0], dict(view_settings(checked_settings(dict(settings)))))
+        with QueryResult(select, context, GivenSource(tables, None, clauses)).staged() as (connection, sql):
             columns = tuple(
                 Column(name, target.column(name).type if name in target else parse_type(text))
                 for name, text in describe(connection, sql)

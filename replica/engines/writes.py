@@ -36,7 +36,7 @@ class Writes:
 
     async def insert(self, name: Name, options: InsertOptions, source_number: int, block: pa.Table) -> BlockOutcome:
         table = self._views.storage(name)
-        block, route = await self._forwarded(name, block), await self._route(name)
+        block, route = await self._forwarded(name, block), await self._route(name, options)
         if isinstance(table, MemoryTable):
             token = SourceToken(block.num_rows, options.insert_deduplication_token, source_number)
             return await insert_into_memory(table, options, [token], block, route, is_async=False)
@@ -46,7 +46,7 @@ class Writes:
         self, name: Name, options: InsertOptions, tokens: Sequence[SourceToken], block: pa.Table
     ) -> BlockOutcome:
         table = self._views.storage(name)
-        block, route = await self._forwarded(name, block), await self._route(name)
+        block, route = await self._forwarded(name, block), await self._route(name, options)
         if isinstance(table, MemoryTable):
             return await insert_into_memory(table, options, tokens, block, route, is_async=True)
         return await table.insert_together(options, tokens, block, route)
@@ -72,12 +72,12 @@ class Writes:
         sent = [each for each in own.ordinary.names if each in target.ordinary] or own.ordinary.names
         return await self._workers.run("prepare insert", lambda: complete(conform(block, own), own).select(sent))
 
-    async def _route(self, name: Name) -> Route:
+    async def _route(self, name: Name, options: InsertOptions) -> Route:
         definition = self._views.get(name)
         joined: dict[Name, Snapshot] = {}
         while True:  # until a pass needs no reads, so that the route is that of one moment
             wanted: list[Name] = []
-            dependents = tuple(self._behind(name, (), (".".join(name),), joined, wanted))
+            dependents = tuple(self._behind(name, (), (".".join(name),), joined, wanted, options))
             if not wanted:
                 return Route(dependents, definition.uuid) if isinstance(definition, CreateView) else Route(dependents)
             joined.update(await self._reads.snapshots(wanted))
@@ -89,6 +89,7 @@ class Writes:
         trail: tuple[str, ...],
         joined: OtherTables,
         wanted: list[Name],
+        options: InsertOptions,
     ) -> Iterator[Dependent]:
         """Yield the targets of the views on a name and on those it forwards to, each before its own dependents.
 
@@ -105,12 +106,12 @@ class Writes:
                     )
                 table = self._views.storage(own)
                 wanted += [each for each in view.joined if each not in joined]
-                further = (*passages, self._passage(view, source, joined))
+                further = (*passages, self._passage(view, source, joined, options))
                 if isinstance(table, MemoryTable):
                     yield Dependent(table, further)
                 else:
                     yield Dependent(table.state, further, table.state.structure)
-                yield from self._behind(target, further, onward, joined, wanted)
+                yield from self._behind(target, further, onward, joined, wanted, options)
 
     def _fed_by(self, source: Name) -> list[CreateView]:
         if isinstance(self._views.get(source), CreateView):
@@ -118,7 +119,7 @@ class Writes:
         views = (each for each in self._views if isinstance(each, CreateView))
         return [view for view in views if (view.source_database, view.source_table) == source]
 
-    def _passage(self, view: CreateView, source: Name, joined: OtherTables) -> Passage:
+    def _passage(self, view: CreateView, source: Name, joined: OtherTables, options: InsertOptions) -> Passage:
         target = (view.target_database, view.target_table)
         return Passage(
             self._views.engine,
@@ -129,4 +130,5 @@ class Writes:
             self._views.storage_schema(target),
             through_alias=isinstance(self._views.get(target), CreateAlias),
             others=joined,
+            settings=options.view_settings,
         )

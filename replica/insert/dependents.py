@@ -35,6 +35,7 @@ class Passage:
     target_schema: TableSchema
     through_alias: bool = False
     others: OtherTables = field(default_factory=dict)
+    settings: tuple[tuple[str, str], ...] = ()
 
     def rows(self, rows: pa.Table) -> pa.Table:
         """Raises the ClickHouseError of the SELECT or of a value that does not fit, naming the view."""
@@ -42,7 +43,7 @@ class Passage:
             return self.target_schema.stored.arrow_schema.empty_table()
         try:
             selected = self.engine.select(
-                self.select, self.source, rows, self.source_schema, self.target_schema, self.others
+                self.select, self.source, rows, self.source_schema, self.target_schema, self.others, self.settings
             )
             # A target that was recreated may have fewer columns: the others are left out, if any remains.
             kept = [name for name in selected.column_names if name in self.target_schema] or selected.column_names

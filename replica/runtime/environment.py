@@ -176,6 +176,7 @@ class QueryEngine(Protocol):
         schema: TableSchema,
         target: TableSchema,
         others: OtherTables,
+        settings: Sequence[tuple[str, str]] = (),
     ) -> pa.Table:
         """What the SELECT gives when the table `source`, database and name, has these rows and no others.
 

@@ -90,7 +90,10 @@ _INSERT_CHOICES: dict[str, type[StrEnum]] = {
 
 def to_json(value: Any) -> str:
     """The JSON text of a command, of insert options or of an outcome."""
-    return json.dumps({"kind": type(value).__name__, **_fields(value)}, default=_fields)
+    record = {"kind": type(value).__name__, **_fields(value)}
+    if isinstance(value, InsertOptions) and not value.view_settings:
+        del record["view_settings"]  # a server of an earlier release does not know the key
+    return json.dumps(record, default=_fields)
 
 
 def _fields(value: Any) -> dict[str, Any]:
@@ -118,6 +121,7 @@ def from_json(text: str | bytes) -> Any:
             record["mode"] = SyncMode(record["mode"])
         if kind is InsertOptions:
             record |= {name: of(record[name]) for name, of in _INSERT_CHOICES.items() if name in record}
+            record["view_settings"] = tuple((name, value) for name, value in record.get("view_settings", ()))
         if kind is BlockOutcome:
             record["parts"] = _parts(record["parts"])
             record["inserts"] = tuple(map(_parts, record.get("inserts", ())))
