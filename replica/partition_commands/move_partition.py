@@ -40,7 +40,7 @@ async def move_partition(state: TableState, command: MovePartition) -> None:
         )
     if destination is state:
         raise BadArguments(f"Cannot move a partition from {state.full_name} to the same table")
-    check_same_structure(state, destination)
+    check_same_structure(destination, state)
     session = state.writable_session()
     check_copy_fits(destination, session, state, active_parts(state, partition_id))
     _, alter_stat = await session.get(state.znodes.table.alter_partition_version)

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from replica.api.errors import BadArguments, IncompatibleColumns, UnknownTable
+from replica.api.errors import BadArguments, UnknownTable
 from replica.expression.spelling import plain_spelling
 from replica.protocol.quoting import did_you_mean
+from replica.state.adoption import check_same_columns
 from replica.state.stored_table import StoredTable
+
+_STRICT_MATCH = "enforce_index_structure_match_on_partition_manipulation"
 
 
 def other_table(state: StoredTable, database: str, name: str) -> StoredTable:
@@ -20,17 +23,26 @@ def other_table(state: StoredTable, database: str, name: str) -> StoredTable:
     return other
 
 
-def check_same_structure(one: StoredTable, other: StoredTable) -> None:
-    """Raises IncompatibleColumns or BadArguments unless parts of one table can be parts of the other."""
-    mine, theirs = one.structure, other.structure
-    if [(each.name, each.type) for each in mine.schema.stored.columns] != [
-        (each.name, each.type) for each in theirs.schema.stored.columns
-    ]:
-        raise IncompatibleColumns(f"Tables {one.full_name} and {other.full_name} have different structure")
+def check_same_structure(table: StoredTable, source: StoredTable) -> None:
+    """Raises IncompatibleColumns or BadArguments unless the table can take parts of the source.
+
+    ClickHouse: MergeTreeData.cpp, `checkStructureAndGetMergeTreeData`.
+    """
+    mine, theirs = table.structure, source.structure
+    check_same_columns(table, source)
     for what, my_text, their_text in (
         ("ordering", mine.sorting_key.text, theirs.sorting_key.text),
         ("partition key", mine.partition_key.text, theirs.partition_key.text),
         ("primary key", mine.primary_key.text, theirs.primary_key.text),
     ):
         if plain_spelling(my_text) != plain_spelling(their_text):
-            raise BadArguments(f"Tables {one.full_name} and {other.full_name} have different {what}")
+            raise BadArguments(f"Tables {table.full_name} and {source.full_name} have different {what}")
+    is_strict = table.definition.settings.get(_STRICT_MATCH, "0") != "0"
+    for what, held, needed in (
+        ("secondary indices", set[object](table.definition.indices), set[object](source.definition.indices)),
+        ("projections", set[object](table.definition.projections), set[object](source.definition.projections)),
+    ):
+        if needed - held or (is_strict and held - needed):
+            raise BadArguments(
+                f"Tables {table.full_name} and {source.full_name} have different {what}: add the missing ones"
+            )

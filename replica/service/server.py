@@ -301,6 +301,8 @@ class Server:
                 await self.table(command.database, command.table).alter_partition(command)
 
     def _meant(self, command: SwitchAction) -> list[Table]:
+        if (command.database, command.table) in self._registry.detached:
+            return []
         if command.table:
             return [self.table(command.database, command.table)]
         return [table for _, table in sorted(self._tables.items())]

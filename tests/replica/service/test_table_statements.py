@@ -209,3 +209,31 @@ def test_a_replacement_takes_effect_only_after_its_rows_are_stored(cluster, engi
     cluster.wait_until_synced()
     assert values(cluster, "a") == values(cluster, "a", "r2") == [2]
     assert cluster.sql("SHOW TABLES") == [("a",)]
+
+
+@pytest.mark.parametrize(
+    ("engine", "statement"),
+    [
+        (LOCAL, "b ATTACH PARTITION 1 FROM a"),
+        (REPLICATED, "b REPLACE PARTITION 1 FROM a"),
+        (REPLICATED, "a MOVE PARTITION 1 TO TABLE b"),
+    ],
+)
+def test_a_partition_is_copied_by_column_name_into_a_table_with_all_its_indices(cluster, engine, statement):
+    cluster.sql(f"CREATE TABLE a (n UInt32, v UInt32, INDEX i v TYPE minmax) ENGINE = {engine.replace('NAME', 'a')}")
+    cluster.sql(f"CREATE TABLE b (v UInt32, n UInt32) ENGINE = {engine.replace('NAME', 'b')}")
+    cluster.sql("INSERT INTO a VALUES (1, 20), (3, 10)", replica="r1")
+    assert error_code(cluster, f"ALTER TABLE {statement}") == 36
+    cluster.sql("DROP TABLE b")
+    indices = "INDEX j n TYPE minmax, INDEX i v TYPE minmax"
+    cluster.sql(f"CREATE TABLE b (v UInt32, n UInt32, {indices}) ENGINE = {engine.replace('NAME', 'b2')}")
+    cluster.sql(f"ALTER TABLE {statement}; INSERT INTO b VALUES (30, 5); OPTIMIZE TABLE b FINAL", replica="r1")
+    cluster.wait_until_synced()
+    for replica in ("r1", "r2") if engine == REPLICATED else ("r1",):
+        assert cluster.sql("SELECT * FROM b ORDER BY n", replica=replica) == [(20, 1), (10, 3), (30, 5)]
+
+
+def test_system_stop_and_start_ignore_a_detached_table_but_not_an_unknown_one(cluster):
+    create(cluster, "a", REPLICATED)
+    cluster.sql("DETACH TABLE a; SYSTEM START REPLICATED SENDS a; SYSTEM STOP MERGES a", replica="r1")
+    assert error_code(cluster, "SYSTEM STOP MERGES b") == 60
