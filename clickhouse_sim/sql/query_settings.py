@@ -29,6 +29,9 @@ _NOT_MODELLED = frozenset(
     min_free_disk_bytes_to_perform_insert min_free_disk_ratio_to_perform_insert
     min_insert_block_size_bytes_for_materialized_views min_insert_block_size_rows_for_materialized_views
     optimize_skip_merged_partitions parts_to_throw_insert
+    check_referential_table_dependencies describe_compact_output describe_include_subcolumns
+    describe_include_virtual_columns show_create_query_identifier_quoting_rule
+    show_create_query_identifier_quoting_style show_table_uuid_in_table_create_query_if_not_nil
     mutations_execute_nondeterministic_on_initiator mutations_execute_subqueries_on_initiator
     additional_result_filter select order sort filter page database format input_format output_format compression
     """.split()  # noqa: SIM905

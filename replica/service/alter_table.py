@@ -65,7 +65,9 @@ class Alters:
                 joined=command.joined,
             )
             # An inner table exists by now and may have been altered, so it is checked like a TO table.
-            selected = await checked(replace(new, columns=(), inner=None), self._views, self._workers)
+            # Only a TO table may get a selected column later (StorageMaterializedView.cpp, `alter`).
+            unchecked = replace(new, columns=(), inner=None, ignores_extra_columns=old.inner is None)
+            selected = await checked(unchecked, self._views, self._workers)
             assert isinstance(selected, CreateView)
             await to_the_end(self._describe(replace(new, columns=selected.columns)))
 

@@ -57,9 +57,11 @@ def parse_create(tree: Node, context: Context) -> Definition | CreateDatabase | 
     for key, refusal in _UNSUPPORTED.items():
         if tree.get(key):
             raise NotImplementedInModel(refusal)
+    tree = deepcopy(tree)
+    if context.is_on("create_if_not_exists") and not _replaces(tree):
+        tree["if_not_exists"] = True
     if not name_at(tree, "table"):
         return _database(tree)
-    tree = deepcopy(tree)
     if name_at(tree, "database") == TEMPORARY_DATABASE:
         _set_temporary_engine(tree, context)
     if tree.get("as_table"):
@@ -100,9 +102,13 @@ def _with_options(definition: Definition, tree: Node) -> Definition:
         if_not_exists=bool(tree.get("if_not_exists")),
         uuid=tree.get("uuid", ""),
         comment=comment_of(tree),
-        or_replace=any(tree.get(key) for key in ("replace_table", "replace_view", "create_or_replace")),
+        or_replace=_replaces(tree),
         must_exist=bool(tree.get("replace_table") and not tree.get("create_or_replace")),
     )
+
+
+def _replaces(tree: Node) -> bool:
+    return any(tree.get(key) for key in ("replace_table", "replace_view", "create_or_replace"))
 
 
 def _database(tree: Node) -> CreateDatabase:

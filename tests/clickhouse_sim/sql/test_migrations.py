@@ -1,5 +1,8 @@
 """Statements that migration tools and their scripts send."""
 
+import pytest
+
+from replica.api.errors import NotImplementedInModel, ThereIsNoColumn
 from tests.support.cluster import Cluster
 from tests.support.sql_session import SqlSession
 
@@ -53,3 +56,37 @@ async def test_queries_see_the_name_and_kind_of_a_table(cluster: Cluster) -> Non
         "SELECT a._table, b._database, b._table FROM t AS a, t AS b FINAL": "t default t",
     }
     assert {statement: " ".join((await sql(statement)).split()) for statement in expected} == expected
+
+
+async def test_a_view_may_select_a_column_before_its_target_has_it(cluster: Cluster) -> None:
+    sql = await session(cluster)
+    for statement in (
+        "CREATE TABLE source (k UInt8) ENGINE = Null",
+        "CREATE TABLE target (k UInt8) ORDER BY k",
+        "CREATE MATERIALIZED VIEW v TO target AS SELECT k FROM source",
+        "CREATE MATERIALIZED VIEW own ENGINE = Memory AS SELECT k FROM source",
+        "ALTER TABLE v MODIFY QUERY SELECT k, 7 AS added FROM source",
+        "INSERT INTO source VALUES (1)",
+        "ALTER TABLE target ADD COLUMN added UInt8",
+        "INSERT INTO source VALUES (2)",
+    ):
+        await sql(statement)
+    assert await sql("SELECT * FROM target ORDER BY k") == "1\t0\n2\t7\n"
+    with pytest.raises(ThereIsNoColumn):
+        await sql("ALTER TABLE own MODIFY QUERY SELECT k, 7 AS added FROM source")
+
+
+async def test_create_if_not_exists_makes_a_script_repeatable(cluster: Cluster) -> None:
+    sql = await session(cluster)
+    await sql("SET create_if_not_exists = 1")
+    for statement in ("CREATE DATABASE d", "CREATE TABLE d.t ENGINE = Memory AS SELECT 1 AS k") * 2:
+        await sql(statement)
+    assert await sql("SELECT * FROM d.t") == "1\n"
+
+
+@pytest.mark.parametrize("setting", ["check_referential_table_dependencies", "describe_include_subcolumns"])
+async def test_a_setting_that_would_be_ignored_is_refused(cluster: Cluster, setting: str) -> None:
+    sql = await session(cluster)
+    await sql(f"SET {setting} = 0")
+    with pytest.raises(NotImplementedInModel, match=setting):
+        await sql(f"SET {setting} = 1")
