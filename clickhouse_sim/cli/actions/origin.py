@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import operator
 import ssl
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import cached_property, partial
@@ -21,7 +23,7 @@ from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import load
 from clickhouse_sim.inspector.sources.source import LiveSource, RecordedSource, Source
-from clickhouse_sim.inspector.sources.system_tables import COLUMNS, HttpServer, server_report
+from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
 from replica.api.errors import ClickHouseError, UnknownTable
 
 _SERVERS_AT_ONCE = 16
@@ -83,8 +85,10 @@ class Origin:
     def _external(self) -> Source:
         if self.snapshot:
             return RecordedSource(str(self.snapshot), load(self.snapshot))
+        from clickhouse_sim.inspector.sources.http_server import HttpServer  # http.client is slow to import
+
         context = self._tls_context() if self.tls or self.tls_ca or self.tls_cert else None
-        reports = partial(_http_reports, [HttpServer(url, context) for url in self.clickhouse])
+        reports = partial(_http_reports, [HttpServer(url, context).report for url in self.clickhouse])
         return LiveSource(self.zookeeper or "", self.rate, reports, self.digest or "", context if self.tls else None)
 
     def _tls_context(self) -> ssl.SSLContext:
@@ -103,9 +107,9 @@ def require_tables(table: str | None, paths: list[str], unsearched: dict[str, st
         raise UnknownTable(f"no znodes found for table {table}" + f"; could not search {hidden}" * bool(hidden))
 
 
-def _http_reports(servers: list[HttpServer]) -> list[ServerReport]:
+def _http_reports(readers: list[Callable[[], ServerReport]]) -> list[ServerReport]:
     with ThreadPoolExecutor(_SERVERS_AT_ONCE) as pool:
-        return list(pool.map(HttpServer.report, servers))
+        return list(pool.map(operator.call, readers))
 
 
 def _local_reports(cluster: Cluster) -> list[ServerReport]:

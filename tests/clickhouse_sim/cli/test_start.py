@@ -161,7 +161,7 @@ def test_queue_and_sql_start_without_the_slowest_libraries() -> None:
 
 
 @pytest.mark.slow
-def test_queue_starts_without_column_types_or_compute_functions() -> None:
+def test_queue_starts_without_modules_that_it_does_not_use() -> None:
     program = "import sys, clickhouse_sim.cli.actions.inspect_cluster; print(*sys.modules)"
     modules = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=True)
-    assert {"pyarrow.compute", "replica.schema"}.isdisjoint(modules.stdout.split())
+    assert {"http.client", "pyarrow.compute", "replica.schema"}.isdisjoint(modules.stdout.split())
