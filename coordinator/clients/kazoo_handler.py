@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import http.client
 import queue
 import select
 import socket
@@ -104,6 +103,8 @@ class _AtOnce(queue.SimpleQueue[Any]):
 
 def _tunnel(proxy: tuple[str, int], address: str, seconds: float) -> socket.socket:
     """A connection to the address by way of the proxy. Raises OSError."""
+    import http.client  # slow to import, and only a proxy needs it
+
     connection = http.client.HTTPConnection(*proxy, timeout=seconds)
     connection.set_tunnel(address)
     connection.connect()
