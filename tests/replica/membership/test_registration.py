@@ -261,7 +261,7 @@ async def test_a_name_that_cannot_be_is_refused_before_anything_is_made(
     with pytest.raises(BadArguments):
         await r1.server.execute(definition(**changes))
     session = await cluster.session()
-    assert "tables" not in await session.children("/clickhouse")
+    assert await session.exists("/clickhouse/tables") is None
 
 
 async def test_create_without_the_coordination_service_ends_with_its_reason(cluster: Cluster) -> None:
