@@ -144,8 +144,13 @@ class ThrowawayCluster:
         self.call(self.replicas.start(replica))
 
     def wait_until_synced(self, timeout: float = 60.0) -> None:
-        """Flush asynchronous inserts, and wait for parts and mutations. Raises TimeoutExceeded and Unfinished."""
+        """Flush asynchronous inserts, and wait for parts and mutations on the running replicas.
+
+        Raises TimeoutExceeded, Unfinished, and ConnectionDropped if no replica is running.
+        """
         self.call(self.replicas.flush(), timeout)
+        if not self.replicas.running:
+            raise ConnectionDropped("No replica is running. Start one before waiting for replication")
         self.call(self.replicas.sync(), timeout)
         self.call(self.replicas.finish_mutations(), timeout)
 
@@ -162,6 +167,9 @@ class ThrowawayCluster:
 
     def call(self, work: Coroutine[Any, Any, T], timeout: float = 120.0) -> T:
         """Run a coroutine on the cluster's event loop, such as a method of `replicas`."""
+        if self._loop.is_closed():
+            work.close()
+            raise ConnectionDropped("The cluster is closed")
         future = asyncio.run_coroutine_threadsafe(work, self._loop)
         try:
             return future.result(timeout)

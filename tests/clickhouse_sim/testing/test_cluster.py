@@ -9,6 +9,7 @@ import pytest
 from clickhouse_sim.testing import ThrowawayCluster
 from clickhouse_sim.testing.pytest_plugin import chsim_cluster  # noqa: F401  # also without an installed entry point
 from replica.api.errors import BadArguments, TimeoutExceeded
+from replica.api.fault_points import ConnectionDropped
 from tests.support.paths import ROOT
 
 SCHEMA = """
@@ -126,3 +127,12 @@ def test_a_fault_with_impossible_arguments_is_not_armed(cluster):
         with pytest.raises(BadArguments, match="finite and not negative"):
             cluster.inject("slow-response", **arguments)
     assert cluster.pending_faults() == []
+
+
+def test_a_cluster_without_running_replicas_is_not_synced():
+    with ThrowawayCluster(1) as cluster:
+        cluster.kill("r1")
+        with pytest.raises(ConnectionDropped, match="No replica is running"):
+            cluster.wait_until_synced()
+    with pytest.raises(ConnectionDropped, match="The cluster is closed"):
+        cluster.sql("SELECT 1")
