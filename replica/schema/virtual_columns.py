@@ -5,11 +5,8 @@ from __future__ import annotations
 from replica.schema import Column, TableSchema, parse_type
 
 PART = Column("_part", parse_type("LowCardinality(String)"))
-VIRTUAL_COLUMNS = (
-    PART,
-    Column("_partition_id", parse_type("LowCardinality(String)")),
-    Column("_part_offset", parse_type("UInt64")),
-)
+PARTITION_ID = Column("_partition_id", parse_type("LowCardinality(String)"))
+VIRTUAL_COLUMNS = (PART, PARTITION_ID, Column("_part_offset", parse_type("UInt64")))
 
 
 def with_part(schema: TableSchema) -> TableSchema:

@@ -40,7 +40,7 @@ from replica.api.errors import (
 )
 from replica.protocol.quoting import backquote
 from replica.schema import Column, TableSchema, parse_type
-from replica.schema.virtual_columns import with_part
+from replica.schema.virtual_columns import PARTITION_ID, with_part
 from replica.sql_engine.guard import check_access
 from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import create_table, insert_rows
@@ -167,7 +167,9 @@ class _Staging:
         merging = storage.clauses.get("copy_engine", "") if final else ""
         is_sorted = is_merge_tree(storage) and any(map(_needs_merge_tree, group))
         whole = whole or bool(merging) or is_sorted or not all(each.table_expression for each in group)
-        columns = copied_columns(storage, mentioned, whole=whole)
+        # The copy has the same partitions. Its own virtual column selects parts before FINAL, as the table's would.
+        native = {PARTITION_ID.name} if merging and not all_replicas else set()
+        columns = copied_columns(storage, mentioned - native, whole=whole)
         if merging:
             columns = with_target_columns(columns, storage)
         calls = self._calls_as_columns(group) if all_replicas else {}

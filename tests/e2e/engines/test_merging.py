@@ -30,6 +30,15 @@ def test_final_applies_wherever_the_table_is_read(cluster):
     assert cluster.sql("SET final = 1; SELECT v, _part FROM t") == [(2, "all_0_0_1")]
 
 
+def test_a_condition_on_the_partition_id_selects_parts_before_final(cluster):
+    cluster.sql("""CREATE TABLE t (k UInt8, d Date, v UInt8) ENGINE = ReplacingMergeTree(v)
+        PARTITION BY toYYYYMM(d) ORDER BY k;
+        INSERT INTO t VALUES (1, '2020-01-05', 1), (2, '2020-01-05', 1), (1, '2020-02-05', 2)""")
+    select = "SELECT k, _partition_id FROM t FINAL {} ORDER BY k"
+    assert cluster.sql(select.format("")) == [(1, "202002"), (2, "202001")]
+    assert cluster.sql(select.format("WHERE _partition_id = '202001'")) == [(1, "202001"), (2, "202001")]
+
+
 def test_views_and_mutations_can_read_another_table_with_final(cluster):
     cluster.sql(f"""{REPLACING.format("")}; SYSTEM STOP MERGES t; {VERSIONS};
         CREATE VIEW latest AS SELECT * FROM t FINAL;
