@@ -27,7 +27,7 @@ from replica.api.errors import (
 from replica.engines.views import Name, Views
 from replica.metadata.table_structure import compile_schema
 from replica.protocol.quoting import did_you_mean
-from replica.runtime.environment import OtherTables, Workers
+from replica.runtime.environment import OtherTables, Workers, select_extras
 from replica.schema import Column, TableSchema, conform
 
 
@@ -60,10 +60,9 @@ async def check_unused_by_views(source: Name, dropped: set[str], views: Views, w
     def selected(view: CreateView, others: OtherTables, without: Collection[str]) -> pa.Schema | None:
         kept = tuple(Column(each.name, each.type) for each in schema.columns if each.name not in without)
         try:
-            rest = TableSchema(kept)
-            return views.engine.select(
-                view.select, source, _no_rows(rest), rest, views.schema((view.database, view.table)), others
-            ).schema
+            rest, target = TableSchema(kept), views.schema((view.database, view.table))
+            extras = select_extras(others)
+            return views.engine.select(view.select, source, _no_rows(rest), rest, target, **extras).schema
         except ClickHouseError:
             return None
 
@@ -99,8 +98,8 @@ async def _checked_view(view: CreateView, views: Views, workers: Workers) -> Cre
     else:
         target = await workers.run("compile table", partial(compile_schema, view.inner))
     others = {name: views.empty_snapshot(name) for name in view.joined}
-    select = partial(engine.select, view.select, source, _no_rows(source_schema), source_schema, target, others)
-    columns = await workers.run("check view", lambda: _columns(view, select().schema, target))
+    select = partial(engine.select, view.select, source, _no_rows(source_schema), source_schema, target)
+    columns = await workers.run("check view", lambda: _columns(view, select(**select_extras(others)).schema, target))
     return replace(view, columns=view.columns or columns)
 
 

@@ -13,7 +13,7 @@ import pyarrow as pa
 from replica.api.errors import ClickHouseError
 from replica.expression import rows_to_store
 from replica.metadata.table_structure import TableStructure
-from replica.runtime.environment import OtherTables, QueryEngine
+from replica.runtime.environment import OtherTables, QueryEngine, select_extras
 from replica.schema import TableSchema, conform
 from replica.state.memory import MemoryTable
 from replica.state.stored_table import StoredTable
@@ -42,8 +42,9 @@ class Passage:
         if not rows.num_rows:
             return self.target_schema.stored.arrow_schema.empty_table()
         try:
+            extras = select_extras(self.others, self.settings)
             selected = self.engine.select(
-                self.select, self.source, rows, self.source_schema, self.target_schema, self.others, self.settings
+                self.select, self.source, rows, self.source_schema, self.target_schema, **extras
             )
             # A target that was recreated may have fewer columns: the others are left out, if any remains.
             kept = [name for name in selected.column_names if name in self.target_schema] or selected.column_names

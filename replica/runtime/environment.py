@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar, runtime_checkable
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, runtime_checkable
 
 import pyarrow as pa
 
@@ -175,7 +175,7 @@ class QueryEngine(Protocol):
         rows: pa.Table,
         schema: TableSchema,
         target: TableSchema,
-        others: OtherTables,
+        others: OtherTables | None = None,
         settings: Sequence[tuple[str, str]] = (),
     ) -> pa.Table:
         """What the SELECT gives when the table `source`, database and name, has these rows and no others.
@@ -184,6 +184,11 @@ class QueryEngine(Protocol):
         A pure job for the workers. Raises the ClickHouseError of a SELECT that cannot be run over these tables.
         """
         ...
+
+
+def select_extras(others: OtherTables, settings: Sequence[tuple[str, str]] = ()) -> dict[str, Any]:
+    """Return the optional arguments of `QueryEngine.select` that are in use. An adapter for 0.1.0 has neither."""
+    return {name: value for name, value in (("others", others), ("settings", settings)) if value}
 
 
 class Clock(Protocol):

@@ -8,7 +8,9 @@ import click
 import pytest
 
 from clickhouse_sim.cli.main import main
+from clickhouse_sim.sql.view_select import ViewEngine
 from tests.support.paths import DATA
+from tests.support.sql_session import SqlSession
 
 
 def released(kind):
@@ -54,3 +56,17 @@ def test_a_pickle_with_an_old_module_path_loads():
 def test_an_unknown_module_is_still_an_error():
     with pytest.raises(ModuleNotFoundError):
         import_module("replica.no_such_module")
+
+
+async def test_a_query_engine_with_the_first_signature_runs_views(cluster, monkeypatch):
+    class FirstEngine(ViewEngine):
+        def select(self, select, source, rows, schema, target):
+            return super().select(select, source, rows, schema, target)
+
+    monkeypatch.setattr("tests.support.cluster.ViewEngine", FirstEngine)
+    sql = SqlSession((await cluster.start("r1")).server)
+    await sql("CREATE TABLE source (k UInt8) ENGINE = MergeTree ORDER BY k")
+    await sql("CREATE TABLE target (k UInt8) ENGINE = MergeTree ORDER BY k")
+    await sql("CREATE MATERIALIZED VIEW v TO target AS SELECT k FROM source WHERE k > 1")
+    await sql("INSERT INTO source VALUES (1), (2)")
+    assert await sql("SELECT k FROM target") == "2\n"
