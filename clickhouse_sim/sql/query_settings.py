@@ -28,10 +28,7 @@ _NOT_MODELLED = frozenset(
     materialized_views_ignore_errors max_partitions_to_read
     min_free_disk_bytes_to_perform_insert min_free_disk_ratio_to_perform_insert
     min_insert_block_size_bytes_for_materialized_views min_insert_block_size_rows_for_materialized_views
-    optimize_skip_merged_partitions parts_to_throw_insert
-    check_referential_table_dependencies describe_compact_output describe_include_subcolumns
-    describe_include_virtual_columns show_create_query_identifier_quoting_rule
-    show_create_query_identifier_quoting_style show_table_uuid_in_table_create_query_if_not_nil
+    optimize_skip_merged_partitions parts_to_throw_insert check_referential_table_dependencies
     mutations_execute_nondeterministic_on_initiator mutations_execute_subqueries_on_initiator
     additional_result_filter select order sort filter page database format input_format output_format compression
     """.split()  # noqa: SIM905
@@ -77,17 +74,22 @@ def _checked(given: str, value: str) -> tuple[str, str]:
     name = canonical_name(given)
     if name in FILE_SETTINGS:
         raise AccessDenied(f"Setting {name} is not allowed: SQL cannot use files or the network")
-    default = _known()[name].default
     if name in _NOT_MODELLED:
-        if {"false": "0", "true": "1", "0.0": "0"}.get(value.lower(), value) != default:
-            raise NotImplementedInModel(f"Setting {name} is not supported: leave it at its default, {default!r}")
-        return name, default
+        require_default(name, value)
+        return name, _known()[name].default
     try:
         with connect() as connection:
             connection.set({name: value})
     except ClickHouseError as error:
         raise type(error)(f"Invalid value {abbreviated(value)!r} for setting {given}: {error.message}") from None
     return name, value
+
+
+def require_default(name: str, value: str) -> None:
+    """Raise NotImplementedInModel unless the setting has its default value."""
+    default = _known()[name].default
+    if {"false": "0", "true": "1", "0.0": "0"}.get(value.lower(), value) != default:
+        raise NotImplementedInModel(f"Setting {name} is not supported: leave it at its default, {default!r}")
 
 
 def engine_settings(settings: Mapping[str, str]) -> dict[str, str]:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.query.system_views import CLUSTERS, ENGINE_TABLES, FIXED_TABLES, SETTINGS, constant_select
-from clickhouse_sim.sql.query_settings import canonical_name
+from clickhouse_sim.sql.query_settings import canonical_name, require_default
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.select import Query, query_of
 from replica.api.commands import CheckTable, DescribeTable, ShowCreateTable
@@ -18,6 +18,15 @@ from replica.sql_engine.syntax import Node, children, formatted, name_parts, par
 _ABOUT_ONE_OBJECT = re.compile(
     r"((?:DESCRIBE|EXISTS|SHOW CREATE) (?:(?:TEMPORARY )?TABLE|VIEW|DATABASE)|SHOW SETTING) (.*)", re.S
 )
+_NOT_MODELLED = {
+    "DESCRIBE": ("describe_compact_output", "describe_include_subcolumns", "describe_include_virtual_columns"),
+    "SHOW CREATE": (
+        "show_create_query_identifier_quoting_rule",
+        "show_create_query_identifier_quoting_style",
+        "show_table_uuid_in_table_create_query_if_not_nil",
+    ),
+}
+"""Settings that only these statements refuse, so that a client can have them on its connection."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +77,9 @@ def object_query_tree(sql: str) -> Node:
 
 
 def parse_object_query(tree: Node, context: Context) -> Question:
+    for setting in _NOT_MODELLED.get(tree["keywords"].rpartition(" ")[0], ()):
+        if setting in context.settings:
+            require_default(setting, context.settings[setting])
     (select,) = children(tree, "list_of_selects")
     named = children(select, "tables")[0]["table_expression"].get("database_and_table_name")
     if named is None:

@@ -84,9 +84,27 @@ async def test_create_if_not_exists_makes_a_script_repeatable(cluster: Cluster) 
     assert await sql("SELECT * FROM d.t") == "1\n"
 
 
-@pytest.mark.parametrize("setting", ["check_referential_table_dependencies", "describe_include_subcolumns"])
-async def test_a_setting_that_would_be_ignored_is_refused(cluster: Cluster, setting: str) -> None:
+@pytest.mark.parametrize(
+    ("setting", "statement"),
+    [
+        ("describe_include_subcolumns", "DESCRIBE t"),
+        ("describe_compact_output", "DESCRIBE (SELECT 1)"),
+        ("show_table_uuid_in_table_create_query_if_not_nil", "SHOW CREATE t"),
+    ],
+)
+async def test_a_display_setting_is_refused_only_by_its_statement(cluster, setting, statement):
     sql = await session(cluster)
+    await sql("CREATE TABLE t (k UInt8) ENGINE = Memory")
+    assert await sql(f"{statement} SETTINGS {setting} = 0")
+    await sql(f"SET {setting} = 1")
+    await sql("INSERT INTO t VALUES (1)")
+    assert await sql("SELECT k FROM t") == "1\n"
+    with pytest.raises(NotImplementedInModel, match=setting):
+        await sql(statement)
+
+
+async def test_a_setting_that_would_be_ignored_is_refused(cluster: Cluster) -> None:
+    sql, setting = await session(cluster), "check_referential_table_dependencies"
     await sql(f"SET {setting} = 0")
     with pytest.raises(NotImplementedInModel, match=setting):
         await sql(f"SET {setting} = 1")
