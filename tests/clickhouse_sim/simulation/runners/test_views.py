@@ -40,9 +40,9 @@ def test_it_is_noticed_when_inserts_go_where_the_first_one_went(monkeypatch: pyt
     routes: dict[tuple[Writes, tuple[str, str]], Route] = {}
     route = Writes._route
 
-    async def first_route(self: Writes, name: tuple[str, str]) -> Route:
+    async def first_route(self, name, options):
         if (self, name) not in routes:
-            routes[self, name] = await route(self, name)
+            routes[self, name] = await route(self, name, options)
         return routes[self, name]
 
     monkeypatch.setattr(Writes, "_route", first_route)
