@@ -1,6 +1,6 @@
 """Find values that come from the current date, hour or minute.
 
-A run cannot wait for such a value to change, and cannot tell whether a retry would compute it again. The result is
+A run cannot wait for such a value to change, and cannot know whether a retry would compute it again. The result is
 therefore a note and never a verdict.
 """
 

@@ -1,4 +1,4 @@
-"""Tell the retry of an insert from the program's next batch. The retry may have other values or other rows."""
+"""Distinguish the retry of an insert from the next batch. The retry may have other values or other rows."""
 
 from __future__ import annotations
 
