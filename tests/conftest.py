@@ -20,6 +20,7 @@ pytest_plugins = [
     "tests.support.cluster_fixtures",
     "tests.support.coordinators",
     "tests.support.jitter",
+    "tests.support.lag",
     "tests.support.teardown_timeout",
     "tests.support.toy_cluster",
 ]

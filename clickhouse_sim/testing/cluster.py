@@ -144,15 +144,14 @@ class ThrowawayCluster:
         self.call(self.replicas.start(replica))
 
     def wait_until_synced(self, timeout: float = 60.0) -> None:
-        """Flush asynchronous inserts, and wait for parts and mutations on the running replicas.
+        """Flush asynchronous inserts, and wait for parts, merges, ALTERs and mutations on the running replicas.
 
         Raises TimeoutExceeded, Unfinished, and ConnectionDropped if no replica is running.
         """
         self.call(self.replicas.flush(), timeout)
         if not self.replicas.running:
             raise ConnectionDropped("No replica is running. Start one before waiting for replication")
-        self.call(self.replicas.sync(), timeout)
-        self.call(self.replicas.finish_mutations(), timeout)
+        self.call(self.replicas.drain(), timeout)
 
     def reset(self, make_server: ServerFactory = Server) -> None:
         """Discard all tables, znodes and faults, and start all replicas. The ports stay the same."""

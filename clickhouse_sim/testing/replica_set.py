@@ -15,13 +15,15 @@ from clickhouse_sim.simulation.world.disk_image import DiskImage
 from clickhouse_sim.testing.replica_host import NO_TIMEOUT_SECONDS, ReplicaHost, ServerFactory, Shared
 from coordinator.api import SessionLost
 from coordinator.clients.local_service import LocalService
-from replica.api.commands import FlushAsyncInserts, ListTables, SyncMode, SyncReplica
+from replica.api.commands import Action, FlushAsyncInserts, ListTables, SyncMode, SyncReplica
 from replica.api.errors import BadArguments, KeeperException, TableIsReadOnly, Unfinished
 from replica.api.fault_points import ConnectionDropped
 from replica.background.attach import FORCE_FILE
 from replica.metadata.settings import ServerSettings
+from replica.protocol.log_entry import MERGE_TYPES
 from replica.runtime.environment import Workers
 from replica.service.server import ServerConfig
+from replica.state.replicated import TableState
 
 _POLL_SECONDS = 0.005
 
@@ -96,6 +98,16 @@ class ReplicaSet:
                         break
                     await asyncio.sleep(_POLL_SECONDS)
 
+    async def drain(self) -> None:
+        """Wait until the running replicas have executed the log and the mutations. Raises Unfinished."""
+        await self.sync()
+        await self.finish_mutations()  # first, because a failing mutation never leaves the queue
+        for host in list(self.running.values()):
+            for table in await self.tables(host):
+                if table["engine"].startswith("Replicated"):
+                    state = host.server.replicated_table(table["database"], table["name"]).state
+                    await host.call(_finish_queue(state))
+
     async def finish_mutations(self) -> None:
         """Wait until the running replicas have applied all mutations. Call after `sync`. Raises Unfinished."""
         for host in list(self.running.values()):
@@ -126,3 +138,11 @@ class ReplicaSet:
         if name not in self.names:
             raise BadArguments(f"There is no replica {name!r}: use one of {', '.join(self.names)}")
         return name
+
+
+async def _finish_queue(state: TableState) -> None:
+    """Wait for the entries that are queued now. Unlike SYSTEM SYNC REPLICA, skip merges if they are stopped."""
+    is_stopped = any(map(state.blockers.is_stopped, (Action.MERGES, Action.TTL_MERGES)))
+    names = [each.znode_name for each in state.queue if not (is_stopped and each.entry.type in MERGE_TYPES)]
+    while state.is_readonly or any(name in state.queue for name in names):  # a new session reloads the queue
+        await asyncio.sleep(_POLL_SECONDS)

@@ -70,8 +70,7 @@ async def _settle(cluster: ThrowawayCluster, trial: Trial) -> int:
     inserts = len(trial.attempts)
     await cluster.replicas.flush()
     await cluster.replicas.heal()
-    await cluster.replicas.sync()
-    await cluster.replicas.finish_mutations()
+    await cluster.replicas.drain()
     return inserts
 
 

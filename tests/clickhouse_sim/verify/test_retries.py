@@ -5,7 +5,9 @@ import json
 import pytest
 
 from clickhouse_sim.verify import trial
+from replica.protocol.log_entry import MERGE_TYPES
 from tests.clickhouse_sim.verify.programs import PASSED, TABLE, finding
+from tests.support.lag import delay_entries
 
 pytestmark = pytest.mark.slow
 
@@ -63,3 +65,13 @@ def test_other_replicas_still_lag_after_the_killed_one_has_restarted(verify, mon
 def test_the_lag_ends_for_a_program_that_waits_for_replication(verify):
     program = "if insert(EVENTS): sql('SYSTEM SYNC REPLICA events')"
     assert finding(verify("--faults kill-after-commit", program)) == PASSED
+
+
+def test_a_final_optimize_reaches_every_replica_before_the_tables_are_read(verify, monkeypatch):
+    delay_entries(monkeypatch, lambda state, entry: entry.type in MERGE_TYPES and state.znodes.name == "r3")
+    program = """
+while insert(EVENTS, insert_deduplication_token=uuid.uuid4()): pass
+sql("SYSTEM SYNC REPLICA events")
+sql("OPTIMIZE TABLE events FINAL DEDUPLICATE")
+"""
+    assert finding(verify("--faults lost-response", program)) == PASSED

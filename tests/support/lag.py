@@ -1,0 +1,76 @@
+"""`--lag`: one side of a race always loses, which exposes a test that lacks a wait or assumes that nothing merges.
+
+With `background`, replicas are late to pull the log, to execute entries and to mutate parts. With `client`, each
+statement and insert is late instead. Only the test process is affected, and simulations are not.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+import pytest
+
+from clickhouse_sim.simulation.world.loop import SimulatedLoop
+from clickhouse_sim.sql.dispatch import Dispatcher
+from replica.merges.non_replicated import PlainMerges
+from replica.protocol.log_entry import INSERT_TYPES
+from replica.replication import executor
+from replica.replication.log_puller import LogPuller
+from replica.service.server import Server
+
+SECONDS = 0.2
+
+
+def pytest_addoption(parser):
+    parser.addoption("--lag", choices=["background", "client"], help="delay one side to expose races in tests")
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _lag(request):
+    with pytest.MonkeyPatch.context() as patch:
+        if side := request.config.getoption("--lag"):
+            {"background": delay_background, "client": delay_client}[side](patch)
+        yield
+
+
+def delay_background(patch):
+    patch.setattr(LogPuller, "_wait_for_change", _late(LogPuller._wait_for_change))
+    patch.setattr(PlainMerges, "_mutate", _late(PlainMerges._mutate))
+    delay_entries(patch, lambda state, entry: SECONDS if entry.type in INSERT_TYPES else 2 * SECONDS)
+
+
+def delay_entries(patch, seconds):
+    """Delay each attempt at a queue entry by `seconds(state, entry)`."""
+    execute = executor.execute
+
+    async def late(state, session, queued):
+        await _sleep(seconds(state, queued.entry))
+        return await execute(state, session, queued)
+
+    patch.setattr(executor, "execute", late)
+
+
+def delay_client(patch):
+    execute = Dispatcher.execute
+
+    def late(dispatcher, parsed):
+        time.sleep(SECONDS)
+        return execute(dispatcher, parsed)
+
+    patch.setattr(Dispatcher, "execute", late)
+    for name in ("execute", "insert", "scan"):
+        patch.setattr(Server, name, _late(getattr(Server, name), SECONDS / 8))
+
+
+def _late(method, seconds=SECONDS):
+    async def late(*arguments, **options):
+        await _sleep(seconds)
+        return await method(*arguments, **options)
+
+    return late
+
+
+async def _sleep(seconds):
+    if not isinstance(asyncio.get_running_loop(), SimulatedLoop):
+        await asyncio.sleep(seconds)
