@@ -3,12 +3,15 @@
 import inspect
 import pickle
 from importlib import import_module
+from operator import attrgetter
 
 import click
 import pytest
 
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.sql.view_select import ViewEngine
+from coordinator.api import Session
+from coordinator.clients.local_client import LocalCoordinator
 from tests.support.paths import DATA
 from tests.support.sql_session import SqlSession
 
@@ -70,3 +73,22 @@ async def test_a_query_engine_with_the_first_signature_runs_views(cluster, monke
     await sql("CREATE MATERIALIZED VIEW v TO target AS SELECT k FROM source WHERE k > 1")
     await sql("INSERT INTO source VALUES (1), (2)")
     assert await sql("SELECT k FROM target") == "2\n"
+
+
+@pytest.mark.parametrize("base", [object, Session], ids=["structural", "subclass"])
+async def test_a_session_with_the_first_methods_replicates(cluster, monkeypatch, base):
+    names = "session_id alive timeout_seconds wait_dead create delete set get get_many exists children multi close"
+    forwarded = {name: property(attrgetter(f"inner.{name}")) for name in names.split()}
+    first_session, connect = type(base)("FirstSession", (base,), forwarded), LocalCoordinator.connect
+
+    async def connect_first(coordinator):
+        session = first_session()
+        session.inner = await connect(coordinator)
+        return session
+
+    monkeypatch.setattr(LocalCoordinator, "connect", connect_first)
+    first, second = await cluster.start("r1"), await cluster.start("r2")
+    await cluster.create_table()
+    await first.insert()
+    await SqlSession(second.server)("SYSTEM SYNC REPLICA t")
+    assert await second.count() == 1
