@@ -25,9 +25,10 @@ pytest_plugins = [
     "tests.support.toy_cluster",
 ]
 
-# How long an example takes says how busy the machine is.
-settings.register_profile("untimed", deadline=None, suppress_health_check=[HealthCheck.too_slow])
-settings.load_profile("untimed")
+# No deadlines: the time that an example takes depends on the machine's load.
+settings.register_profile("unseeded", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=False)
+settings.register_profile("seeded", settings.get_profile("unseeded"), derandomize=True, database=None)
+settings.load_profile("seeded")
 
 # Parallel clusters must not compete for port 8123.
 os.environ.update(CHSIM_HTTP_PORT="0", CHSIM_HTTP_R1="", CHSIM_HTTP_R2="", CHSIM_HTTP_R3="")
