@@ -7,6 +7,7 @@ statement and insert is late instead. Only the test process is affected, and sim
 from __future__ import annotations
 
 import asyncio
+import random
 import time
 
 import pytest
@@ -14,7 +15,6 @@ import pytest
 from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.sql.dispatch import Dispatcher
 from replica.merges.non_replicated import PlainMerges
-from replica.protocol.log_entry import INSERT_TYPES
 from replica.replication import executor
 from replica.replication.log_puller import LogPuller
 from replica.service.server import Server
@@ -37,7 +37,12 @@ def _lag(request):
 def delay_background(patch):
     patch.setattr(LogPuller, "_wait_for_change", _late(LogPuller._wait_for_change))
     patch.setattr(PlainMerges, "_mutate", _late(PlainMerges._mutate))
-    delay_entries(patch, lambda state, entry: SECONDS if entry.type in INSERT_TYPES else 2 * SECONDS)
+    delay_entries(patch, _entry_seconds)
+
+
+def _entry_seconds(state, entry):
+    """A statement often waits for its own replica, so the others must be slower. Entries finish in any order."""
+    return SECONDS * (0.5 if entry.source_replica == state.znodes.name else random.uniform(1, 4))
 
 
 def delay_entries(patch, seconds):

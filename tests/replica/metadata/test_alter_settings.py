@@ -157,6 +157,7 @@ async def test_merges_are_looked_for_by_the_new_settings(cluster: Cluster) -> No
     await cluster.create_table(settings=CALM | {"merge_selector_base": "1000"})
     for key in (2, 4, 6):
         await r1.insert(rows(key))
+    await cluster.settled()  # selection sees only the parts whose entries were pulled
     await asyncio.sleep(0.1)
     assert len(await r1.active_parts()) == 3
     await r1.server.execute(modify(merge_selector_base="2", min_age_to_force_merge_seconds="0"))
@@ -168,6 +169,7 @@ async def test_a_sleeping_cleanup_wakes(cluster: Cluster) -> None:
     await cluster.create_table(settings=CALM | {"merge_selector_base": "2"})
     await r1.insert(rows(2))
     await r1.insert(rows(4))
+    await cluster.settled()
     await r1.server.execute(modify(merge_selecting_sleep_ms="1"))
     await eventually(lambda: len(r1.table().state.store.active_parts()) == 1)
     assert len(r1.table().state.store.parts()) == 3

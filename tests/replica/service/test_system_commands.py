@@ -60,8 +60,8 @@ async def start(replica: Replica, action: Action, table: str = "t") -> None:
     await replica.server.execute(SwitchAction(action, False, "default", table))
 
 
-async def sync(replica: Replica, mode: SyncMode = SyncMode.DEFAULT) -> None:
-    await replica.server.execute(SyncReplica("default", "t", mode))
+async def sync(replica: Replica, mode: SyncMode = SyncMode.DEFAULT, timeout: float = 0) -> None:
+    await replica.server.execute(SyncReplica("default", "t", mode, timeout))
 
 
 async def queue_rows(replica: Replica) -> list[dict[str, Any]]:
@@ -243,12 +243,12 @@ async def test_lightweight_does_not_wait_for_a_merge_and_the_others_give_up_in_t
     r2 = cluster.replicas["r2"]
     await stop(r2, Action.MERGES)
     await r1.server.execute(OptimizeTable("default", "t", final=True))
-    await sync(r2, SyncMode.LIGHTWEIGHT)
+    await sync(r2, SyncMode.LIGHTWEIGHT, timeout=60)
     for mode in (SyncMode.DEFAULT, SyncMode.STRICT):
         with pytest.raises(TimeoutExceeded, match=r"queue-\d+ not done after 0.3 s"):
             await sync(r2, mode)
     await start(r2, Action.MERGES)
-    await sync(r2, SyncMode.STRICT)
+    await sync(r2, SyncMode.STRICT, timeout=60)
     assert await r2.active_parts() == ["all_0_1_1"]
 
 
