@@ -105,6 +105,7 @@ def test_ttl_groups_adjacent_expired_rows_at_every_merge(cluster, replicated):
         for statement in (f"INSERT INTO t {rows}", "OPTIMIZE TABLE t FINAL", "OPTIMIZE TABLE t FINAL"):
             reference.query(statement)
             cluster.sql(statement, "r1")
+            cluster.wait_until_synced()  # a replica that lacks the source would fetch the result instead
             assert_same(cluster, reference, "_part_offset, *")
     if replicated:
         assert_each_replica_merged_the_same(cluster)

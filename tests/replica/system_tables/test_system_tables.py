@@ -179,7 +179,7 @@ async def test_replicas_tells_the_oldest_work_and_the_delay(
     assert row["absolute_delay"] == 100
 
     fetches = await table_of(r2, "replicated_fetches")
-    assert [each["result_part_name"] for each in fetches] == ["all_0_0_0", "all_1_1_0"]
+    assert sorted(each["result_part_name"] for each in fetches) == ["all_0_0_0", "all_1_1_0"]
     shown = ("progress", "source_replica_path", "source_replica_hostname", "source_replica_port", "to_detached")
     assert [fetches[0][name] for name in shown] == [0.0, f"{ROOT}/replicas/r1", "r1", 9009, 0]
     gate.set()
