@@ -21,3 +21,4 @@ class Service:
     on_loop: OnLoop
     profile: Profile = CLICKHOUSE
     on_failed_insert: Callable[[ClickHouseError], None] = lambda error: None
+    on_abandoned_query: Callable[[], None] = lambda: None

@@ -58,6 +58,13 @@ def judge_clean(seen: Observation) -> Judgement:
     if cause := unconfirmed_loss(seen.trial.attempts):
         return Judgement(Verdict.LOST, cause)
     if dropped := list(dropped_inserts(seen, retries_expected=False)):
+        if seen.abandoned_queries and all(cause.kind == "equal-batches" for cause, _ in dropped):
+            return inconclusive(
+                "client-timeout",
+                "Without any fault, the program disconnected before a response, and an insert was deduplicated. "
+                "That insert can be a retry after a timeout or a second batch with equal rows.",
+                "Raise the client's timeout, or run on a less busy machine.",
+            )
         return Judgement(
             Verdict.LOST,
             dropped[0][0],

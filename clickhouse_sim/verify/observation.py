@@ -33,6 +33,7 @@ class Observation:
     failed_inserts: tuple[ClickHouseError, ...]
     problem: str
     has_late_inserts: bool = False
+    abandoned_queries: int = 0
 
     def tables_written(self, attempts: Iterable[Attempt]) -> set[str]:
         """Return the tables that the inserts name or reach through views."""
@@ -59,7 +60,9 @@ def observe(cluster: ThrowawayCluster, options: Options, schema: str, injection:
         is_late = len(trial.attempts) > inserts
     except ClickHouseError as error:
         problem = f"{error.message} ({error.name})"
-    return Observation(trial, exit, tables, tuple(cluster.failed_inserts), problem, is_late)
+    return Observation(
+        trial, exit, tables, tuple(cluster.failed_inserts), problem, is_late, cluster.abandoned_queries
+    )
 
 
 async def _settle(cluster: ThrowawayCluster, trial: Trial) -> int:

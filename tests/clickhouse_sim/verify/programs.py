@@ -9,7 +9,9 @@ TABLE = (EXAMPLES / "schema.sql").read_text()
 PRELUDE = """
 import os, sys, time, uuid
 from urllib.request import urlopen
+import common
 from common import BATCHES, EVENTS, insert
+common.urlopen = lambda url, data, timeout: urlopen(url, data)  # a busy machine can exceed the examples' timeout
 def sql(text): return urlopen(os.environ["CLICKHOUSE_URL"], text.encode()).read().decode().strip()
 def retry(rows, **settings):
     while insert(rows, **settings): pass

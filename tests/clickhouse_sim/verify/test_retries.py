@@ -1,11 +1,14 @@
 """What a retry finds on the replicas, and which insert the cause names as repeated."""
 
+import asyncio
 import json
 
 import pytest
 
 from clickhouse_sim.verify import trial
+from replica.api.commands import InsertStatus
 from replica.protocol.log_entry import MERGE_TYPES
+from replica.service.server import Server
 from tests.clickhouse_sim.verify.programs import PASSED, TABLE, finding
 from tests.support.lag import delay_entries
 
@@ -75,3 +78,25 @@ sql("SYSTEM SYNC REPLICA events")
 sql("OPTIMIZE TABLE events FINAL DEDUPLICATE")
 """
     assert finding(verify("--faults lost-response", program)) == PASSED
+
+
+def test_a_retry_after_a_client_timeout_without_a_fault_is_not_a_lost_batch(verify, monkeypatch):
+    insert, retried = Server.insert, asyncio.Event()
+
+    async def answer_after_the_retry(*arguments):
+        outcome = await insert(*arguments)
+        if outcome.status is InsertStatus.DUPLICATE:
+            retried.set()
+        await retried.wait()
+        return outcome
+
+    monkeypatch.setattr(Server, "insert", answer_after_the_retry)
+    program = """
+from http.client import HTTPConnection
+first = HTTPConnection(os.environ["CLICKHOUSE_HOST"], os.environ["CLICKHOUSE_PORT"])
+first.request("POST", "/", "INSERT INTO events (id) VALUES (1)")
+while sql("SELECT count() FROM events") == "0": pass
+first.close()
+sql("INSERT INTO events (id) VALUES (1)")
+"""
+    assert finding(verify("--faults read-only", program)) == ("inconclusive", "client-timeout")
