@@ -88,27 +88,28 @@ class ReplicaSet:
             with suppress(ConnectionDropped):
                 await host.call(host.server.execute(FlushAsyncInserts()))
 
-    async def sync(self, mode: SyncMode = SyncMode.LIGHTWEIGHT) -> None:
+    async def sync(self) -> None:
         """Wait until every running replica has the parts in the log."""
         for host in list(self.running.values()):
             for table in await self.tables(host):
+                command = SyncReplica(table["database"], table["name"], SyncMode.LIGHTWEIGHT)
                 while table["engine"].startswith("Replicated"):
                     with suppress(TableIsReadOnly, SessionLost, KeeperException):
-                        await host.call(host.server.execute(SyncReplica(table["database"], table["name"], mode)))
+                        await host.call(host.server.execute(command))
                         break
                     await asyncio.sleep(_POLL_SECONDS)
 
     async def drain(self) -> None:
         """Wait until the running replicas have executed the log and the mutations. Raises Unfinished."""
         await self.sync()
-        await self.finish_mutations()  # first, because a failing mutation never leaves the queue
+        await self._finish_mutations()  # first, because a failing mutation never leaves the queue
         for host in list(self.running.values()):
             for table in await self.tables(host):
                 if table["engine"].startswith("Replicated"):
                     state = host.server.replicated_table(table["database"], table["name"]).state
                     await host.call(_finish_queue(state))
 
-    async def finish_mutations(self) -> None:
+    async def _finish_mutations(self) -> None:
         """Wait until the running replicas have applied all mutations. Call after `sync`. Raises Unfinished."""
         for host in list(self.running.values()):
             while True:

@@ -4,13 +4,14 @@ import inspect
 import pickle
 from importlib import import_module
 from operator import attrgetter
+from unittest.mock import Mock
 
 import click
 import pytest
 
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.sql.view_select import ViewEngine
-from coordinator.api import Session
+from coordinator.api import ANY_VERSION, Check, Session
 from coordinator.clients.local_client import LocalCoordinator
 from tests.support.paths import DATA
 from tests.support.sql_session import SqlSession
@@ -92,3 +93,9 @@ async def test_a_session_with_the_first_methods_replicates(cluster, monkeypatch,
     await first.insert()
     await SqlSession(second.server)("SYSTEM SYNC REPLICA t")
     assert await second.count() == 1
+
+    session = second.table().state.writable_session()
+    written = Mock(wraps=session._session.inner.multi)
+    monkeypatch.setattr(session._session.inner, "multi", written)
+    await session.sync("/")
+    written.assert_any_call([Check("/", ANY_VERSION)])  # on an ensemble, only a write can replace a sync

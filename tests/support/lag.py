@@ -37,7 +37,7 @@ def _lag(request):
 def delay_background(patch):
     patch.setattr(LogPuller, "_wait_for_change", _late(LogPuller._wait_for_change))
     patch.setattr(PlainMerges, "_mutate", _late(PlainMerges._mutate))
-    delay_entries(patch, _entry_seconds)
+    _delay_entries(patch, _entry_seconds)
 
 
 def _entry_seconds(state, entry):
@@ -45,7 +45,7 @@ def _entry_seconds(state, entry):
     return SECONDS * (0.5 if entry.source_replica == state.znodes.name else random.uniform(1, 4))
 
 
-def delay_entries(patch, seconds):
+def _delay_entries(patch, seconds):
     """Delay each attempt at a queue entry by `seconds(state, entry)`."""
     execute = executor.execute
 
@@ -54,6 +54,11 @@ def delay_entries(patch, seconds):
         return await execute(state, session, queued)
 
     patch.setattr(executor, "execute", late)
+
+
+def slow_down(patch, replica, types):
+    """Delay one replica's entries of these types by a second."""
+    _delay_entries(patch, lambda state, entry: 1 if state.znodes.name == replica and entry.type in types else 0)
 
 
 def delay_client(patch):

@@ -4,8 +4,8 @@ import pytest
 
 from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.errors import Unfinished
-from replica.protocol.log_entry import INSERT_TYPES
-from tests.support.lag import delay_entries
+from replica.protocol.log_entry import INSERT_TYPES, EntryType
+from tests.support.lag import slow_down
 
 TABLE = "CREATE TABLE t (n UInt8) ENGINE = ReplicatedMergeTree ORDER BY n"
 ADD_COLUMN = "ALTER TABLE t ADD COLUMN m UInt8 DEFAULT 7 SETTINGS alter_sync = 0"
@@ -14,7 +14,7 @@ ADD_COLUMN = "ALTER TABLE t ADD COLUMN m UInt8 DEFAULT 7 SETTINGS alter_sync = 0
 @pytest.fixture
 def cluster(monkeypatch):
     """Its r2 is slow to execute anything but fetches."""
-    delay_entries(monkeypatch, lambda state, entry: state.znodes.name == "r2" and entry.type not in INSERT_TYPES)
+    slow_down(monkeypatch, "r2", set(EntryType) - INSERT_TYPES)
     with ThrowawayCluster(replicas=2) as cluster:
         cluster.sql(f"{TABLE}; INSERT INTO t VALUES (1), (1)")
         cluster.wait_until_synced()

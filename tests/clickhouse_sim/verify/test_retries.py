@@ -10,7 +10,7 @@ from replica.api.commands import InsertStatus
 from replica.protocol.log_entry import MERGE_TYPES
 from replica.service.server import Server
 from tests.clickhouse_sim.verify.programs import PASSED, TABLE, finding
-from tests.support.lag import delay_entries
+from tests.support.lag import slow_down
 
 pytestmark = pytest.mark.slow
 
@@ -71,7 +71,7 @@ def test_the_lag_ends_for_a_program_that_waits_for_replication(verify):
 
 
 def test_a_final_optimize_reaches_every_replica_before_the_tables_are_read(verify, monkeypatch):
-    delay_entries(monkeypatch, lambda state, entry: entry.type in MERGE_TYPES and state.znodes.name == "r3")
+    slow_down(monkeypatch, "r3", MERGE_TYPES)
     program = """
 while insert(EVENTS, insert_deduplication_token=uuid.uuid4()): pass
 sql("SYSTEM SYNC REPLICA events")
