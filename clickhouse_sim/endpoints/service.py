@@ -21,4 +21,4 @@ class Service:
     on_loop: OnLoop
     profile: Profile = CLICKHOUSE
     on_failed_insert: Callable[[ClickHouseError], None] = lambda error: None
-    on_abandoned_query: Callable[[], None] = lambda: None
+    on_abandoned_insert: Callable[[], None] = lambda: None

@@ -66,8 +66,8 @@ class ThrowawayCluster:
         self._services: dict[ReplicaHost, Service] = {}
         self.failed_inserts: list[ClickHouseError] = []
         """The errors that INSERT statements have returned to clients."""
-        self.abandoned_queries = 0
-        """The number of HTTP queries whose client disconnected before the end of the response."""
+        self.has_abandoned_insert = False
+        """Whether an HTTP client has disconnected before the response to an INSERT."""
         with ExitStack() as stack:
             balancer = stack.enter_context(listen(LOOPBACK, port))
             native_balancer = stack.enter_context(listen(LOOPBACK, native_port))
@@ -158,7 +158,7 @@ class ThrowawayCluster:
     def reset(self, make_server: ServerFactory = Server) -> None:
         """Discard all tables, znodes and faults, and start all replicas. The ports stay the same."""
         self.call(self.replicas.close())
-        self._services, self.failed_inserts, self.abandoned_queries = {}, [], 0
+        self._services, self.failed_inserts, self.has_abandoned_insert = {}, [], False
         self.replicas = self._new_replicas(make_server)
         self.call(self.replicas.heal())
 
@@ -217,12 +217,12 @@ class ThrowawayCluster:
                 host.on_loop,
                 network_profile(self._settings.clickhouse_version),
                 self.failed_inserts.append,
-                self._count_abandoned_query,
+                self._note_abandoned_insert,
             )
         return self._services[host]
 
-    def _count_abandoned_query(self) -> None:
-        self.abandoned_queries += 1
+    def _note_abandoned_insert(self) -> None:
+        self.has_abandoned_insert = True
 
     def _stop_tasks(self) -> None:
         """Ctrl-C takes effect afterwards, since the loop must not stop while it has tasks."""

@@ -57,14 +57,14 @@ def judge_clean(seen: Observation) -> Judgement:
         return inconclusive("failed-insert", why, "Make every insert succeed when there is no fault.")
     if cause := unconfirmed_loss(seen.trial.attempts):
         return Judgement(Verdict.LOST, cause)
+    if seen.has_abandoned_insert:
+        return inconclusive(
+            "client-timeout",
+            "The program disconnected before the response to an insert although there was no fault. "
+            "Its retries cannot be distinguished from the rows that it means to store.",
+            "Make it wait for each response: raise the client's timeout, or run on a less busy machine.",
+        )
     if dropped := list(dropped_inserts(seen, retries_expected=False)):
-        if seen.abandoned_queries and all(cause.kind == "equal-batches" for cause, _ in dropped):
-            return inconclusive(
-                "client-timeout",
-                "Without any fault, the program disconnected before a response, and an insert was deduplicated. "
-                "That insert can be a retry after a timeout or a second batch with equal rows.",
-                "Raise the client's timeout, or run on a less busy machine.",
-            )
         return Judgement(
             Verdict.LOST,
             dropped[0][0],

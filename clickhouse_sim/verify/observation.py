@@ -33,7 +33,7 @@ class Observation:
     failed_inserts: tuple[ClickHouseError, ...]
     problem: str
     has_late_inserts: bool = False
-    abandoned_queries: int = 0
+    has_abandoned_insert: bool = False
 
     def tables_written(self, attempts: Iterable[Attempt]) -> set[str]:
         """Return the tables that the inserts name or reach through views."""
@@ -61,7 +61,7 @@ def observe(cluster: ThrowawayCluster, options: Options, schema: str, injection:
     except ClickHouseError as error:
         problem = f"{error.message} ({error.name})"
     return Observation(
-        trial, exit, tables, tuple(cluster.failed_inserts), problem, is_late, cluster.abandoned_queries
+        trial, exit, tables, tuple(cluster.failed_inserts), problem, is_late, cluster.has_abandoned_insert
     )
 
 

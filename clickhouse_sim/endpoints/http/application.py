@@ -115,8 +115,6 @@ class _Routes:
             return await shielded(asyncio.wrap_future(self._threads.submit(query.run, sessions)))
         except asyncio.CancelledError:
             self._threads.submit(query.abandon)
-            if not query.is_complete:
-                service.on_abandoned_query()
             raise
         finally:
             if client.stream is not None and not query.is_complete and request.transport:

@@ -46,7 +46,7 @@ class HttpQuery:
         self._id = _printable(parameters.text("query_id")) or str(uuid.uuid4())
         self._tag = secrets.token_hex(8)
         self._cancellation = Cancellation()
-        self._is_abandoned = self._is_read_only = False
+        self._is_abandoned = self._is_read_only = self._has_inserted = False
         self._headers = {
             "X-ClickHouse-Server-Display-Name": _printable(service.servers.local().name),
             "X-ClickHouse-Query-Id": self._id,
@@ -67,7 +67,7 @@ class HttpQuery:
                 output = self._output()  # before the statement, which a bad parameter must not let run
                 result = run_request(self._request(), session, service.servers, self._cancellation)
                 with closing(result.chunks):
-                    self._is_read_only = result.is_read_only
+                    self._is_read_only, self._has_inserted = result.is_read_only, result.summary.written_rows > 0
                     if self._is_abandoned:
                         self.abandon()
                     return self._respond(result, output)
@@ -82,6 +82,8 @@ class HttpQuery:
         self._is_abandoned = True
         if self._is_read_only:
             self._cancellation.cancel()
+        elif self._has_inserted:
+            self._service.on_abandoned_insert()
 
     def _request(self) -> Request:
         given = self._parameters

@@ -2,11 +2,11 @@
 
 import asyncio
 import json
+from itertools import count
 
 import pytest
 
 from clickhouse_sim.verify import trial
-from replica.api.commands import InsertStatus
 from replica.protocol.log_entry import MERGE_TYPES
 from replica.service.server import Server
 from tests.clickhouse_sim.verify.programs import PASSED, TABLE, finding
@@ -80,23 +80,26 @@ sql("OPTIMIZE TABLE events FINAL DEDUPLICATE")
     assert finding(verify("--faults lost-response", program)) == PASSED
 
 
-def test_a_retry_after_a_client_timeout_without_a_fault_is_not_a_lost_batch(verify, monkeypatch):
+@pytest.mark.parametrize("retried_id", [1, 2], ids=["deduplicated", "stored"])
+def test_a_retry_after_a_client_timeout_without_a_fault_is_inconclusive(verify, monkeypatch, retried_id):
     insert, retried = Server.insert, asyncio.Event()
+    arrivals = count(1)
 
     async def answer_after_the_retry(*arguments):
+        is_retry = next(arrivals) > 1
         outcome = await insert(*arguments)
-        if outcome.status is InsertStatus.DUPLICATE:
+        if is_retry:
             retried.set()
         await retried.wait()
         return outcome
 
     monkeypatch.setattr(Server, "insert", answer_after_the_retry)
-    program = """
+    program = f"""
 from http.client import HTTPConnection
 first = HTTPConnection(os.environ["CLICKHOUSE_HOST"], os.environ["CLICKHOUSE_PORT"])
 first.request("POST", "/", "INSERT INTO events (id) VALUES (1)")
 while sql("SELECT count() FROM events") == "0": pass
 first.close()
-sql("INSERT INTO events (id) VALUES (1)")
+sql("INSERT INTO events (id) VALUES ({retried_id})")
 """
     assert finding(verify("--faults read-only", program)) == ("inconclusive", "client-timeout")
