@@ -1,6 +1,7 @@
 """The same request gets the same block ids from `read_insert_data` and from a MergeTree table of the engine."""
 
 import io
+from pathlib import Path
 
 import pytest
 
@@ -10,7 +11,8 @@ from replica.api.commands import ColumnDefinition
 from replica.dedup.block_id import block_id, insert_extension
 from replica.dedup.chunk_number import chunk_number
 from replica.schema import TableSchema
-from replica.sql_engine.engine import ENGINE, connect
+from replica.sql_engine.engine import connect
+from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import column_list, create_table
 
 pytestmark = pytest.mark.chdb
@@ -39,6 +41,13 @@ def body(format: str, names: str, rows: int, chunk_rows: int = 65_409) -> bytes:
         return connection.query(f"SELECT {columns} FROM numbers({rows})", format).data
 
 
+def table_folder(connection: Connection) -> Path:
+    """Return the folder of the temporary table `t`. A search of the disk would race with merges."""
+    name = "SELECT '_tmp_' || toString(uuid) FROM system.tables WHERE is_temporary AND name = 't'"
+    part = connection.query(f"SELECT path FROM system.parts WHERE table = ({name}) LIMIT 1", "RawBLOB").data
+    return Path(part.decode()).parent
+
+
 def logged(data: bytes, format: str, names: str, settings: dict[str, str], schema: TableSchema = SCHEMA) -> list[str]:
     with connect() as connection:
         engine = "MergeTree ORDER BY () SETTINGS non_replicated_deduplication_window = 100"
@@ -48,9 +57,8 @@ def logged(data: bytes, format: str, names: str, settings: dict[str, str], schem
             connection.query(f"INSERT INTO t {data.decode()}")
         else:
             connection.load(f"INSERT INTO t ({', '.join(names) or '*'})", format, [data])
-        logs = ENGINE.start().scratch.glob("**/deduplication_logs/*")
-        newest = max(logs, key=lambda log: log.stat().st_mtime_ns)
-        return [line.split("\t")[2] for line in newest.read_text().splitlines()]
+        logs = sorted((table_folder(connection) / "deduplication_logs").iterdir())
+        return [line.split("\t")[2] for log in logs for line in log.read_text().splitlines()]
 
 
 def computed(
