@@ -15,6 +15,7 @@ from kazoo.exceptions import BadVersionError, RolledBackError, RuntimeInconsiste
 from kazoo.security import make_digest_acl
 
 from coordinator.api import CheckNotExists, CoordinatorUnreachable, Create, MultiFailed, SessionLost, Watch
+from coordinator.clients import kazoo_client
 from coordinator.clients.kazoo_client import KazooCoordinator, KazooSession
 from coordinator.service.server import CoordinatorServer
 
@@ -73,8 +74,9 @@ async def test_the_first_address_that_answers_is_taken(server: CoordinatorServer
 
 
 @pytest.fixture
-async def servers(tmp_path: Path) -> AsyncIterator[list[CoordinatorServer]]:
+async def servers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[list[CoordinatorServer]]:
     """Three that know nothing of each other: a znode tells whose session one has."""
+    monkeypatch.setattr(kazoo_client, "_IMPATIENT_SECONDS", 60)  # or one slow sync makes a client skip a server
     servers = [CoordinatorServer("127.0.0.1:0", tmp_path / f"server{number}", tick_ms=200) for number in range(3)]
     for number, server in enumerate(servers):
         await server.start()

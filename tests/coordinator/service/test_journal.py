@@ -22,6 +22,7 @@ from coordinator.service.journal import Journal, JournalDamaged, JournalInUse, R
 from coordinator.service.journal_files import MARK_FILE, CommitMark
 from coordinator.service.log_records import decode_transaction, encode_transaction
 from coordinator.service.server import CoordinatorServer
+from tests.coordinator.service.manual_clock import ManualClockServer
 from tests.support.raw_client import RawClient, create, handshake_frame, multi, set_data, versioned, watched
 
 TRANSACTIONS = [
@@ -259,7 +260,7 @@ async def test_a_journal_that_cannot_be_written_ends_the_service(
 
 
 async def test_a_restart_keeps_nodes_stats_sessions_and_ephemerals(tmp_path: Path) -> None:
-    server = CoordinatorServer("127.0.0.1:0", tmp_path, tick_ms=200, snapshot_every=7)
+    server = ManualClockServer("127.0.0.1:0", tmp_path, tick_ms=200, snapshot_every=7)
     await server.start()
     client = await RawClient.connect(server.address, timeout_ms=3000)
     lost = await RawClient.connect(server.address, timeout_ms=400)
@@ -273,7 +274,7 @@ async def test_a_restart_keeps_nodes_stats_sessions_and_ephemerals(tmp_path: Pat
     mine = (await client.call(4, watched("/mine"))).body
     await server.stop()
 
-    server = CoordinatorServer("127.0.0.1:0", tmp_path, tick_ms=200)
+    server = ManualClockServer("127.0.0.1:0", tmp_path, tick_ms=200)
     await server.start()
     again = await RawClient.connect(
         server.address,
@@ -289,9 +290,8 @@ async def test_a_restart_keeps_nodes_stats_sessions_and_ephemerals(tmp_path: Pat
     assert after.body[-68:] == before.body[-68:]  # the stat
     assert (await again.call(4, watched("/mine"))).body == mine
     await again.call(3, watched("/lost", watch=True))
-    while not again.events:  # the other client does not come back
-        await again.call(3, watched("/"))
-        await asyncio.sleep(0.02)
+    await server.advance(600)  # the other client does not come back
+    await again.call(3, watched("/"))
     assert again.events == [(2, "/lost")]
     newcomer = await RawClient.connect(server.address)
     assert newcomer.welcome is not None
@@ -345,13 +345,13 @@ _SERVE = """
 import asyncio, sys
 from pathlib import Path
 from coordinator.service.server import serve
-asyncio.run(serve("127.0.0.1:0", Path(sys.argv[1]), tick_ms=200, snapshot_every=int(sys.argv[2]),
+asyncio.run(serve("127.0.0.1:0", Path(sys.argv[1]), tick_ms=30_000, snapshot_every=int(sys.argv[2]),
                   on_ready=lambda address: print(address, flush=True)))
 """
 
 
 class Process:
-    """A coordinator in a process of its own."""
+    """A coordinator in a process of its own. Its sessions last at least a minute."""
 
     def __init__(self, folder: Path, snapshot_every: int = 100) -> None:
         self._process = subprocess.Popen(
@@ -374,7 +374,7 @@ async def test_kill_9_in_the_midst_of_writes_loses_nothing_acknowledged(tmp_path
     sessions: list[RawClient] = []
     for round_ in range(4):
         server = Process(tmp_path)
-        client = await RawClient.connect(server.address, timeout_ms=4000)
+        client = await RawClient.connect(server.address)
         sessions.append(client)
         for path in acknowledged:
             client.send(4, watched(path))

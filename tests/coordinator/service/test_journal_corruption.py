@@ -135,6 +135,7 @@ async def test_large_writes_trigger_snapshots(tmp_path: Path, starts: int, write
         for _ in range(writes):
             client.send(5, set_data("/", b"x" * 10_000))
         assert [(await client.receive()).error for _ in range(writes)] == [0] * writes
+        await wait_for(lambda: len(files_of(tmp_path, "log")) == 1)  # a stop abandons an unfinished snapshot
         await server.stop()
         assert sum(map(len, contents(tmp_path).values())) < 220_000
 

@@ -12,6 +12,7 @@ import pytest
 
 from coordinator.service.server import CoordinatorServer
 from coordinator.wire.jute import Reader, Writer
+from tests.coordinator.service.manual_clock import ManualClockServer
 from tests.support.raw_client import (
     RawClient,
     ask_word,
@@ -30,8 +31,8 @@ CREATED, DELETED, CHANGED, CHILDREN = 1, 2, 3, 4
 
 
 @pytest.fixture
-async def server(tmp_path: Path) -> AsyncIterator[CoordinatorServer]:
-    server = CoordinatorServer("127.0.0.1:0", tmp_path / "coordinator", tick_ms=TICK_MS)
+async def server(tmp_path: Path) -> AsyncIterator[ManualClockServer]:
+    server = ManualClockServer("127.0.0.1:0", tmp_path / "coordinator", tick_ms=TICK_MS)
     await server.start()
     yield server
     await server.stop()
@@ -347,20 +348,21 @@ async def test_watches_can_be_removed(client: RawClient) -> None:
 # --- sessions in time -----------------------------------------------------------------------------------------
 
 
-async def test_a_silent_session_expires_and_the_connection_ends_without_a_word(server: CoordinatorServer) -> None:
+async def test_a_silent_session_expires_and_the_connection_ends_without_a_word(server: ManualClockServer) -> None:
     watcher = await RawClient.connect(server.address, timeout_ms=4000)
     silent = await RawClient.connect(server.address, timeout_ms=1)
     await silent.call(1, create("/eph", flags=1))
     await watcher.call(4, watched("/eph", watch=True))
+    await server.advance(3 * TICK_MS)
     assert await silent.hung_up()
     assert (await watcher.call(3, watched("/eph"))).error == -101
     assert watcher.events == [(DELETED, "/eph")]
 
 
-async def test_anything_sent_keeps_a_session_alive(server: CoordinatorServer) -> None:
+async def test_anything_sent_keeps_a_session_alive(server: ManualClockServer) -> None:
     client = await RawClient.connect(server.address, timeout_ms=1)
-    for _ in range(12):
-        await asyncio.sleep(0.1)
+    for _ in range(4):
+        await server.advance(300)
         assert (await client.call(3, b"")).error == -5
 
 
