@@ -389,7 +389,7 @@ def test_without_a_cluster_everything_says_so(tmp_path: Path, cluster: Any) -> N
 
 def test_a_server_that_does_not_answer_is_unreachable(cluster: Any) -> None:
     ready = cluster.folder.data("r1") / "ready.json"
-    ready.write_text(ready.read_text().replace(ready.read_text().split(":")[-1].split('"')[0], "1"))
+    ready.write_text(json.dumps(json.loads(ready.read_text()) | {"addresses": {"endpoint": "127.0.0.1:1"}}))
     result = cluster.chsim("sql", "SELECT 1 FROM t")
     assert result.exit_code == 69
     assert "127.0.0.1:1" in result.stderr

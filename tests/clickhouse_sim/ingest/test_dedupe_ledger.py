@@ -327,7 +327,7 @@ def test_several_processes_never_overfill_one_file(path: Path) -> None:
 
 
 def test_what_was_accepted_before_kill_9_is_a_duplicate_after_it(path: Path) -> None:
-    claimer = Claimer(path, 100_000, 10_000, 1)
+    claimer = Claimer(path, 100_000, 100_000, 1)  # its output overfills the pipe, so it cannot finish first
     claimer.begin()
     before = claimer.kill_after(50)
     gateway = durable(path, 100_000)
@@ -336,7 +336,7 @@ def test_what_was_accepted_before_kill_9_is_a_duplicate_after_it(path: Path) -> 
     assert stored is not None
     # One more may have been claimed and not printed: between the two lies the crash that only an outbox survives.
     assert len(before) <= stored.stored_identities <= len(before) + 1
-    assert gateway.filter({"id": "event 9999"})
+    assert gateway.filter({"id": "event 99999"})
 
 
 def _stored(path: Path) -> list[bytes]:
