@@ -105,7 +105,7 @@ def keys_of(chsim: Chsim, table: str, replica: str = "r1") -> list[int]:
 def chsim(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chsim]:
     chsim = Chsim(tmp_path_factory.mktemp("async"))
     try:
-        chsim.run("up", "--replicas", "2", "--session-timeout", "1")
+        chsim.run("up", "--replicas", "2")
         chsim.run("sql", "".join(map(_CREATE.format, _TABLES)))
         yield chsim
     finally:
@@ -223,5 +223,5 @@ def test_a_server_that_stops_flushes_what_waits_and_answers(chsim: Chsim) -> Non
     chsim.wait_until_queued("stopped", 2)
     chsim.run("down")
     assert stored(waiting)["status"] == "stored"
-    chsim.run("up", "--replicas", "2", "--session-timeout", "1")
+    chsim.run("up", "--replicas", "2")
     assert keys_of(chsim, "stopped") == [2, 3]

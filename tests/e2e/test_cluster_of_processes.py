@@ -15,7 +15,7 @@ def test_a_killed_replica_catches_up_and_duplicates_are_recognised(tmp_path: Pat
     rows = tmp_path / "rows.csv"
     rows.write_text("id,name\n" + "".join(f"{number},n{number}\n" for number in range(30)))
     try:
-        up = chsim.run("up", "--replicas", "2", "--session-timeout", "1")
+        up = chsim.run("up", "--replicas", "2")
         assert up.returncode == 0, up.stderr
         assert "chsim sql" in up.stderr
         engine = "ReplicatedMergeTree('/clickhouse/tables/{shard}/t', '{replica}')"
@@ -55,12 +55,13 @@ WHERE path = '/clickhouse/tables/{shard}/default/tbl/deduplication_hashes';
 def test_the_queries_that_look_at_replication_run_as_printed(tmp_path: Path) -> None:
     chsim = Chsim(tmp_path / "cluster")
     try:
-        up = chsim.run("up", "--replicas", "1", "--session-timeout", "1")
+        up = chsim.run("up", "--replicas", "1")
         assert up.returncode == 0, up.stderr
         engine = "ReplicatedMergeTree('/clickhouse/tables/{shard}/default/tbl', '{replica}')"
         chsim.records("sql", f"CREATE TABLE tbl (id UInt64) ENGINE = {engine} ORDER BY id")
         inserts = "; ".join(f"INSERT INTO tbl VALUES ({number})" for number in (1, 2, 2))
         ids = [block["parts"][0]["block_id"] for block in chsim.records("sql", inserts)]
+        chsim.sql("SYSTEM SYNC REPLICA tbl")  # the fifth row of the log comes from the pull
         rows = chsim.records("sql", LOOKING_AT_IT)
         log = [row for row in rows if "xid" in row]
         znodes = [row for row in rows if "length(value)" in row]

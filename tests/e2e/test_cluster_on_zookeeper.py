@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -50,6 +51,14 @@ def existing(tmp_path: Path, toy_loop: ToyLoop) -> Iterator[str]:
 
 
 @pytest.fixture
+def nobody() -> Iterator[str]:
+    """An address that refuses connections. It stays bound, so that no other process gets the port."""
+    with socket.socket() as held:
+        held.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{held.getsockname()[1]}"
+
+
+@pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
     cluster = Cluster(ClusterFolder(tmp_path / "cluster"), toy_command)
     yield cluster
@@ -72,8 +81,7 @@ def test_an_existing_zookeeper_is_used_and_left_alone(cluster: Cluster, existing
     assert cluster.up().zookeeper == address, "the folder remembers it"
 
 
-def test_nothing_starts_without_an_answer(cluster: Cluster, existing: str) -> None:
-    nobody = f"127.0.0.1:{zookeeper.free_ports(1)[0]}"
+def test_nothing_starts_without_an_answer(cluster: Cluster, existing: str, nobody: str) -> None:
     with pytest.raises(ClusterUnreachable, match=f"{nobody}/x cannot be used, so nothing was started"):
         cluster.up(1, coordination=ExistingZooKeeper(f"{nobody}/x"))
     assert not cluster.folder.has_cluster()
@@ -85,8 +93,7 @@ def test_nothing_starts_without_an_answer(cluster: Cluster, existing: str) -> No
     assert [state.running for state in cluster.status()] == [True, False]
 
 
-def test_one_server_of_several_is_enough(cluster: Cluster, existing: str) -> None:
-    nobody = f"127.0.0.1:{zookeeper.free_ports(1)[0]}"
+def test_one_server_of_several_is_enough(cluster: Cluster, existing: str, nobody: str) -> None:
     cluster.up(1, coordination=ExistingZooKeeper(f"{nobody},{existing}/root"))
     assert cluster.status()[0].running
 
@@ -134,8 +141,8 @@ def chsim(folder: Path, *arguments: str) -> Result:
     return CliRunner().invoke(main, list(arguments), env={"CHSIM_DIR": str(folder)})
 
 
-def test_up_without_an_answer_is_unreachable(tmp_path: Path) -> None:
-    result = chsim(tmp_path / "cluster", "up", "--zookeeper", f"127.0.0.1:{zookeeper.free_ports(1)[0]}/root")
+def test_up_without_an_answer_is_unreachable(tmp_path: Path, nobody: str) -> None:
+    result = chsim(tmp_path / "cluster", "up", "--zookeeper", f"{nobody}/root")
     assert result.exit_code == 69
     assert "no response" in result.stderr
 

@@ -6,10 +6,13 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pyarrow as pa
 import pytest
 
 from clickhouse_sim.cli.actions.system_tables import system_rows
+from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster.settings import Backend
+from replica.api.commands import InsertStatus
 from tests.support.real_cluster import REPLICAS, Client, RealCluster, wear
 
 pytestmark = pytest.mark.slow
@@ -56,7 +59,11 @@ def test_without_a_coordinator_a_replica_reads_and_an_insert_waits(real: RealClu
     assert not real.readonly("r2")
     with ThreadPoolExecutor(1) as threads:
         insert = threads.submit(real.chsim.records, "sql", "INSERT INTO t VALUES (2)", "--replica", "r1")
-        real.chsim.records("sql", "INSERT INTO t VALUES (3)", "--replica", "r2")
+        # Not with `chsim sql`: it replaces this process's stdout, so only one thread may run it.
+        block = pa.table({"k": pa.array([3], pa.uint64())})
+        _, address = real.cluster.chosen_replica("r2")
+        with EndpointClient(address) as r2, r2.insert("default", "t", block.schema) as other:
+            assert other.send(block).status is InsertStatus.STORED
         assert not insert.done()
         real.cluster.heal()
         assert insert.result()[0]["status"] == "stored"

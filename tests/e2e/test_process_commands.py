@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 import socket
@@ -17,6 +18,7 @@ import pytest
 
 from clickhouse_sim.cli.actions import status as cluster_status
 from clickhouse_sim.cli.actions import writable
+from clickhouse_sim.cli.actions.system_tables import system_rows
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
 from clickhouse_sim.cluster.processes import spawn
@@ -99,6 +101,12 @@ def test_status_is_answered_although_nobody_answers(toy_cluster: Any, monkeypatc
         mute.bind(("127.0.0.1", 0))
         mute.listen()
         address = f"127.0.0.1:{mute.getsockname()[1]}"
+
+        def rows(endpoint: str, table: str, seconds: float) -> list[dict[str, Any]]:
+            """The short timeout must not apply to r2, which has to answer."""
+            return system_rows(endpoint, table, seconds if endpoint == address else 60)
+
+        monkeypatch.setattr(cluster_status, "system_rows", rows)
         ready = toy_cluster.folder.data("r1") / "ready.json"
         ready.write_text(f'{{"pid": {os.getpid()}, "addresses": {{"endpoint": "{address}"}}}}')
         toy_cluster.folder.data(COORDINATOR).mkdir()
@@ -113,14 +121,30 @@ def test_status_is_answered_although_nobody_answers(toy_cluster: Any, monkeypatc
 _EARLIER_LIFE = "Replica /tables/t/replicas/r1 appears to be already active: another server, or a session"
 
 
-def test_start_waits_until_the_tables_can_be_written(toy_cluster: Any, capsys: pytest.CaptureFixture[str]) -> None:
+def recover_at_third_poll(server: Any, monkeypatch: pytest.MonkeyPatch) -> threading.Event:
+    """Make the server writable after two polls. The event is set once a poll has found it writable."""
+    reasons, found, recovered = writable._reasons, [], threading.Event()
+
+    def poll(address: str, *_: float) -> str:
+        if len(found) == 2:
+            server.readonly = ""
+        found.append(reasons(address, 60))
+        if not found[-1]:
+            recovered.set()
+        return found[-1]
+
+    monkeypatch.setattr(writable, "_reasons", poll)
+    return recovered
+
+
+def test_start_waits_until_the_tables_can_be_written(
+    toy_cluster: Any, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     toy_cluster.records("sql", _CREATE)
     server = toy_cluster.servers["r1"]
     server.readonly = _EARLIER_LIFE
-    timer = threading.Timer(0.5, lambda: setattr(server, "readonly", ""))
-    timer.start()
+    recover_at_third_poll(server, monkeypatch)
     writable.wait_until_writable(Cluster(toy_cluster.folder), "r1")
-    timer.join()
     told = capsys.readouterr().err.splitlines()
     assert len(told) == 2
     assert "default.t: its previous session has not expired yet" in told[0]
@@ -173,13 +197,17 @@ def test_an_insert_that_waits_says_why(
     toy_cluster.records("sql", _CREATE)
     server = toy_cluster.servers["r1"]
     server.readonly = "its session was lost"
-    server.delay = 2.0
+    recovered, insert = recover_at_third_poll(server, monkeypatch), server.insert
+
+    async def insert_after_recovery(*arguments: Any) -> Any:
+        assert await asyncio.to_thread(recovered.wait, 60)
+        await asyncio.sleep(0.3)  # time for a message that must not come
+        return await insert(*arguments)
+
+    monkeypatch.setattr(server, "insert", insert_after_recovery)
     (tmp_path / "t.csv").write_text("id\n1\n")
     command = ["sql", "INSERT INTO t VALUES (1)"] if how == "sql" else ["insert", "t", str(tmp_path / "t.csv")]
-    recovery = threading.Timer(1.0, lambda: setattr(server, "readonly", ""))
-    recovery.start()
     result = toy_cluster.chsim(*command)
-    recovery.join()
     assert result.exit_code == 0
     told, *rest = result.stderr.splitlines()
     assert told.startswith("Still waiting")

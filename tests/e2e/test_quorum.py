@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 
 from tests.support.chsim import Chsim
+from tests.support.http_cluster import wait_until
 
 QUORUM = ("--setting", "insert_quorum=2", "--setting", "insert_quorum_parallel=0")
 IMPATIENT = (*QUORUM, "--setting", "insert_quorum_timeout=300")
@@ -18,7 +19,7 @@ def test_a_quorum_from_pending_to_done(tmp_path: Path) -> None:
     two.write_text("id\n2\n")
     engine = "ReplicatedMergeTree('/clickhouse/tables/{shard}/t', '{replica}')"
     try:
-        up = chsim.run("up", "--replicas", "2", "--session-timeout", "1")
+        up = chsim.run("up", "--replicas", "2")
         assert up.returncode == 0, up.stderr
         chsim.records("sql", f"CREATE TABLE t (id UInt64) ENGINE = {engine} ORDER BY id")
         chsim.records("sql", "SYSTEM STOP FETCHES t", "--replica", "r2")
@@ -28,6 +29,8 @@ def test_a_quorum_from_pending_to_done(tmp_path: Path) -> None:
         assert json.loads(pending.stdout)["status"] == "unknown"
         assert "only r1 of 2 replicas have part all_0_0_0" in pending.stderr
         assert pending.stderr.rstrip().endswith("(UNKNOWN_STATUS_OF_INSERT)")
+        chsim.records("sql", "SYSTEM SYNC REPLICA t", "--replica", "r1")  # its own entry leaves its queue
+        wait_until(lambda: any(entry["postpone_reason"] for entry in chsim.records("queue", "t")))
         queue, status = chsim.run("queue", "t"), chsim.run("status")
         for told in (queue.stderr, status.stderr):
             assert "/clickhouse/tables/01/t: an insert has waited for its quorum since 20" in told
@@ -58,6 +61,7 @@ def test_a_quorum_from_pending_to_done(tmp_path: Path) -> None:
         assert "Present on: r1. Missing on: r2, which is not active." in chsim.run("queue").stderr
 
         chsim.records("start", "r2")
+        chsim.records("sql", "SYSTEM SYNC REPLICA t", "--replica", "r2")  # its fetch completes the quorum
         (again,) = chsim.records("insert", "t", str(one), "--replica", "r2", *QUORUM)
         assert (again["status"], again["parts"][0]["part_name"]) == ("duplicate", "all_0_0_0")
         (stored,) = chsim.records("insert", "t", str(two), "--replica", "r1", *QUORUM)

@@ -22,7 +22,7 @@ def chsim(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Chsim]:
     """One replica with the tables t and big."""
     chsim = Chsim(tmp_path_factory.mktemp("views") / "cluster")
     try:
-        up = chsim.run("up", "--replicas", "1", "--session-timeout", "1")
+        up = chsim.run("up", "--replicas", "1")
         assert up.returncode == 0, up.stderr
         for table in ("t", "big"):
             chsim.sql(_TABLE.format(table))
