@@ -60,7 +60,7 @@ def judge_clean(seen: Observation) -> Judgement:
     if seen.has_abandoned_insert:
         return inconclusive(
             "client-timeout",
-            "The program disconnected before the response to an insert although there was no fault. "
+            "The program stopped waiting for the response to an insert although there was no fault. "
             "Its retries cannot be distinguished from the rows that it means to store.",
             "Make it wait for each response: raise the client's timeout, or run on a less busy machine.",
         )

@@ -24,6 +24,8 @@ from replica.api.errors import ClickHouseError, IncompatibleColumns, NotImplemen
 from replica.api.fault_points import ConnectionDropped
 from replica.schema import TableSchema
 
+_CANCEL = bytes([ClientPacket.CANCEL])
+
 
 class NativeQuery:
     def __init__(self, service: Service, session: Session, channel: Channel, revision: int, query: Query) -> None:
@@ -62,7 +64,7 @@ class NativeQuery:
         byte = self._channel.peek()
         if self._takes_blocks:  # checked after peeking, because the byte may then belong to a block
             return
-        if byte == bytes([ClientPacket.CANCEL]) or (byte == b"" and self._is_read_only):
+        if byte == _CANCEL or (byte == b"" and self._is_read_only):
             self._is_cancelled_by_client = bool(byte)  # after a half-close, the result must not look complete
             self.cancellation.cancel()
 
@@ -77,6 +79,8 @@ class NativeQuery:
             self._is_read_only = response.is_read_only
             if response.rows is not None:
                 return self._send_rows(response.rows)
+            if response.summary.written_rows and self._channel.peek() in (b"", _CANCEL):
+                self._service.on_abandoned_insert()
         if not self._takes_blocks:
             return self._progress(response.summary)
         events = server_packets.insert_events(self._revision)

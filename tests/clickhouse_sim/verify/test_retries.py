@@ -34,6 +34,22 @@ COUNTS_ATTEMPTS = """
 done = 0
 for _ in BATCHES: done += not insert(BATCHES[done])
 """
+HTTP_TIMEOUT = """
+from http.client import HTTPConnection
+first = HTTPConnection(os.environ["CLICKHOUSE_HOST"], os.environ["CLICKHOUSE_PORT"])
+first.request("POST", "/", "INSERT INTO events (id) VALUES (1)")
+while sql("SELECT count() FROM events") == "0": pass
+first.close()
+"""
+NATIVE_TIMEOUT = """
+import socket, threading
+from clickhouse_driver import Client
+from clickhouse_driver.protocol import ClientPacketTypes
+first = Client(os.environ["CLICKHOUSE_HOST"], int(os.environ["CLICKHOUSE_NATIVE_PORT"]))
+threading.Thread(target=first.execute, args=("INSERT INTO events (id) VALUES", [(1,)])).start()
+while sql("SELECT count() FROM events") == "0": pass
+first.connection.socket.{}
+"""
 
 
 @pytest.mark.parametrize(
@@ -80,8 +96,17 @@ sql("OPTIMIZE TABLE events FINAL DEDUPLICATE")
     assert finding(verify("--faults lost-response", program)) == PASSED
 
 
-@pytest.mark.parametrize("retried_id", [1, 2], ids=["deduplicated", "stored"])
-def test_a_retry_after_a_client_timeout_without_a_fault_is_inconclusive(verify, monkeypatch, retried_id):
+@pytest.mark.parametrize(
+    ("first", "retried_id"),
+    [
+        (HTTP_TIMEOUT, 1),
+        (HTTP_TIMEOUT, 2),
+        (NATIVE_TIMEOUT.format("shutdown(socket.SHUT_RDWR)"), 2),
+        (NATIVE_TIMEOUT.format("sendall(bytes([ClientPacketTypes.CANCEL]))"), 2),
+    ],
+    ids=["deduplicated", "stored", "native disconnect", "native cancel"],
+)
+def test_a_retry_after_a_client_timeout_without_a_fault_is_inconclusive(verify, monkeypatch, first, retried_id):
     insert, retried = Server.insert, asyncio.Event()
     arrivals = count(1)
 
@@ -94,12 +119,5 @@ def test_a_retry_after_a_client_timeout_without_a_fault_is_inconclusive(verify, 
         return outcome
 
     monkeypatch.setattr(Server, "insert", answer_after_the_retry)
-    program = f"""
-from http.client import HTTPConnection
-first = HTTPConnection(os.environ["CLICKHOUSE_HOST"], os.environ["CLICKHOUSE_PORT"])
-first.request("POST", "/", "INSERT INTO events (id) VALUES (1)")
-while sql("SELECT count() FROM events") == "0": pass
-first.close()
-sql("INSERT INTO events (id) VALUES ({retried_id})")
-"""
+    program = first + f"sql('INSERT INTO events (id) VALUES ({retried_id})')"
     assert finding(verify("--faults read-only", program)) == ("inconclusive", "client-timeout")
