@@ -67,7 +67,7 @@ class ThrowawayCluster:
         self.failed_inserts: list[ClickHouseError] = []
         """The errors that INSERT statements have returned to clients."""
         self.has_abandoned_insert = False
-        """Whether an HTTP client has disconnected before the response to an INSERT."""
+        """Whether a client has disconnected or cancelled before the response to an INSERT."""
         with ExitStack() as stack:
             balancer = stack.enter_context(listen(LOOPBACK, port))
             native_balancer = stack.enter_context(listen(LOOPBACK, native_port))
@@ -177,7 +177,7 @@ class ThrowawayCluster:
         except TimeoutError:
             raise TimeoutExceeded(
                 f"The replicas are not ready after {timeout:g} s. Start any that hold the only copy of a part, "
-                "or see system.replication_queue"
+                "and resume what SYSTEM STOP holds. See system.replication_queue and system.mutations"
             ) from None
         finally:
             future.cancel()

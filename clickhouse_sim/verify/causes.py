@@ -46,6 +46,9 @@ def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tu
             why, kind = "its rows in one partition equal those of an earlier insert", "equal-batches"
         else:
             continue
+        if attempt.outcome and not attempt.options.insert_deduplicate:
+            setting = attempt.outcome.deduplication.removeprefix("on: ")
+            why += f". Its insert_deduplicate = 0 is overridden by {setting}"
         table = parts[0][0]
         lost = sum(part.removed_rows or part.rows for name, part in parts if name == table)
         rows = sum(part.rows for name, part in attempt.parts() if name == table)

@@ -27,9 +27,10 @@ def report_lines(report: Report) -> Iterator[str]:
 
 def headline(report: Report) -> str:
     rows = ", ".join(f"{counted(count, 'row')} in {table}" for table, count in report.rows.items() if count)
+    stored = f", {rows or 'no rows'}" if report.rows else ""  # empty if no table was read
     return (
-        f"ClickHouse {report.clickhouse_version} defaults. Without faults: {counted(report.inserts, 'insert')}, "
-        f"{rows or 'no rows'}."
+        f"ClickHouse {report.clickhouse_version} defaults. Without faults: {counted(report.inserts, 'insert')}"
+        f"{stored}."
     )
 
 

@@ -15,6 +15,7 @@ import pytest
 from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
+from clickhouse_sim.verify import observation
 from tests.clickhouse_sim.verify.programs import EXAMPLES, NATIVE, PASSED, TABLE, events, finding
 
 pytestmark = pytest.mark.slow
@@ -240,6 +241,22 @@ def test_cause_and_remedy(verify, schema, program, kind, remedy):
     cause = json.loads(verify("--faults lost-response", program, schema).stdout)["runs"][-1]["cause"]
     assert cause["kind"] == kind
     assert remedy in cause["remedy"]
+
+
+@pytest.mark.parametrize("setting", [0, 1])
+def test_an_overridden_insert_deduplicate_is_named(verify, setting):
+    result = verify("--faults read-only", f"for _ in range(2): retry(EVENTS, insert_deduplicate={setting})")
+    assert finding(result) == ("lost", "equal-batches")
+    explanation = json.loads(result.stdout)["runs"][-1]["cause"]["explanation"]
+    assert ("insert_deduplicate = 0 is overridden by deduplicate_insert = enable" in explanation) == (setting == 0)
+
+
+def test_tables_that_could_not_be_read_are_not_called_empty(verify, monkeypatch):
+    monkeypatch.setattr(observation, "_SETTLE_SECONDS", 0.1)
+    program = "retry(EVENTS); sql('SYSTEM STOP MERGES events'); sql('ALTER TABLE events DELETE WHERE id = 1')"
+    lines = verify("--faults read-only --format pretty", program).stdout.splitlines()
+    assert lines[0].endswith("Without faults: 1 insert.")
+    assert any("SYSTEM STOP" in line and "system.mutations" in line for line in lines)
 
 
 def test_the_suggested_keys_cover_every_table(verify):
