@@ -84,7 +84,7 @@ class Journal:
         self._stage(state)
 
     async def close(self) -> None:
-        """Write the pending records, stop the thread and unlock the directory."""
+        """Write the pending records and snapshot, stop the thread and unlock the directory."""
         self._hand_over()
         with self._change:
             self._closing = True
@@ -154,6 +154,7 @@ class _Writer:
                 self._write(items)
                 self._continue_snapshot()
             sync(self._mark_file)
+            self._finish_snapshot()  # or a series of short runs would never remove a log
         except OSError as error:
             self._loop.call_soon_threadsafe(self._journal.report_failure, error)
         finally:
@@ -184,11 +185,14 @@ class _Writer:
 
     def _begin_snapshot(self, state: State) -> None:
         """Start a new log and a snapshot. Finish the previous snapshot first, or under load none would ever end."""
-        while self._snapshot is not None:
-            self._continue_snapshot()
+        self._finish_snapshot()
         previous, self._file = self._file, os.open(_new_log(self._folder, state.zxid), os.O_WRONLY | os.O_APPEND)
         os.close(previous)
         self._snapshot = _written_in_portions(self._folder, state)
+
+    def _finish_snapshot(self) -> None:
+        while self._snapshot is not None:
+            self._continue_snapshot()
 
     def _continue_snapshot(self) -> None:
         if self._snapshot is not None and next(self._snapshot, self) is self:

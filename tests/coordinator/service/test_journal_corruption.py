@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from coordinator.core.processor import Transaction
-from coordinator.core.tree import DataSet
-from coordinator.service.journal import JournalDamaged, recover
+from coordinator.core.processor import State, Transaction
+from coordinator.core.tree import DataSet, Tree
+from coordinator.service.journal import Journal, JournalDamaged, recover
 from coordinator.service.journal_files import MARK_FILE, CommitMark, files_of
 from coordinator.service.server import CoordinatorServer
 from tests.coordinator.service.test_journal import TRANSACTIONS, log_file, wait_for, written
@@ -135,9 +135,16 @@ async def test_large_writes_trigger_snapshots(tmp_path: Path, starts: int, write
         for _ in range(writes):
             client.send(5, set_data("/", b"x" * 10_000))
         assert [(await client.receive()).error for _ in range(writes)] == [0] * writes
-        await wait_for(lambda: len(files_of(tmp_path, "log")) == 1)  # a stop abandons an unfinished snapshot
         await server.stop()
         assert sum(map(len, contents(tmp_path).values())) < 220_000
+
+
+async def test_closing_finishes_the_snapshot_in_progress(tmp_path: Path) -> None:
+    journal = Journal(tmp_path, lambda: None, lambda error: None)
+    journal.start(0)
+    journal.snapshot(State(7, (), Tree().nodes()))
+    await journal.close()
+    assert [[zxid for zxid, _ in files_of(tmp_path, kind)] for kind in ("snapshot", "log")] == [[7], [7]]
 
 
 async def test_a_snapshot_between_two_expiries_of_one_tick_can_be_recovered(tmp_path: Path) -> None:
