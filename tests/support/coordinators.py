@@ -21,7 +21,7 @@ from coordinator.primitives import features
 from coordinator.service.server import CoordinatorServer
 
 TICK_SECONDS = 0.2
-SESSION_TIMEOUT_SECONDS = 2.0
+SESSION_TIMEOUT_SECONDS = 20 * TICK_SECONDS  # the maximum, so that a slow sync does not end a session
 
 
 class World(Protocol):

@@ -28,7 +28,7 @@ from coordinator.api import (
     WatchOutcome,
 )
 from coordinator.wire.sizes import EMPTY_MULTI_BYTES
-from tests.support.coordinators import World
+from tests.support.coordinators import SESSION_TIMEOUT_SECONDS, World
 
 PATIENCE_SECONDS = 20
 
@@ -485,7 +485,7 @@ async def test_a_cut_session_is_dead_for_ever_and_its_ephemerals_go_at_expiry(wo
 
 async def test_an_idle_session_lives_on(session: Session) -> None:
     await session.create("/eph", ephemeral=True)
-    await asyncio.sleep(3)
+    await asyncio.sleep(SESSION_TIMEOUT_SECONDS + 1)
     assert session.alive
     assert await session.exists("/eph") is not None
 
