@@ -110,6 +110,7 @@ async def test_merged_parts_come_back_once(cluster: Cluster) -> None:
     await r1.server.execute(OptimizeTable("default", "t", final=True))
     await r1.insert(rows(6))
     assert len(r1.table().state.store.parts()) == 4  # two of them outdated
+    await cluster.settled()  # r2 must not add or remove znodes during the wipe
     await wipe(session, ROOT)
     await told_gone(r1)
     await r1.server.execute(RESTORE)

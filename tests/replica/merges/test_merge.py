@@ -331,6 +331,7 @@ async def test_an_old_large_merge_that_somebody_has_done_is_fetched(cluster: Clu
     await optimize(r1, final=True)
     r2 = await cluster.start("r2")
     await eventually(lambda: [str(part.name) for part in r2.table().state.store.active_parts()] == ["all_0_2_1"])
+    await cluster.settled()  # a fetch enters the part log after its part becomes active
     assert await events_of(r1, "all_0_2_1") == ["MergePartsStart", "MergeParts"]
     assert await events_of(r2, "all_0_2_1") == ["DownloadPart"]
 

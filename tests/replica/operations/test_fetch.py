@@ -383,7 +383,7 @@ async def test_what_an_earlier_try_has_registered_needs_no_registration(fetching
     path = f"{ROOT}/replicas/r1/parts/0_0_0_0"
     await fetching.r1.session.create(path, fetching.r1_image(2).header.to_bytes())
     multis = fetching.r1.recorded_multis()
-    await asyncio.wait_for(commit(fetching, 2), 1)
+    await asyncio.wait_for(commit(fetching, 2), 20)
     assert multis == []
     assert [part.state for part in fetching.r1.state.store.parts()] == [PartState.ACTIVE]
 

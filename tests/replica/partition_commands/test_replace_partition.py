@@ -56,6 +56,7 @@ async def filled(cluster: Cluster, *names: str) -> Replica:
     for replica in cluster.replicas.values():
         await eventually(lambda replica=replica: len(replica.table().state.store.active_parts()) == 3)
         await eventually(lambda replica=replica: len(replica.table("s").state.store.active_parts()) == 2)
+    await cluster.settled()  # a fetch enters the part log after its part becomes active
     return first
 
 

@@ -222,7 +222,7 @@ async def test_a_part_that_no_active_replica_has_is_given_up(cluster: Cluster, p
     await cluster.settled()
     await eventually(lambda: [str(part.name) for part in r3.table().state.store.active_parts()] == ["all_1_1_0"])
     assert await session.children(f"{ROOT}/replicas/r3/parts") == ["all_1_1_0"]
-    detached = [each.name for each in (cluster.folder / "r3").rglob("detached/*")]
+    detached = [each.name for each in (cluster.folder / "r3/data/default/t/detached").iterdir()]
     assert detached == ["noquorum_all_0_0_0"]
 
 

@@ -119,7 +119,8 @@ async def test_a_new_life_confirms_what_the_last_one_fetched(cluster: Cluster, p
 
 
 async def test_a_bigger_part_confirms_the_waiting_ones_that_it_covers_and_no_others(cluster: Cluster) -> None:
-    r1, _ = await started(cluster, "r1", "r2")
+    r1, r2 = await started(cluster, "r1", "r2")
+    await r2.server.execute(SwitchAction(Action.FETCHES, True, "default", "t"))  # with the part, r2 stays a holder
     assert (await r1.insert(rows(1))).status is STORED
     session, state = await cluster.session(), r1.table().state
     inside, outside = PartName.parse("all_0_0_0"), PartName.parse("all_5_5_0")

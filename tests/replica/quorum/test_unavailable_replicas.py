@@ -133,7 +133,8 @@ async def test_one_decides_that_a_quorum_has_failed_and_its_writer_goes_by_that(
     for replica in (r1, r2, r3):
         await eventually(lambda replica=replica: len(replica.table().state.store.active_parts()) == 1)
         assert await keys_of(replica) == Counter([1])
-    assert [each.name for each in (cluster.folder / "r1").rglob("detached/*")] == ["noquorum_all_0_0_0"]
+    detached = cluster.folder / "r1/data/default/t/detached"
+    assert [each.name for each in detached.iterdir()] == ["noquorum_all_0_0_0"]
 
 
 # --- 26: members that are only registered --------------------------------------------------------------------

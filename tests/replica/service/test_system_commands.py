@@ -252,14 +252,22 @@ async def test_lightweight_does_not_wait_for_a_merge_and_the_others_give_up_in_t
     assert await r2.active_parts() == ["all_0_1_1"]
 
 
-async def test_strict_waits_for_what_comes_later_too(cluster: Cluster) -> None:
+async def test_strict_waits_for_what_comes_later_too(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster.settings = replace(PATIENT, receive_timeout=1.0)
     r1 = await made(cluster, "r1", "r2")
-    queue = r1.table().state.queue
+    state, waiting = r1.table().state, asyncio.Event()
+    queue, real = state.queue, state.wait_for_progress
+
+    async def wait_for_progress(holds: Any) -> None:
+        waiting.set()
+        await real(holds)
+
+    monkeypatch.setattr(state, "wait_for_progress", wait_for_progress)
     queue.insert("queue-9999999998", fetch_of("9_0_0_0"))
     for mode, later in ((SyncMode.STRICT, "9_1_1_0"), (SyncMode.DEFAULT, "9_2_2_0")):
+        waiting.clear()
         syncing = asyncio.create_task(sync(r1, mode))
-        await asyncio.sleep(0.2)
+        await waiting.wait()
         queue.insert(f"queue-{later}", fetch_of(later))
         with pytest.raises(TimeoutExceeded) as told:
             await syncing
