@@ -20,7 +20,10 @@ class Chsim:
         self._environment = {**os.environ, "CHSIM_DIR": str(folder), "PYTHONPATH": str(ROOT), **environment}
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        """Run a command as a process; queries, which tests repeat many times, run in this one."""
+        """Run a command as a process; queries, which tests repeat many times, run in this one.
+
+        Only one thread may run queries, because they replace this process's stdout and environment.
+        """
         if arguments[0] in ("sql", "status", "queue", "parts"):
             result = CliRunner().invoke(main, arguments, env=self._environment, catch_exceptions=False)
             return subprocess.CompletedProcess(arguments, result.exit_code, result.stdout, result.stderr)

@@ -106,6 +106,7 @@ class Cluster:
     replicas: dict[str, Replica] = field(default_factory=dict)
     sources: dict[str, PartSource] = field(default_factory=dict)
     settings: ServerSettings = PATIENT
+    _disks: dict[str, LocalDisk] = field(default_factory=dict, init=False)
 
     def coordinator(self, client: str, operation_timeout_seconds: float = 1.0) -> LocalCoordinator:
         return LocalCoordinator(
@@ -120,9 +121,10 @@ class Cluster:
         return await self.coordinator("test", operation_timeout_seconds=5.0).connect()
 
     def environment(self, name: str, coordinator: LocalCoordinator) -> Environment:
+        self._disks[name] = LocalDisk(self.folder / name)
         return Environment(
             coordinator=coordinator,
-            disk=LocalDisk(self.folder / name),
+            disk=self._disks[name],
             transfer=DirectTransfer(name, self.sources),
             codec=ArrowCodec(),
             workers=ThreadWorkers(2),
@@ -144,6 +146,8 @@ class Cluster:
         replica.task.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await replica.task
+        if disk := self._disks.pop(name, None):
+            disk.close()  # a write that is still running must not overlap the next start
 
     async def kill(self, name: str) -> None:
         """Its session stays until the service expires it."""
