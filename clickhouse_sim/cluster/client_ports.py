@@ -1,4 +1,4 @@
-"""Choose each replica's HTTP and native ports, and record them in its folder so that a restart keeps them."""
+"""Choose the ports that clients connect to. A replica's are recorded in its folder, so that a restart keeps them."""
 
 from __future__ import annotations
 
@@ -8,14 +8,16 @@ import socket
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.settings import LOOPBACK
 
 _BACKLOG = 4096
-# Below the ephemeral range, so that no outgoing connection takes the port of a stopped replica.
+# Below the ephemeral range, so that no outgoing connection takes the port of a stopped server.
 _SPARE_PORTS = range(18_200, 32_000)
+_SPARE_TRIES = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,13 +65,22 @@ def _assign(interface: Interface, files: Sequence[Path]) -> None:
 def listen_on_own_port(folder: Path, interface: Interface = HTTP) -> socket.socket:
     """Listen on loopback, on the recorded port if it is free and otherwise on a new one. Raises ClusterError."""
     recorded = _recorded(interface.file(folder))
-    for port in filter(None, (recorded, *random.SystemRandom().sample(_SPARE_PORTS, 100))):
+    for port in filter(None, (recorded, *_candidates(1))):
         with suppress(ClusterError):
             listener = listen(LOOPBACK, port)
             if port != recorded:
                 _record(interface.file(folder), port)
             return listener
     raise ClusterError(f"cannot find a free {interface.title} port on {LOOPBACK}: name one with --{interface.name}")
+
+
+def free_ports(count: int) -> list[int]:
+    """Return distinct loopback ports that are free now, for servers that start later. Raises ClusterError."""
+    if len(ports := list(islice(filter(_is_free, _candidates(count)), count))) < count:
+        raise ClusterError(
+            f"cannot find a free port from {_SPARE_PORTS[0]} to {_SPARE_PORTS[-1]} on {LOOPBACK}: stop other servers"
+        )
+    return ports
 
 
 def listen(host: str, port: int, option: str = "port") -> socket.socket:
@@ -79,6 +90,10 @@ def listen(host: str, port: int, option: str = "port") -> socket.socket:
         return socket.create_server((host.strip("[]"), port), family=family, backlog=_BACKLOG)
     except OSError as problem:
         raise ClusterError(f"cannot listen on {host}:{port}: {problem.strerror}. Choose another {option}") from None
+
+
+def _candidates(count: int) -> list[int]:
+    return random.SystemRandom().sample(_SPARE_PORTS, count + _SPARE_TRIES)
 
 
 def _is_free(port: int) -> bool:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
+from clickhouse_sim.cluster.client_ports import free_ports
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.settings import Backend, Settings
-from clickhouse_sim.cluster.zookeeper import free_ports, local_address
+from clickhouse_sim.cluster.zookeeper import local_address
 
 ZOOKEEPER_PORT = 2181
 KEEPER_PORT = 9181

@@ -7,13 +7,13 @@ cluster. One server runs standalone; three elect a leader and tolerate the loss 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import shutil
 import socket
 import time
 from collections.abc import Sequence
 from pathlib import Path
 
+from clickhouse_sim.cluster.client_ports import free_ports
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.settings import LOOPBACK
 from coordinator.api import CoordinationError, CoordinatorUnreachable, SessionLost
@@ -24,15 +24,6 @@ _MAIN = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
 _RETRY_SECONDS = 0.2
 
 # --- servers of our own --------------------------------------------------------------------------------------
-
-
-def free_ports(count: int) -> list[int]:
-    """Return distinct loopback ports that are free now."""
-    with contextlib.ExitStack() as held:
-        listeners = [held.enter_context(socket.socket()) for _ in range(count)]
-        for listener in listeners:
-            listener.bind((LOOPBACK, 0))
-        return [int(listener.getsockname()[1]) for listener in listeners]
 
 
 def local_address(client_ports: Sequence[int]) -> str:

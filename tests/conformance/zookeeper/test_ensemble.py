@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from clickhouse_sim.cluster import zookeeper
+from clickhouse_sim.cluster.client_ports import free_ports
 from clickhouse_sim.cluster.processes import ProcessId, spawn
 from coordinator.api import Create, Operation, Result
 from replica.api.commands import InsertStatus
@@ -38,7 +39,7 @@ class Ensemble:
 
     def __init__(self, folder: Path) -> None:
         self._folders = [folder / f"zk{number}" for number in range(SERVERS)]
-        self._ports = zookeeper.free_ports(SERVERS)
+        self._ports = free_ports(SERVERS)
         self._processes: dict[int, ProcessId] = {}
         self.address = zookeeper.local_address(self._ports)
         zookeeper.configure(self._folders, self._ports, SESSION_TIMEOUT_SECONDS)

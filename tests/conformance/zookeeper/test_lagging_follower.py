@@ -8,6 +8,7 @@ from functools import partial
 import pytest
 
 from clickhouse_sim.cluster import zookeeper
+from clickhouse_sim.cluster.client_ports import free_ports
 from coordinator.clients.kazoo_client import KazooCoordinator
 from replica.api.commands import InsertStatus, SyncReplica
 from tests.support.cluster import ROOT, Cluster
@@ -30,7 +31,7 @@ async def forward(link_open, port, reader, writer):
 @pytest.fixture
 async def ensemble(tmp_path):
     """Yield the addresses of three servers, and the event that opens the third one's link to the leader."""
-    folders, ports = [tmp_path / f"zk{number}" for number in (1, 2, 3)], zookeeper.free_ports(3)
+    folders, ports = [tmp_path / f"zk{number}" for number in (1, 2, 3)], free_ports(3)
     addresses = [zookeeper.local_address([port]) for port in ports]
     zookeeper.configure(folders, ports, session_timeout=30)
     link_open = asyncio.Event()
