@@ -10,8 +10,9 @@ import socket
 import subprocess
 import sys
 import textwrap
+import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import asynccontextmanager, contextmanager
 from typing import Any, TypeVar
 
 import pyarrow as pa
@@ -42,6 +43,7 @@ from replica.api.errors import (
     UnknownTable,
 )
 from replica.service.flight_endpoint import Endpoint
+from replica.transfer import flight_host
 from tests.support.paths import ROOT
 
 T = TypeVar("T")
@@ -352,6 +354,25 @@ async def test_an_answer_that_is_no_outcome_is_an_error_at_once(answer: bytes) -
         statement.send(block_of(1))
 
 
+@asynccontextmanager
+async def stopping(endpoint: Endpoint) -> AsyncIterator[None]:
+    """Stop the endpoint, but close its connections only afterwards.
+
+    gRPC closes a connection right after its last call, so the client can get a broken pipe instead of the reason.
+    """
+    answered, shutdown = threading.Event(), endpoint.shutdown
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(endpoint, "shutdown", lambda: answered.wait() and shutdown())
+        patch.setattr(flight_host, "_PATIENCE_AT_STOP_SECONDS", 60)
+        stopped = asyncio.create_task(endpoint.stop())
+        await asyncio.sleep(0)
+        try:
+            yield
+        finally:
+            answered.set()
+            await stopped
+
+
 async def test_a_server_that_stops_aborts_the_insert(endpoint: Endpoint, server: FakeServer) -> None:
     server.hangs_at = 0
 
@@ -362,9 +383,9 @@ async def test_a_server_that_stops_aborts_the_insert(endpoint: Endpoint, server:
     inserting = asyncio.create_task(asked(endpoint, insert))
     while not server.inserts:
         await asyncio.sleep(0.01)
-    await endpoint.stop()
-    with pytest.raises(ClickHouseError, match="stopping"):
-        await inserting
+    async with stopping(endpoint):
+        with pytest.raises(ClickHouseError, match="stopping"):
+            await inserting
 
 
 async def test_an_idle_insert_does_not_keep_a_server_from_stopping(server: FakeServer) -> None:
@@ -388,11 +409,9 @@ async def test_a_stopping_server_takes_no_more_blocks(server: FakeServer) -> Non
         client.insert("db", "t", SCHEMA) as statement,
     ):
         await asyncio.to_thread(statement.send, block_of(1))
-        stopping = asyncio.create_task(endpoint.stop())
-        await asyncio.sleep(0)
-        with pytest.raises(Aborted, match="stopping"):
-            await asyncio.to_thread(statement.send, block_of(2))
-        await stopping
+        async with stopping(endpoint):
+            with pytest.raises(Aborted, match="stopping"):
+                await asyncio.to_thread(statement.send, block_of(2))
     assert len(server.inserts) == 1
 
 
