@@ -21,6 +21,7 @@ pytest_plugins = [
     "tests.support.coordinators",
     "tests.support.jitter",
     "tests.support.lag",
+    "tests.support.repeat",
     "tests.support.teardown_timeout",
     "tests.support.toy_cluster",
 ]
