@@ -14,6 +14,7 @@ from clickhouse_sim.verify.retries import repeated_inserts, retry_of
 from replica.api.commands import InsertStatus, RowSource
 from replica.api.errors import UnknownStatusOfInsert
 from replica.api.fault_points import Point
+from replica.dedup.chunk_number import chunk_number
 from replica.protocol.plurals import counted
 
 _SAME_BATCH = "Retry with the same rows in the same order, and put new rows into the next batch."
@@ -107,7 +108,7 @@ def cause_of_loss(seen: Observation, clean: Observation, target: Attempt, effect
         return Cause("unknown-status", why, f"{retry} A stored block is deduplicated.")
     return Cause(
         "ignored-error",
-        f"The program got {target.error or 'a late response'} for {insert} and went on without repeating it.",
+        f"The program got {target.error or 'a late response'} for {insert} and continued without retrying it.",
         retry,
     )
 
@@ -194,6 +195,12 @@ def _changed_retry(target: Attempt, retry: Attempt) -> Cause | None:
     if retry.token != target.token:
         return Cause(
             "changed-token", f"{because} its token is {retry.token!r} instead of {target.token!r}.", _OWN_TOKEN
+        )
+    if (chunk_number(retry.block) or 0) != (chunk_number(target.block) or 0) and retry.rows == target.rows:
+        return Cause(
+            "rebuilt-batch",
+            f"{because} its rows arrived in a different number of blocks.",
+            "Keep the client's block size on retries.",
         )
     if retry.token or list(retry.values.items()) == list(target.values.items()):
         return None

@@ -21,6 +21,7 @@ from clickhouse_sim.verify.report import Cause, Difference, Verdict
 from clickhouse_sim.verify.retries import was_stored_by_retry
 from clickhouse_sim.verify.safer_model import reliance
 from clickhouse_sim.verify.side_tables import SideWrites, side_writes
+from replica.api.errors import CannotReadAllData
 
 _UNEXPLAINED = Cause(
     "unexplained",
@@ -54,7 +55,10 @@ def judge_clean(seen: Observation) -> Judgement:
         return inconclusive("program-failed", why, "See its output. If it needs tables, pass them with --schema.")
     if errors:
         why = f"The program exited with status 0, but not all of its rows may be stored.{errors[0]}"
-        return inconclusive("failed-insert", why, "Make every insert succeed when there is no fault.")
+        remedy = "Make every insert succeed when there is no fault."
+        if isinstance(seen.failed_inserts[0], CannotReadAllData):
+            remedy += " The data also ends early if the client disconnects after a timeout or an error of its own."
+        return inconclusive("failed-insert", why, remedy)
     if cause := unconfirmed_loss(seen.trial.attempts):
         return Judgement(Verdict.LOST, cause)
     if seen.has_abandoned_insert:

@@ -77,6 +77,7 @@ class _Verification:
         if not self._add(again, judge_repetition(clean, again, keys)):
             return
         self._note_empty_tables(clean)
+        self._note_repeated_batches(clean)
         self.report.notes += [
             f"{table} is a Distributed table, and there is one shard. With several, ClickHouse queues inserts "
             "by default, and a sharding key such as rand() sends a retry to other shards."
@@ -108,8 +109,8 @@ class _Verification:
             elif passed and seen.trial.outwaited:
                 finished.add(fault)
                 self.report.notes.append(
-                    f"The program waited {injection.delay:g} s for the slow response, so that fault ran only once. "
-                    "To test its timeout, raise --delay above it."
+                    f"The program waited {injection.delay:g} s for the slow response, so that fault did not run at "
+                    "later inserts. To test its timeout, raise --delay above it."
                 )
 
     def _compared(self, seen: Observation, clean: Observation, given: Keys, keys: Keys) -> Keys:
@@ -134,6 +135,22 @@ class _Verification:
             for table, each in clean.tables.contents.items()
             if table in written and not (each.unmerged or each).rows
         ]
+
+    def _note_repeated_batches(self, clean: Observation) -> None:
+        """Name the first batch of each table that was stored twice in a row. It may be a retry."""
+        previous: dict[str, Attempt] = {}
+        notes: dict[str, str] = {}
+        for each in clean.trial.attempts:
+            if each.deduplicated():
+                continue
+            if (first := previous.get(each.table)) and first.block.equals(each.block):
+                notes.setdefault(
+                    each.table,
+                    f"Inserts {first.number} and {each.number} stored the same rows in {each.table}, although there "
+                    "was no fault. Both copies count as expected rows, so check that the second is not a retry.",
+                )
+            previous[each.table] = each
+        self.report.notes += notes.values()
 
     def _plan(self, attempts: Sequence[Attempt], next_second: bool) -> list[Injection]:
         options, plan, unreached = self._options, [], []

@@ -9,7 +9,7 @@ import pytest
 from clickhouse_sim.verify import trial
 from replica.protocol.log_entry import MERGE_TYPES
 from replica.service.server import Server
-from tests.clickhouse_sim.verify.programs import PASSED, TABLE, finding
+from tests.clickhouse_sim.verify.programs import NATIVE, PASSED, TABLE, finding
 from tests.support.lag import slow_down
 
 pytestmark = pytest.mark.slow
@@ -121,3 +121,25 @@ def test_a_retry_after_a_client_timeout_without_a_fault_is_inconclusive(verify, 
     monkeypatch.setattr(Server, "insert", answer_after_the_retry)
     program = first + f"sql('INSERT INTO events (id) VALUES ({retried_id})')"
     assert finding(verify("--faults read-only", program)) == ("inconclusive", "client-timeout")
+
+
+@pytest.mark.parametrize(("second", "is_noted"), [("EVENTS", True), ("BATCHES[0]", False)])
+def test_a_batch_that_is_stored_twice_without_a_fault_is_noted(verify, second, is_noted):
+    program = f"retry(EVENTS, insert_deduplication_token=1); retry({second}, insert_deduplication_token=2)"
+    result = verify("--faults read-only --position 1", program)
+    assert finding(result) == PASSED
+    notes = [each.partition(",")[0] for each in json.loads(result.stdout)["notes"]]
+    assert notes == ["Inserts 1 and 2 stored the same rows in default.events"] * is_noted
+
+
+def test_a_retry_in_smaller_native_blocks_is_named(verify):
+    program = "insert(EVENTS, async_insert=0) and retry(EVENTS, async_insert=0, insert_block_size=2)"
+    result = verify("--faults lost-response", NATIVE + program)
+    assert finding(result) == ("duplicated", "rebuilt-batch")
+    assert "block size" in json.loads(result.stdout)["runs"][-1]["cause"]["remedy"]
+
+
+def test_a_disconnect_in_the_middle_of_an_insert_is_named(verify):
+    result = verify("--faults read-only", NATIVE + "insert([{'id': 'x'}]); retry(EVENTS)")
+    assert finding(result) == ("inconclusive", "failed-insert")
+    assert "disconnects" in json.loads(result.stdout)["runs"][-1]["cause"]["remedy"]
