@@ -123,9 +123,11 @@ def test_a_retry_after_a_client_timeout_without_a_fault_is_inconclusive(verify, 
     assert finding(verify("--faults read-only", program)) == ("inconclusive", "client-timeout")
 
 
-@pytest.mark.parametrize(("second", "is_noted"), [("EVENTS", True), ("BATCHES[0]", False)])
-def test_a_batch_that_is_stored_twice_without_a_fault_is_noted(verify, second, is_noted):
-    program = f"retry(EVENTS, insert_deduplication_token=1); retry({second}, insert_deduplication_token=2)"
+@pytest.mark.parametrize(
+    ("second", "token", "is_noted"), [("EVENTS", 2, True), ("EVENTS", 1, False), ("BATCHES[0]", 2, False)]
+)
+def test_a_batch_that_is_stored_twice_without_a_fault_is_noted(verify, second, token, is_noted):
+    program = f"retry(EVENTS, insert_deduplication_token=1); retry({second}, insert_deduplication_token={token})"
     result = verify("--faults read-only --position 1", program)
     assert finding(result) == PASSED
     notes = [each.partition(",")[0] for each in json.loads(result.stdout)["notes"]]
