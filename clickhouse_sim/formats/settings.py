@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
 from replica.sql_engine.engine import connect
 
-_DEFAULTS = {
+BLOCK_DEFAULTS = {
     "async_insert": 1,
     "async_insert_max_data_size": 10_485_760,
     "insert_allow_materialized_columns": 0,
@@ -20,7 +20,7 @@ _ALIASES = {"max_insert_block_size": "max_insert_block_size_rows"}
 
 
 def numeric_setting(changed: Mapping[str, str], name: str) -> int:
-    text = changed.get(name) or changed.get(_ALIASES.get(name, name), str(_DEFAULTS[name]))
+    text = changed.get(name) or changed.get(_ALIASES.get(name, name), str(BLOCK_DEFAULTS[name]))
     if text.isdecimal():
         return int(text)
     with connect() as connection:  # for spellings such as `true` and `10M`

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from clickhouse_sim.sql.profiles import CLI, Profile
-from clickhouse_sim.sql.query_settings import insert_defaults_of
+from clickhouse_sim.sql.query_settings import release_defaults
 from replica.sql_engine.syntax import Node
 
 
@@ -24,10 +25,21 @@ class Context:
     temporary_tables: frozenset[str] = frozenset()
 
     @property
+    def changed_settings(self) -> dict[str, str]:
+        """The defaults of the release that applies, overridden by the explicit settings.
+
+        `compatibility` can select an earlier release than the profile's, but not a later one.
+        """
+        versions = [each for each in (self.settings.get("compatibility"), self.profile.release) if each]
+        if not versions:
+            return dict(self.settings)
+        version = min(versions, key=lambda each: list(map(int, re.findall(r"[0-9]+", each))))
+        return {**release_defaults(version), **self.settings, "compatibility": version}
+
+    @property
     def effective_settings(self) -> dict[str, str]:
-        """The profile's settings, overridden by those of `compatibility` and then by the explicit ones."""
-        version = self.settings.get("compatibility") or self.profile.release
-        return {**self.profile.settings, **(insert_defaults_of(version) if version else {}), **self.settings}
+        """The profile's settings, overridden by `changed_settings`."""
+        return {**self.profile.settings, **self.changed_settings}
 
     def table_of(self, node: Node, prefix: str = "") -> tuple[str, str]:
         """Return the database and table that a statement names under the keys `database` and `table`."""

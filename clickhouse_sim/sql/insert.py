@@ -18,7 +18,7 @@ from clickhouse_sim.sql.references import Reference, TableName, identifier
 from clickhouse_sim.sql.select import Query, query_of
 from clickhouse_sim.sql.settings import INSERT_SETTINGS, insert_options
 from replica.api.commands import ColumnDefinition, InsertOptions, RowSource
-from replica.api.errors import BadArguments, NotImplementedInModel
+from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled
 from replica.schema import TableSchema
 from replica.schema.table import refuse_duplicates
 from replica.sql_engine.engine import connect
@@ -26,6 +26,7 @@ from replica.sql_engine.rows import describe
 from replica.sql_engine.syntax import Node, children, to_sql, walk
 
 INPUT = TableName("_table_function", "input")
+THROW_IF_ASYNC_VIEW_DEDUPLICATION = "throw_if_deduplication_in_dependent_materialized_views_enabled_with_async_insert"
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +102,7 @@ InsertStatement = InsertValues | InsertSelect | InsertFormat
 
 
 def parse_insert(tree: Node, context: Context, data: str | None = None) -> InsertStatement:
-    """Raises DuplicateColumn, NotImplementedInModel, and as `insert_options` and `query_of`."""
+    """Raises DuplicateColumn, NotImplementedInModel, SupportIsDisabled, and as `insert_options` and `query_of`."""
     if "table_function" in tree or "partition_by" in tree:
         raise NotImplementedInModel("INSERT INTO FUNCTION is not supported: insert into a table")
     listed = children(tree, "columns")
@@ -112,7 +113,7 @@ def parse_insert(tree: Node, context: Context, data: str | None = None) -> Inser
     options = insert_options(
         {name: text for name, text in context.effective_settings.items() if name in INSERT_SETTINGS}
     )
-    if inherited := view_settings(context.settings):
+    if inherited := view_settings(context.changed_settings):
         options = replace(options, view_settings=inherited)
     if not context.is_on("throw_on_max_partitions_per_insert_block", default=True):
         options = replace(options, max_partitions_per_insert_block=0)
@@ -124,8 +125,23 @@ def parse_insert(tree: Node, context: Context, data: str | None = None) -> Inser
         return InsertSelect(
             *head, query_of(tree["select"], context), options, given, matchers=matchers, context=context
         )
+    _refuse_async_view_deduplication(options, context)
     kind = InsertValues if tree["format"].lower() == "values" else InsertFormat
     return kind(*head, tree["format"], options, data, matchers=matchers, context=context)
+
+
+def _refuse_async_view_deduplication(options: InsertOptions, context: Context) -> None:
+    """Earlier releases have this check (executeQuery.cpp). `compatibility` does not restore it in the current one."""
+    if (
+        context.profile.release
+        and options.async_insert
+        and options.deduplicate_blocks_in_dependent_materialized_views
+        and context.is_on(THROW_IF_ASYNC_VIEW_DEDUPLICATION, default=True)
+    ):
+        raise SupportIsDisabled(
+            f"ClickHouse {context.profile.release} cannot deduplicate asynchronous inserts in materialized views: "
+            "set async_insert or deduplicate_blocks_in_dependent_materialized_views to 0"
+        )
 
 
 def _take_input(tree: Node) -> TableSchema | None:

@@ -20,7 +20,7 @@ class Profile:
     settings: Mapping[str, str]
     strict_input: bool
     ddl_on_cluster: bool
-    release: str = ""  # an earlier ClickHouse release whose INSERT defaults apply
+    release: str = ""  # an earlier ClickHouse release whose query and format defaults apply
 
 
 CLICKHOUSE = Profile(

@@ -12,9 +12,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache, lru_cache
 
+from clickhouse_sim.formats.settings import BLOCK_DEFAULTS
 from clickhouse_sim.sql.settings import INSERT_SETTINGS
 from replica.api.errors import AccessDenied, ClickHouseError, NotImplementedInModel, UnknownSetting
-from replica.protocol.quoting import abbreviated, did_you_mean, string_literal
+from replica.protocol.quoting import abbreviated, did_you_mean
 from replica.sql_engine.configuration import FILE_SETTINGS
 from replica.sql_engine.engine import ENGINE, connect
 
@@ -93,7 +94,11 @@ def require_default(name: str, value: str) -> None:
 
 
 def engine_settings(settings: Mapping[str, str]) -> dict[str, str]:
-    """Return the checked settings that the engine may apply. A client can lower the limits but not raise them."""
+    """Return the checked settings that the engine may apply. A client can lower the limits but not raise them.
+
+    `compatibility` stands for the hundreds of defaults that it implies, except those that we read from the result.
+    """
+    implied = release_defaults(settings.get("compatibility", ""))
     limits = {"max_execution_time": ENGINE.limits.seconds, "max_memory_usage": ENGINE.limits.memory_bytes}
     return {
         name: value
@@ -101,6 +106,7 @@ def engine_settings(settings: Mapping[str, str]) -> dict[str, str]:
         if name not in _WITHHELD
         and name not in _NOT_MODELLED
         and (name not in limits or 0 < amount(value) <= limits[name])
+        and (implied.get(name) != value or name == "compatibility" or name in BLOCK_DEFAULTS)
     }
 
 
@@ -133,13 +139,20 @@ def amount(value: str) -> float:
 
 
 @lru_cache(maxsize=16)
-def insert_defaults_of(version: str) -> Mapping[str, str]:
-    """Return the INSERT settings that `compatibility = version` changes."""
-    names = ", ".join(map(string_literal, INSERT_SETTINGS))
+def release_defaults(version: str) -> Mapping[str, str]:
+    """Return the defaults that differ in a release, and `compatibility`, which selects them in the engine.
+
+    The engine derives them from `system.settings_changes` (Settings.cpp, `applyCompatibilitySetting`). An empty
+    version means the current release.
+    """
+    if not version:
+        return {}
+    sql = "SELECT name, value FROM system.settings WHERE changed AND value != default AND alias_for = ''"
     with connect() as connection:
+        current = connection.query(sql, "JSONCompactEachRow").data.splitlines()
         connection.set({"compatibility": version})
-        sql = f"SELECT name, value FROM system.settings WHERE changed AND name IN ({names})"
-        return dict(map(json.loads, connection.query(sql, "JSONCompactEachRow").data.splitlines()))
+        earlier = connection.query(sql, "JSONCompactEachRow").data.splitlines()
+    return dict(map(json.loads, sorted(set(earlier) - set(current))))
 
 
 @cache

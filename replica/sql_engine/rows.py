@@ -13,7 +13,11 @@ from replica.sql_engine.arrow_export import exported, restored, survives_arrow
 from replica.sql_engine.port import Connection
 from replica.sql_engine.row_binary import row_binary
 
-_ANY_TYPE = ", ".join(f"allow_suspicious_{kind}_types = 1" for kind in ("low_cardinality", "variant", "fixed_string"))
+# A table exists, whatever types the session, or the release in `compatibility`, would allow in a new one.
+_ANY_TYPE = (
+    "allow_suspicious_low_cardinality_types = 1, allow_suspicious_variant_types = 1, "
+    "allow_suspicious_fixed_string_types = 1, enable_time_time64_type = 1, enable_nullable_tuple_type = 1"
+)
 # A client's session may have changed any of these.
 _INPUT = (
     "input_format_column_name_matching_mode = 'match_case', input_format_arrow_case_insensitive_column_matching = 0, "

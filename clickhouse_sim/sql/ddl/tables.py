@@ -83,7 +83,7 @@ def apply_column_settings(columns: Iterable[Node], context: Context) -> None:
 
 def validation_settings(context: Context) -> dict[str, str]:
     """Return the query's settings that decide how the engine treats a CREATE or ALTER."""
-    return {name: text for name, text in context.settings.items() if name.startswith(_VALIDATION_SETTINGS)}
+    return {name: text for name, text in context.changed_settings.items() if name.startswith(_VALIDATION_SETTINGS)}
 
 
 def fold_arguments(tree: Node, context: Context) -> None:
