@@ -1,23 +1,24 @@
-"""How the processes of a cluster log: to stderr, which `up` leads into a file."""
+"""The logging of a server process: to stderr, which `chsim up` redirects to a file."""
 
 from __future__ import annotations
 
 import logging
 import sys
 
+from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.terminal.escaping import printable
 
 
-class _EscapingFormatter(logging.Formatter):
-    """Escapes control characters, because log messages quote names that clients choose."""
+class _SafeFormatter(logging.Formatter):
+    """Hides credentials and escapes control characters, because log messages quote what clients send."""
 
     def format(self, record: logging.LogRecord) -> str:
-        return printable(super().format(record))
+        return printable(redacted(super().format(record)))
 
 
 def log_to_stderr() -> None:
-    """One line a message, from INFO on."""
+    """Log messages of level INFO and above."""
     handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(_EscapingFormatter("%(asctime)s %(levelname)s %(name)s: %(message)s"))
+    handler.setFormatter(_SafeFormatter("%(asctime)s %(levelname)s %(name)s: %(message)s"))
     logging.basicConfig(handlers=[handler], level=logging.INFO)
     logging.getLogger("kazoo").setLevel(logging.WARNING)

@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from pathlib import Path
 
+from clickhouse_sim.access.redaction import redacted_command
+
 _SELECTS_RUNS = ("faults", "positions", "max_positions", "seed")
 
 
@@ -43,4 +45,4 @@ class Options:
         for table, columns in self.keys.items():
             words += ["--key", f"{table}={','.join(columns)}"]
         words += ["--faults", fault] * bool(fault) + ["--position", str(position)] * bool(position)
-        return shlex.join([*words, "--", *self.command])
+        return f"{shlex.join(words)} -- {redacted_command(self.command)}"

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import random
-import shlex
 import time
 from collections.abc import Callable, Sequence
 
+from clickhouse_sim.access.redaction import redacted, redacted_command
 from clickhouse_sim.faults.catalog import FAULTS, Fault
 from clickhouse_sim.faults.injector import can_fire
 from clickhouse_sim.testing.cluster import ThrowawayCluster
@@ -58,7 +58,7 @@ class _Verification:
         version = options.clickhouse_version
         if version == CURRENT:
             version = ".".join(cluster.sql("SELECT version()")[0][0].split(".")[:2])
-        self.report = Report(shlex.join(options.command), version, options.seed)
+        self.report = Report(redacted_command(options.command), version, options.seed)
 
     def run(self) -> None:
         self._progress("no fault", 0, 0)
@@ -206,7 +206,7 @@ class _Verification:
                 tuple(judgement.differences),
                 seen.exit.status,
                 round(seen.exit.seconds, 3),
-                seen.exit.output if failed else "",
+                redacted(seen.exit.output) if failed else "",
                 tuple(each for each in seen.trial.steps if failed and 0 <= each.insert - position < _INSERTS_SHOWN),
             )
         )

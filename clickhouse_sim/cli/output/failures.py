@@ -76,7 +76,9 @@ class PoliteGroup(click.Group):
             refuse_closed_output()
             return super().invoke(context)
         except click.ClickException as problem:
-            problem.message = printable(problem.message)  # type: ignore[misc]  # click prints it unescaped
+            from clickhouse_sim.access.redaction import redacted
+
+            problem.message = printable(redacted(problem.message))  # type: ignore[misc]  # click prints it as it is
             raise
         except (click.exceptions.Exit, click.Abort):
             raise

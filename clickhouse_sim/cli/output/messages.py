@@ -31,8 +31,10 @@ def told_if_slow(sentence: str) -> Iterator[None]:
 
 
 def complain(sentence: str) -> None:
-    """Print an error message."""
-    narrate(f"Error: {sentence}")
+    """Print an error message, without credentials."""
+    from clickhouse_sim.access.redaction import redacted
+
+    narrate(f"Error: {redacted(sentence)}")
 
 
 def row_count(rows: int, width: int) -> str:

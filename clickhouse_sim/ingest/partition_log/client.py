@@ -10,6 +10,7 @@ from types import TracebackType
 from typing import Any
 from urllib.parse import urlsplit
 
+from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.access.secret import InvalidSecret, bearer, secret_from
 from clickhouse_sim.ingest.partition_log import wire
 from clickhouse_sim.ingest.partition_log.defaults import DEFAULT_GROUP, DEFAULT_LEASE_SECONDS, DEFAULT_URL
@@ -49,14 +50,14 @@ class BrokerClient:
                 self._headers["Authorization"] = bearer(secret)
         except InvalidSecret as problem:
             raise BadSetting(str(problem)) from None
+        self.url, self._shown = url, redacted(url)
         try:
             parts = urlsplit(url)
             host, port = parts.hostname, parts.port
-        except ValueError as problem:
-            raise BadSetting(f"{url!r} is not a valid broker URL: {problem}.") from None
+        except ValueError:  # its message quotes a part of the URL
+            parts, host, port = urlsplit(""), None, None
         if parts.scheme != "http" or not host or parts.path.strip("/") or parts.query:
-            raise BadSetting(f"{url!r} is not a valid broker URL. Use http://host:port.")
-        self.url = url
+            raise BadSetting(f"{self._shown!r} is not a valid broker URL. Use http://host:port.")
         self._connection = http.client.HTTPConnection(host, port or 80, timeout=patience_seconds)
         self._used_at = time.monotonic()
 
@@ -133,7 +134,7 @@ class BrokerClient:
         except (OSError, http.client.HTTPException) as problem:
             self._connection.close()
             raise BrokerUnreachable(
-                f"No response from the broker at {self.url}: {str(problem) or type(problem).__name__}. {unsure}"
+                f"No response from the broker at {self._shown}: {str(problem) or type(problem).__name__}. {unsure}"
             ) from None
         if answer.status >= 300:
             raise wire.refusal_of(answer.status, content)
@@ -153,7 +154,7 @@ class BrokerClient:
         except (OSError, UnicodeError) as problem:
             self._connection.close()
             raise BrokerUnreachable(
-                f"No connection to the broker at {self.url}: {str(problem) or type(problem).__name__}. "
+                f"No connection to the broker at {self._shown}: {str(problem) or type(problem).__name__}. "
                 "Nothing was sent. Is the broker running? See --url / CHSIM_BROKER."
             ) from None
         self._used_at = time.monotonic()

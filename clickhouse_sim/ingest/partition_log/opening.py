@@ -7,6 +7,7 @@ import os
 import re
 from uuid import uuid4
 
+from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.ingest.partition_log.clock import steady_seconds
 from clickhouse_sim.ingest.partition_log.errors import BadSetting
 from clickhouse_sim.ingest.partition_log.log import PartitionLog
@@ -15,7 +16,7 @@ from clickhouse_sim.ingest.partition_log.sqlite_storage import SqliteStorage
 from clickhouse_sim.ingest.partition_log.storage import LogStorage
 
 _POSTGRES = ("postgresql://", "postgres://")
-_OTHER_ADDRESS = re.compile(r"://|(^|\s)(host|dbname)=")
+_OTHER_ADDRESS = re.compile(r"://|(^|\s)(host|dbname|password)=")
 
 
 def is_postgres(database: str) -> bool:
@@ -33,7 +34,9 @@ def open_storage(database: str) -> LogStorage:
 
         return PostgresStorage(database)
     if not database or "\0" in database or _OTHER_ADDRESS.search(database):
-        raise BadSetting(f"{database!r} is not a valid database. Use the path of an SQLite file or postgresql://…")
+        raise BadSetting(
+            f"{redacted(database)!r} is not a valid database. Use the path of an SQLite file or postgresql://…"
+        )
     return SqliteStorage(database)
 
 

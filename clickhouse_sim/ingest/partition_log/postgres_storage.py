@@ -6,12 +6,14 @@ is the clock of all brokers.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 import psycopg
 import psycopg.conninfo
 
+from clickhouse_sim.access.redaction import HIDDEN
 from clickhouse_sim.ingest.partition_log.errors import BadSetting, StorageUnavailable, StorageUnsuitable
 from clickhouse_sim.ingest.partition_log.messages import QueueOptions
 from clickhouse_sim.ingest.partition_log.postgres_pool import Connections
@@ -36,10 +38,7 @@ class PostgresStorage:
     """
 
     def __init__(self, address: str) -> None:
-        try:
-            psycopg.conninfo.conninfo_to_dict(address)
-        except psycopg.ProgrammingError as problem:
-            raise BadSetting(f"Invalid PostgreSQL address: {str(problem).strip()}.") from None
+        _check_address(address)
         self.address = address
         with self._translated_errors():
             self._connections = Connections(address)
@@ -96,3 +95,15 @@ class PostgresStorage:
         except psycopg.Error as problem:
             reason = " ".join(str(problem).split()) or type(problem).__name__
             raise StorageUnavailable(f"The PostgreSQL request failed or was not confirmed: {reason}") from problem
+
+
+def _check_address(address: str) -> None:
+    """Raises BadSetting. libpq's messages quote the address, or pieces of a password that it took for a host."""
+    advice = "Percent-encode special characters in the password."
+    try:
+        psycopg.conninfo.conninfo_to_dict(address)
+    except psycopg.ProgrammingError as problem:
+        reason = re.sub(r'".*"', HIDDEN, str(problem).strip(), flags=re.DOTALL)
+        raise BadSetting(f"Invalid PostgreSQL address: {reason}. {advice}") from None
+    if re.match(r"\w+://[^?]*[@/][^?]*@", address):
+        raise BadSetting(f"Invalid PostgreSQL address: it has an @ after the start of the host name. {advice}")

@@ -8,8 +8,9 @@ import json
 import os
 import ssl
 from contextlib import closing
-from urllib.parse import unquote, urlencode, urlsplit
+from urllib.parse import quote, unquote, urlencode, urlsplit
 
+from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.inspector.errors import InvalidSource
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS, REQUIRED, server_report
@@ -32,8 +33,13 @@ class HttpServer:
             self._port = self._url.port or {"http": 8123, "https": 8443}.get(self._url.scheme)
             if self._url.scheme not in ("http", "https") or not self._url.hostname:
                 raise ValueError(url)
+            if "@" in self._url.path + self._url.fragment:  # the start of a password would be taken for the port
+                raise ValueError(url)
         except ValueError:
-            raise InvalidSource("--clickhouse needs a URL such as http://host:8123 or https://host:8443") from None
+            raise InvalidSource(
+                "--clickhouse needs a URL such as http://host:8123 or https://host:8443, with any password "
+                "percent-encoded"
+            ) from None
         self._host = self._url.hostname
         self._tls = tls
         self.name = f"{self._url.scheme}://{self._url.netloc.rpartition('@')[2]}"
@@ -44,7 +50,7 @@ class HttpServer:
             with closing(self._connect()) as connection:
                 return server_report(self.name, {table: self._rows(connection, table) for table in COLUMNS})
         except (OSError, http.client.HTTPException, _QueryFailed) as error:
-            return ServerReport(self.name, error=str(error))
+            return ServerReport(self.name, error=redacted(str(error)))
         except (ValueError, KeyError, TypeError):
             return ServerReport(self.name, error="the response is not from ClickHouse's HTTP interface")
 
@@ -64,7 +70,8 @@ class HttpServer:
             return []
 
     def _query(self, connection: http.client.HTTPConnection, query: str) -> list[Row]:
-        parameters = "&".join(filter(None, [self._url.query, urlencode({"query": f"{query} FORMAT JSON"})]))
+        given = quote(self._url.query, safe="=&%+", errors="surrogateescape")  # http.client's refusal would show it
+        parameters = "&".join(filter(None, [given, urlencode({"query": f"{query} FORMAT JSON"})]))
         connection.request("GET", f"{self._url.path or '/'}?{parameters}", headers=self._authorization())
         response = connection.getresponse()
         body = response.read().decode(errors="replace")

@@ -1,0 +1,63 @@
+"""Hide credentials in logs, reports and errors.
+
+Our own messages leave them out. This is for text that others wrote: a library's error, a command line, the output
+of a program.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Sequence
+from urllib.parse import quote_plus
+
+from clickhouse_sim.access.secret import SECRET_VARIABLE
+
+HIDDEN = "[HIDDEN]"
+
+_VARIABLES = (SECRET_VARIABLE, "CHSIM_CLICKHOUSE_PASSWORD", "CHSIM_ZOOKEEPER_DIGEST", "PGPASSWORD")
+_SHORTEST_SOUGHT = 8  # a shorter value also occurs in ordinary words, and is hidden only where its name shows it
+_NAME = r"(?:password|passwd|secret|secret[-_](?:access[-_])?key)"
+_QUOTED = r"""'(?:[^'\\\n]|\\.)*'|"(?:[^"\\\n]|\\.)*\""""
+_BARE = r"""[^\s'"]+"""
+# What precedes a credential, and the credential.
+_FORMS = [
+    re.compile(f"({before})({credential})", re.IGNORECASE)
+    for before, credential in (
+        (r"://[^\s:/@]*:(?!\d+[/?])", r"\S{1,1024}(?=@)"),
+        (r"(?<![\w.:/-])[\w.-]+:(?!//)", r"[^\s/]{1,1024}(?=@(?!sha256:)[\w\[])"),  # user:password@host
+        (rf"[?&]\w*{_NAME}=", r"[^\s&]*[^\s&'\"]"),
+        (rf"(?<!\?)(?<!&)\b\w*{_NAME}=|--(?:\w+-)*{_NAME} +(?!-)", rf"{_QUOTED}|{_BARE}"),
+        (rf"""{_NAME}['"]? *[:= ] *|\bIDENTIFIED(?: +WITH +\w+)? +BY +""", _QUOTED),
+        (r"""Authorization['"]?: *['"]?(?:Basic|Bearer) +|X-ClickHouse-Key['"]?: *['"]?""", _BARE),
+    )
+]
+_OPTION = re.compile(rf"-*(?:\w+[-_.])*\w*{_NAME}", re.IGNORECASE)
+
+
+def redacted(text: str) -> str:
+    """Replace the configured credentials, and anything that is written like one, with `HIDDEN`."""
+    for value in (os.environ.get(name, "") for name in _VARIABLES):
+        if len(value) >= _SHORTEST_SOUGHT:
+            text = text.replace(value, HIDDEN).replace(quote_plus(os.fsencode(value)), HIDDEN)
+    for form in _FORMS:
+        text = form.sub(_hidden, text)
+    return text
+
+
+def redacted_command(words: Sequence[str]) -> str:
+    """Return a command line for a shell, without credentials."""
+    shown = []
+    for previous, word in zip(("", *words), words, strict=False):
+        name, equals, _ = word.partition("=")
+        if previous.startswith("-") and _OPTION.fullmatch(previous) and not word.startswith("--"):
+            shown.append(HIDDEN)
+        else:
+            shown.append(f"{name}={HIDDEN}" if equals and _OPTION.fullmatch(name) else redacted(word))
+    return shlex.join(shown)
+
+
+def _hidden(found: re.Match[str]) -> str:
+    quote = found[2][0] if re.fullmatch(_QUOTED, found[2]) else ""
+    return f"{found[1]}{quote}{HIDDEN}{quote}"
