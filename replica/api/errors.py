@@ -6,6 +6,7 @@ client, another replica and a test all catch the same thing.
 
 from __future__ import annotations
 
+import errno
 import json
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -347,6 +348,10 @@ class TableIsReadOnly(ClickHouseError):
     code, name = 242, "TABLE_IS_READ_ONLY"
 
 
+class NotEnoughSpace(ClickHouseError):
+    code, name = 243, "NOT_ENOUGH_SPACE"
+
+
 class UnexpectedZooKeeperError(ClickHouseError):
     code, name = 244, "UNEXPECTED_ZOOKEEPER_ERROR"
 
@@ -657,6 +662,30 @@ def error_class(code: int, name: str) -> type[ClickHouseError]:
 def error_with_code(code: int, message: str) -> ClickHouseError:
     """Return an error of the class that has this code, or a plain ClickHouseError."""
     return next((kind for kind in list(_BY_NAME.values()) if kind.code == code), ClickHouseError)(message)
+
+
+def is_disk_full(problem: BaseException) -> bool:
+    return isinstance(problem, OSError) and problem.errno in (errno.ENOSPC, errno.EDQUOT)
+
+
+def as_clickhouse_error(problem: Exception) -> ClickHouseError:
+    """Return the error that a client gets for any exception."""
+    if isinstance(problem, ClickHouseError):
+        return problem
+    if is_disk_full(problem):
+        return NotEnoughSpace(f"The disk is full: {problem}. Free some space and try again")
+    return StdException(f"{type(problem).__name__}: {problem}")
+
+
+@contextmanager
+def reporting_full_disk() -> Iterator[None]:
+    """Raise NotEnoughSpace in place of the OSError of a full disk."""
+    try:
+        yield
+    except OSError as problem:
+        if is_disk_full(problem):
+            raise as_clickhouse_error(problem) from problem
+        raise
 
 
 def error_from_json(text: str) -> ClickHouseError:

@@ -10,8 +10,8 @@ import asyncio
 import contextlib
 import logging
 
-from coordinator.api import CoordinationError, Create, MultiFailed, NodeExists, NoNode, Set, Watch
-from replica.api.errors import ClickHouseError, LogicalError, ReplicaIsAlreadyActive
+from coordinator.api import CoordinationError, Create, Delete, MultiFailed, NodeExists, NoNode, Set, Watch
+from replica.api.errors import ClickHouseError, LogicalError, ReplicaIsAlreadyActive, as_clickhouse_error
 from replica.background.attach import fetch_missing_parts
 from replica.background.cleanup import clean_up
 from replica.background.lost_replica import clone_if_lost
@@ -24,16 +24,19 @@ from replica.membership.restoration import attach_restored_parts, check_register
 from replica.merges.assigner import MergeAssigner
 from replica.mutations.finalisation import finalise_mutations
 from replica.mutations.loading import loading_mutations, watch_mutations
+from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import Host
 from replica.quorum.confirm import confirm_own_parts
 from replica.quorum.failure import put_failed_parts_away
 from replica.replication.executor import Executor
 from replica.replication.log_puller import LogPuller
+from replica.runtime.cancellation import resume_cancellation
 from replica.state.replicated import TableState
 
 log = logging.getLogger(__name__)
 
+_SHORTEST_RETRY_SECONDS = 0.5
 LONGEST_RETRY_SECONDS = 10.0
 
 
@@ -42,26 +45,56 @@ async def keep_active(state: TableState, host: Host, identifier: str) -> None:
 
     `identifier` names this process in `is_active`, so that a restart within it knows its own left-over.
     """
-    retry_seconds = 0.5
+    retry_seconds = _SHORTEST_RETRY_SECONDS
     place = TakenPlace(state.znodes)
     while True:
         session = await state.server.sessions.live()
         try:
-            puller = await _activate(state, session, host, identifier)
-        except LogicalError:
-            raise
+            puller = await _try_to_activate(state, session, host, identifier)
+            if puller is not None:
+                await _work_until_lost(state, session, puller)
+                state.become_readonly("its session was lost" if not session.alive else "its znodes are gone")
+                retry_seconds = _SHORTEST_RETRY_SECONDS
+                continue
         except ReplicaIsAlreadyActive:
             await _wait_for_place(state, session, place)
             continue
-        except (ClickHouseError, CoordinationError, OSError) as problem:
-            state.become_readonly(str(problem))
-            log.warning("%s stays read-only: %s", state.full_name, problem)
-            await asyncio.sleep(retry_seconds)
-            retry_seconds = min(2 * retry_seconds, LONGEST_RETRY_SECONDS)
-            continue
-        retry_seconds = 0.5
-        await _work_until_lost(state, session, puller)
-        state.become_readonly("its session was lost" if not session.alive else "its znodes are gone")
+        except Exception as problem:  # it must not stop the other tables. The loop logs it, or fails a simulation.
+            message = f"{state.full_name} failed and is read-only"
+            asyncio.get_running_loop().call_exception_handler({"message": message, "exception": problem})
+            resume_cancellation()
+            state.become_readonly(_first_error(problem).message)
+        await _withdraw(state, session)
+        await asyncio.sleep(retry_seconds)
+        retry_seconds = min(2 * retry_seconds, LONGEST_RETRY_SECONDS)
+
+
+def _first_error(problem: Exception) -> ClickHouseError:
+    return (
+        _first_error(problem.exceptions[0]) if isinstance(problem, ExceptionGroup) else as_clickhouse_error(problem)
+    )
+
+
+async def _try_to_activate(
+    state: TableState, session: ServerSession, host: Host, identifier: str
+) -> LogPuller | None:
+    """Return None if the replica stays read-only for a known reason. Raises ReplicaIsAlreadyActive."""
+    try:
+        return await _activate(state, session, host, identifier)
+    except ReplicaIsAlreadyActive:
+        raise
+    except (ClickHouseError, CoordinationError, OSError) as problem:  # a simulation sees each LogicalError anyway
+        state.become_readonly(str(problem))
+        log.warning("%s stays read-only: %s", state.full_name, problem)
+        return None
+
+
+async def _withdraw(state: TableState, session: ServerSession) -> None:
+    """Remove this session's `is_active`, so that no other replica waits for one that executes nothing."""
+    with contextlib.suppress(CoordinationError):
+        stat = await session.exists(state.znodes.is_active)
+        if stat is not None and stat.ephemeral_owner == session.session_id:
+            await session.multi_checked([Delete(state.znodes.is_active)])
 
 
 async def _wait_for_place(state: TableState, session: ServerSession, place: TakenPlace) -> None:
@@ -124,13 +157,24 @@ async def _load_queue(state: TableState, session: ServerSession) -> None:
         for name, answer in zip(names, found, strict=True)
         if answer is not None
     ]
-    state.queue.initialize(parts)
-    for name, entry in entries:
-        state.queue.insert(name, entry)
+    try:
+        _fill_queue(state, parts, entries)
+    except LogicalError as problem:
+        state.last_queue_update_exception = reason = (
+            f"Cannot load the queue of {znodes.root}: {problem.message} Remove the wrong znode from its queue/ or "
+            "parts/, or drop the table on this replica and create it again"
+        )
+        raise LogicalError(reason) from None
     earliest = str(state.queue.min_unprocessed_insert_time).encode()
     if (await session.get(znodes.min_unprocessed_insert_time))[0] not in (earliest, b""):
         await session.set(znodes.min_unprocessed_insert_time, earliest)
     await state.note_progress()
+
+
+def _fill_queue(state: TableState, parts: list[PartName], entries: list[tuple[str, LogEntry]]) -> None:
+    state.queue.initialize(parts)
+    for name, entry in entries:
+        state.queue.insert(name, entry)
 
 
 async def _work_until_lost(state: TableState, session: ServerSession, puller: LogPuller) -> None:
@@ -153,3 +197,4 @@ async def _work_until_lost(state: TableState, session: ServerSession, puller: Lo
         await asyncio.wait([pulling, dead], return_when=asyncio.FIRST_COMPLETED)
         for task in running:
             task.cancel()
+        await asyncio.wait(running)  # before Python 3.13, a failure while the group exits counts as a cancellation

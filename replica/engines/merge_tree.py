@@ -22,12 +22,15 @@ from replica.metadata.table_structure import TableStructure
 from replica.mutations.non_replicated import load_local_mutations
 from replica.partition_commands.plain import carry_out_plain
 from replica.partition_commands.replace_local import settle_replacement
+from replica.runtime.cancellation import resume_cancellation
 from replica.state.non_replicated import PlainState
 from replica.state.optimize import asked_by
 from replica.state.scan import scan_parts
 from replica.state.stored_table import ServerShare
 from replica.storage.file_names import table_folder
 from replica.storage.part_store import PartStore
+
+_RETRY_SECONDS = 10.0
 
 
 class PlainTable:
@@ -45,15 +48,18 @@ class PlainTable:
         self.state = PlainState(server, definition, structure, store)
         self._merges = PlainMerges(self.state)
         self._life: asyncio.Task[None] | None = None
+        self.is_readable = False
 
     @property
     def definition(self) -> CreateTable:
         return self.state.definition
 
     async def load(self) -> None:
-        """Find the parts and the deduplication log on the disk: it can be read and written from then on."""
-        await self.state.load()
+        """Find the parts and the deduplication log on disk. After an error, the table may be `is_readable`."""
+        await self.state.load_parts()
         await settle_replacement(self.state)
+        self.is_readable = True
+        await self.state.load_log()
         await load_local_mutations(self.state)
 
     def begin(self, tasks: asyncio.TaskGroup) -> None:
@@ -61,15 +67,22 @@ class PlainTable:
         self._life = tasks.create_task(self._run())
 
     async def _run(self) -> None:
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._merges.run())
-            tasks.create_task(delete_old_parts(self.state))
+        while True:
+            try:
+                async with asyncio.TaskGroup() as tasks:
+                    running = map(tasks.create_task, (self._merges.run(), delete_old_parts(self.state)))
+                    await asyncio.wait(list(running))
+            except Exception as problem:  # a bug must not stop the other tables
+                message = f"{self.state.full_name}: its merges and cleanup failed"
+                asyncio.get_running_loop().call_exception_handler({"message": message, "exception": problem})
+                resume_cancellation()
+            await asyncio.sleep(_RETRY_SECONDS)
 
     async def shut_down(self, refusal: ClickHouseError) -> None:
         """End everything that runs and waits; whoever asks from now on gets the refusal. Inserts run to their end."""
-        assert self._life is not None
-        self._life.cancel()
-        await asyncio.wait([self._life])
+        if self._life is not None:
+            self._life.cancel()
+            await asyncio.wait([self._life])
         await self.state.requests.end(refusal)
 
     # --- what it is asked ------------------------------------------------------------------------------------

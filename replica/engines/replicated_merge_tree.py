@@ -19,14 +19,16 @@ from replica.api.commands import (
     Action,
     BlockOutcome,
     CreateTable,
+    Definition,
+    Engine,
     InsertOptions,
     OptimizeTable,
     PartitionCommand,
     SyncMode,
 )
-from replica.api.errors import BadDataPartName, ClickHouseError, KeeperException, TimeoutExceeded
+from replica.api.errors import BadDataPartName, ClickHouseError, KeeperException, TimeoutExceeded, as_clickhouse_error
 from replica.background.attach import check_up_parts
-from replica.background.restart import keep_active
+from replica.background.restart import LONGEST_RETRY_SECONDS, keep_active
 from replica.dedup.tokens import SourceToken
 from replica.insert.dependents import DIRECT, Route
 from replica.insert.sink import insert_block, insert_tokens
@@ -148,6 +150,11 @@ class ReplicatedTable:
                     log.warning("%s cannot start and stays read-only: %s", state.full_name, problem)
                 state.become_readonly(str(problem))
                 await asyncio.sleep(_RETRY_SECONDS)
+            except Exception as problem:
+                message = f"{state.full_name} cannot start and stays read-only"
+                asyncio.get_running_loop().call_exception_handler({"message": message, "exception": problem})
+                state.become_readonly(as_clickhouse_error(problem).message)
+                await asyncio.sleep(LONGEST_RETRY_SECONDS)
 
     # --- what it is asked ------------------------------------------------------------------------------------
 
@@ -266,6 +273,14 @@ class ReplicatedTable:
                 compare(header, part.header)
                 check_checksums(files, part.checksums)
         return files
+
+
+def known_znodes(definition: Definition, macros: dict[str, str]) -> ReplicaZnodes | None:
+    """Return the znodes of a replicated table; None for any other definition, and if its path is invalid."""
+    if isinstance(definition, CreateTable) and definition.engine is Engine.REPLICATED_MERGE_TREE:
+        with contextlib.suppress(ClickHouseError):
+            return replica_znodes(definition, macros)
+    return None
 
 
 def replica_znodes(definition: CreateTable, macros: dict[str, str]) -> ReplicaZnodes:

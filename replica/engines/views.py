@@ -20,6 +20,7 @@ from replica.api.commands import (
 from replica.api.errors import (
     NotImplementedInModel,
     SupportIsDisabled,
+    TableIsReadOnly,
     TooDeepRecursion,
     UnknownDatabase,
     UnknownTable,
@@ -32,6 +33,7 @@ from replica.protocol.quoting import did_you_mean
 from replica.runtime.environment import QueryEngine, Snapshot
 from replica.schema import TableSchema
 from replica.schema.virtual_columns import with_part
+from replica.state.failed import FailedTable
 from replica.state.memory import MemoryTable
 
 Table = ReplicatedTable | PlainTable
@@ -41,7 +43,10 @@ Name = tuple[str, str]
 
 
 class Views:
-    """Tables are created and dropped independently of views, so a target may be missing."""
+    """Tables are created and dropped independently of views, so a target may be missing.
+
+    `failed` are the names that could not be loaded. One that is also among the tables can be read.
+    """
 
     def __init__(
         self,
@@ -56,6 +61,7 @@ class Views:
         self._engine = engine
         self._definitions: dict[Name, Dependent] = {}
         self._schemas: dict[Name, TableSchema] = {}
+        self.failed: dict[Name, FailedTable] = {}
 
     def __iter__(self) -> Iterator[Dependent]:
         """In order of name."""
@@ -82,14 +88,31 @@ class Views:
 
     def names(self) -> list[Name]:
         """Return the names of all tables and views, sorted."""
-        return sorted((*self._tables, *self._memory, *self._definitions))
+        return sorted({*self._tables, *self._memory, *self._definitions, *self.failed})
 
     def find(self, name: Name) -> Definition | None:
-        table = self._tables.get(name) or self._memory.get(name)
+        table = self._tables.get(name) or self._memory.get(name) or self.failed.get(name)
         return self.get(name) if table is None else table.definition
 
+    def unloaded(self) -> list[Definition]:
+        """Return the definitions that can be neither read nor written, in order of name."""
+        return [self.failed[name].definition for name in sorted(self.failed) if name not in self._tables]
+
+    def fed_by(self, source: Name) -> list[CreateView]:
+        """Return the materialized views on a name, including those that could not be loaded."""
+        if isinstance(self.get(source), CreateView):
+            return []
+        views = (each for each in (*self, *self.unloaded()) if isinstance(each, CreateView))
+        return [view for view in views if (view.source_database, view.source_table) == source]
+
     def definition(self, name: Name) -> Definition:
-        """Raises UnknownDatabase and UnknownTable."""
+        """Return a definition for use. Raises as `stored`, and TableIsReadOnly if it is not loaded."""
+        if name in self.failed and name not in self._tables:
+            raise self.failed[name].error()
+        return self.stored(name)
+
+    def stored(self, name: Name) -> Definition:
+        """Return a definition, loaded or not. Raises UnknownDatabase and UnknownTable."""
         if (found := self.find(name)) is not None:
             return found
         self.check_database(name[0])
@@ -153,5 +176,5 @@ class Views:
             return definition.columns
         try:
             return self.columns(self.chain(name)[1])
-        except (UnknownTable, UnknownDatabase, TooDeepRecursion):
+        except (UnknownTable, UnknownDatabase, TooDeepRecursion, TableIsReadOnly):
             return ()

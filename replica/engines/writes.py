@@ -96,7 +96,7 @@ class Writes:
         Tables that a view reads and `joined` lacks are added to `wanted`.
         """
         for source in self._views.chain(name):
-            for view in self._fed_by(source):
+            for view in self._views.fed_by(source):
                 own, target = (view.database, view.table), (view.target_database, view.target_table)
                 onward = (*trail, ".".join(own), ".".join(target))
                 if onward[-1] in trail:
@@ -112,12 +112,6 @@ class Writes:
                 else:
                     yield Dependent(table.state, further, table.state.structure)
                 yield from self._behind(target, further, onward, joined, wanted, options)
-
-    def _fed_by(self, source: Name) -> list[CreateView]:
-        if isinstance(self._views.get(source), CreateView):
-            return []
-        views = (each for each in self._views if isinstance(each, CreateView))
-        return [view for view in views if (view.source_database, view.source_table) == source]
 
     def _passage(self, view: CreateView, source: Name, joined: OtherTables, options: InsertOptions) -> Passage:
         target = (view.target_database, view.target_table)

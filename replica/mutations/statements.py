@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from coordinator.api import CoordinationError
 from replica.api.commands import KillMutation, Mutate
-from replica.api.errors import Aborted, KeeperException, StdException
+from replica.api.errors import Aborted, KeeperException, as_clickhouse_error
 from replica.mutations.commands import unknown_status
 from replica.mutations.creation import create_mutation
 from replica.mutations.non_replicated import create_local_mutation, remove_local_mutation
@@ -33,7 +33,7 @@ async def mutate(table: TableState | PlainState, statement: Mutate) -> str:
     except Aborted as problem:
         raise Aborted(unknown_status(table.full_name, commands, problem.message)) from problem
     except (CoordinationError, OSError) as problem:
-        kind = KeeperException if isinstance(problem, CoordinationError) else StdException
+        kind = KeeperException if isinstance(problem, CoordinationError) else type(as_clickhouse_error(problem))
         raise kind(unknown_status(table.full_name, commands, str(problem))) from problem
 
 
@@ -44,5 +44,5 @@ async def kill(table: TableState | PlainState, statement: KillMutation) -> str:
     try:
         return "waiting" if await table.requests.wait_for(removal) else "finished"
     except (CoordinationError, OSError) as problem:
-        kind = KeeperException if isinstance(problem, CoordinationError) else StdException
+        kind = KeeperException if isinstance(problem, CoordinationError) else type(as_clickhouse_error(problem))
         raise kind(f"KILL MUTATION {name} of {table.full_name} did not finish: {problem}. Repeat it") from problem

@@ -12,7 +12,9 @@ _STRICT_MATCH = "enforce_index_structure_match_on_partition_manipulation"
 
 
 def other_table(state: StoredTable, database: str, name: str) -> StoredTable:
-    """Return a MergeTree table of the same server. Raises UnknownTable."""
+    """Return a MergeTree table of the same server. Raises UnknownTable and TableIsReadOnly."""
+    if failed := state.server.failed.get((database, name)):
+        raise failed.error()
     tables = state.server.tables
     other = tables.get((database, name))
     if other is None:

@@ -10,7 +10,7 @@ import json
 from contextlib import suppress
 
 from replica.api.commands import ReplacePartition
-from replica.api.errors import ClickHouseError
+from replica.api.errors import ClickHouseError, CorruptedData
 from replica.partition_commands.meant_partition import one_partition
 from replica.partition_commands.other_table import check_same_structure, other_table
 from replica.partition_commands.replace_partition import active_parts
@@ -53,12 +53,18 @@ async def replace_local_partition(state: PlainState, command: ReplacePartition) 
 
 
 async def settle_replacement(state: PlainState) -> None:
-    """Call after the parts are loaded."""
-    with suppress(FileNotFoundError):
-        new, old = (
-            list(map(PartName.parse, names)) for names in json.loads(await state.environment.disk.read(_plan(state)))
-        )
-        await _finish(state, old if all(map(state.store.active_containing, new)) else new)
+    """Call after the parts are loaded. Raises CorruptedData and OSError."""
+    try:
+        plan = json.loads(await state.environment.disk.read(_plan(state)))
+        new, old = (list(map(PartName.parse, names)) for names in plan)
+    except FileNotFoundError:
+        return
+    except (ValueError, TypeError, ClickHouseError):
+        raise CorruptedData(
+            f"{_plan(state)} is corrupted, so an interrupted REPLACE or ATTACH PARTITION cannot be completed. "
+            "Restore the file, or delete it and check that partition, which may have both its old and its new parts"
+        ) from None
+    await _finish(state, old if all(map(state.store.active_containing, new)) else new)
 
 
 def _plan(state: PlainState) -> str:

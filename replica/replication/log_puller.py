@@ -52,6 +52,7 @@ class LogPuller:
         self._znodes = state.znodes
         self._one_at_a_time = asyncio.Lock()
         self._batch_size = 1
+        self._failure: LogicalError | None = None
         self._quick_pulls = 0  # consecutive pulls that the log changed right after
         znodes = state.znodes
         counters = (znodes.log_pointer, znodes.min_unprocessed_insert_time, znodes.max_processed_insert_time)
@@ -132,6 +133,8 @@ class LogPuller:
 
     async def _begin_pull(self) -> tuple[bytes, Stat]:
         """Return the log pointer and the log's stat."""
+        if self._failure is not None:  # a statement's pull may have met it, and `run` must end as well
+            raise self._failure
         self._state.blockers.check(Action.PULLING_REPLICATION_LOG)
         self._state.queue_update_started = self._state.now()
         (pointer, _), (_, log_stat) = await self._get_all([self._znodes.log_pointer, self._znodes.table.log])
@@ -196,7 +199,11 @@ class LogPuller:
         results = await self._session.multi_checked(operations)
         for path, entry in zip(results, entries, strict=False):
             assert isinstance(path, str)
-            state.queue.insert(path.rsplit("/", 1)[1], entry)
+            try:
+                state.queue.insert(path.rsplit("/", 1)[1], entry)
+            except LogicalError as problem:
+                self._failure = problem
+                raise
         state.queue_changed.set()
         if any(map(_is_urgent, entries)):
             self._quick_pulls = 0

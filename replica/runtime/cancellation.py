@@ -22,3 +22,9 @@ async def to_the_end(work: Coroutine[Any, Any, T]) -> T:
             with suppress(asyncio.CancelledError):  # a second one changes nothing
                 await asyncio.wait([working])
         raise
+
+
+def resume_cancellation() -> None:
+    """Raise CancelledError if this task was cancelled. A TaskGroup drops it when one of its tasks fails meanwhile."""
+    if (task := asyncio.current_task()) and task.cancelling():
+        raise asyncio.CancelledError

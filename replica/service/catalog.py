@@ -15,11 +15,14 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass, field
 from hashlib import sha256
+from urllib.parse import unquote
 
 from replica.api.commands import CreateDatabase, CreateTable, Definition
+from replica.api.errors import CorruptedData
 from replica.runtime.environment import Disk
 from replica.service.catalog_format import Entry, decode_definition, encode_definition
-from replica.storage.file_names import escape_for_file_name, make_durable_folder
+from replica.state.failed import unreadable_definition
+from replica.storage.file_names import escape_for_file_name, make_durable_folder, table_folder
 
 _FOLDER = "metadata"
 _SUFFIX = ".json"
@@ -41,6 +44,7 @@ class Contents:
     detached: list[Definition] = field(default_factory=list)
     is_renaming: bool = False
     delayed: list[CreateTable] = field(default_factory=list)
+    corrupted: list[CorruptedData] = field(default_factory=list)  # one for each `unreadable_definition` above
 
 
 class Catalog:
@@ -51,14 +55,27 @@ class Catalog:
 
     async def load(self) -> list[Definition]:
         """Return all definitions, sorted by name. Raises CorruptedData and UnknownFormatVersion."""
-        return (await self.contents()).definitions
+        return (await self._intact_contents()).definitions
 
     async def load_dropped(self) -> list[CreateTable]:
         """Return the tables whose drop is not finished. Raises as `load`."""
-        return (await self.contents()).dropped
+        return (await self._intact_contents()).dropped
+
+    async def _intact_contents(self) -> Contents:
+        found = await self.contents()
+        if found.corrupted:
+            raise found.corrupted[0]
+        return found
+
+    async def read_again(self, definition: Definition) -> Definition:
+        """Return what is stored under this name now. Raises as `load`, and OSError."""
+        entry = await self._read(path := f"{_stem(definition)}{_SUFFIX}")
+        if isinstance(entry, CreateDatabase) or _stem(entry) != _stem(definition):
+            raise CorruptedData(f"{path} defines something else than {definition.table}: restore the file")
+        return entry
 
     async def contents(self) -> Contents:
-        """Raises as `load`."""
+        """Raises as `load`, except for a corrupted file that is known to be a table's."""
         await make_durable_folder(self._disk, _FOLDER)
         found = Contents()
         for database in await self._disk.list(_FOLDER):
@@ -66,7 +83,13 @@ class Catalog:
                 found.is_renaming |= f"{_FOLDER}/{database}/{file_name}" in RENAME_JOURNALS
                 if not file_name.endswith((_SUFFIX, _DROPPED_SUFFIX, _DELAYED_SUFFIX)):
                     continue
-                entry = await self._read(f"{_FOLDER}/{database}/{file_name}")
+                try:
+                    entry = await self._read(f"{_FOLDER}/{database}/{file_name}")
+                except CorruptedData as problem:
+                    if (stand_in := await self._stand_in(database, file_name)) is None:
+                        raise
+                    entry = stand_in
+                    found.corrupted.append(problem)
                 if isinstance(entry, CreateDatabase):
                     found.databases.append(entry)
                 elif file_name.removesuffix(_SUFFIX) + _DETACHED_SUFFIX in files:
@@ -76,6 +99,15 @@ class Catalog:
                 elif isinstance(entry, CreateTable):
                     (found.delayed if file_name.endswith(_DELAYED_SUFFIX) else found.dropped).append(entry)
         return found
+
+    async def _stand_in(self, folder: str, file_name: str) -> CreateTable | None:
+        """A file without a data folder may define a materialized view, which inserts must not bypass."""
+        stem, dot, suffix = file_name.partition(".")
+        database, table = unquote(folder), unquote(stem)
+        is_table = dot + suffix == _DROPPED_SUFFIX or (
+            dot + suffix == _SUFFIX and await self._disk.exists(table_folder(database, table))
+        )
+        return unreadable_definition(database, table) if is_table else None
 
     async def add(self, definition: Entry) -> None:
         """Store or overwrite an entry, atomically and durably."""

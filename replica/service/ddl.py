@@ -75,7 +75,7 @@ class Ddl:
         forced = await take_force_flag(self._environment.disk)
         # Views come first, so that no insert bypasses one.
         for definition in sorted(stored.values(), key=lambda each: not isinstance(each, Dependent)):
-            await self._lifecycle.start_stored(definition, forced=forced)
+            await self._lifecycle.start(definition, forced=forced)
         await self._drop_orphans()
 
     async def create_database(self, database: CreateDatabase) -> None:
@@ -102,7 +102,7 @@ class Ddl:
                 raise DatabaseNotEmpty(f"Table {detached[0]} is detached: attach it first")
             names = [name for name in self._views.names() if name[0] == command.database]
             for name in sorted(names, key=lambda each: self._views.get(each) is None):  # views before their targets
-                await self._remove(self._views.definition(name), sync=command.sync)
+                await self._remove(self._views.stored(name), sync=command.sync)
             await self._catalog.remove(self._registry.databases[command.database])
             del self._registry.databases[command.database]
         await self._wait(names)
@@ -133,7 +133,7 @@ class Ddl:
         async with self._lock:
             if command.if_exists and self._views.find(name) is None:
                 return
-            definition = self._views.definition(name)
+            definition = self._views.stored(name)
             if command.only_view and not isinstance(definition, CreateView | CreatePlainView):
                 raise IncorrectQuery(f"Table {'.'.join(name)} is not a View: use DROP TABLE")
             if command.if_empty and self._has_rows(self._registry.owned(*name)):
@@ -154,7 +154,7 @@ class Ddl:
             if definition.if_not_exists:
                 return self._registry.detached[name]
             raise TableAlreadyExists(f"Table {'.'.join(name)} already exists (detached): use ATTACH TABLE")
-        old = self._views.definition(name) if definition.must_exist else self._views.find(name)
+        old = self._views.stored(name) if definition.must_exist else self._views.find(name)
         if old is not None and not definition.if_not_exists:
             if not definition.or_replace:
                 raise TableAlreadyExists(f"Table {'.'.join(name)} already exists")
@@ -163,6 +163,8 @@ class Ddl:
         return old
 
     def _has_rows(self, name: Name) -> bool:
+        if name in self._views.failed:
+            self._views.definition(name)  # raises unless its parts are known
         if name in self._registry.memory:
             return bool(self._registry.memory[name].rows().num_rows)
         table = self._registry.tables.get(name)
@@ -185,7 +187,8 @@ class Ddl:
             self._drops.begin(old, replaced=True)
         else:
             await self._catalog.add(definition)
-        await self._lifecycle.start(instance)
+        if problem := await self._lifecycle.start(definition, instance):
+            raise problem
 
     async def _finish_replacing(self, staged: Definition) -> None:
         """Both tables use the same folder. The old one is already dropped, so disk errors are retried."""
@@ -212,12 +215,11 @@ class Ddl:
 
     async def _drop_orphans(self) -> list[Name]:
         """Drop the inner tables that have no view. They are created before their view and dropped after it."""
-        owned = {inner_name(view) for view in (*self._views, *self._registry.detached.values())}
-        orphans = [
-            name for name in self._views.names() if is_inner(self._views.definition(name)) and name not in owned
-        ]
+        views = (*self._views, *self._views.unloaded(), *self._registry.detached.values())
+        owned = {inner_name(view) for view in views}
+        orphans = [name for name in self._views.names() if is_inner(self._views.stored(name)) and name not in owned]
         for name in orphans:
-            await self._remove(self._views.definition(name))
+            await self._remove(self._views.stored(name))
         return orphans
 
     async def _wait(self, names: list[Name]) -> None:

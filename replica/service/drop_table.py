@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from coordinator.api import CoordinationError, NoNode
 from replica.api.commands import CreateTable, Engine
 from replica.api.errors import ClickHouseError, ReplicaAlreadyExists, TableIsDropped
-from replica.engines.replicated_merge_tree import replica_znodes
+from replica.engines.replicated_merge_tree import known_znodes, replica_znodes
 from replica.keeper.session import ServerSession
 from replica.membership.unregistration import remove_left_overs, unregister_replica
 from replica.protocol.znodes import ReplicaZnodes, TableZnodes
@@ -104,7 +104,7 @@ class Drops:
     async def _finish(self, definition: CreateTable, replaced: bool, sync: bool) -> None:
         if not replaced:
             await self._retry(lambda each: self.remove_data(each.database, each.table), definition)
-        if sync or definition.engine is not Engine.REPLICATED_MERGE_TREE:
+        if sync or known_znodes(definition, self._macros) is None:
             await self._retry(self._remove, definition)
         else:
             await self._retry(self._catalog.mark_delayed, definition)
@@ -128,7 +128,7 @@ class Drops:
         await disk.fsync_folder(folder.rpartition("/")[0])  # or a loss of power brings old parts into a new table
 
     async def _remove(self, definition: CreateTable) -> None:
-        if definition.engine is Engine.REPLICATED_MERGE_TREE:
+        if known_znodes(definition, self._macros) is not None:
             await self._unregister(definition)
         await self._catalog.forget_dropped(definition)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import errno
 import logging
 from functools import partial
 
@@ -20,13 +19,17 @@ from replica.api.commands import (
     RestoreReplica,
 )
 from replica.api.errors import (
+    ClickHouseError,
     KeeperException,
+    NotEnoughSpace,
     ReplicaAlreadyExists,
     TableIsBeingRestarted,
     TableIsDropped,
+    as_clickhouse_error,
+    reporting_full_disk,
 )
 from replica.engines.merge_tree import PlainTable
-from replica.engines.replicated_merge_tree import ReplicatedTable
+from replica.engines.replicated_merge_tree import ReplicatedTable, known_znodes
 from replica.engines.views import Name, Table
 from replica.insert.retries import KeeperRetries
 from replica.membership.restoration import check_restorable, put_parts_aside, take_over_metadata
@@ -41,6 +44,7 @@ from replica.service.identity import (
     new_process_identifier,
 )
 from replica.service.registry import TableRegistry
+from replica.state.failed import FailedTable, is_unreadable
 from replica.state.memory import MemoryTable
 from replica.state.stored_table import ServerShare
 from replica.storage.file_names import table_folder
@@ -48,13 +52,17 @@ from replica.storage.file_names import table_folder
 log = logging.getLogger(__name__)
 
 _RETRY_SECONDS = 1.0
+_LONGEST_RETRY_SECONDS = 60.0  # each attempt reads all parts
 
 Instance = Table | MemoryTable | tuple[Dependent, TableSchema | None]
 """A compiled definition."""
 
 
 class TableLifecycle:
-    """Adds tables to the registry and removes them. A statement holds `ddl_lock` while it runs."""
+    """Adds tables to the registry and removes them. A statement holds `ddl_lock` while it runs.
+
+    A table that cannot be loaded stays in the registry as failed, and is retried until it starts or is removed.
+    """
 
     def __init__(
         self,
@@ -74,6 +82,7 @@ class TableLifecycle:
         self._identifier = new_process_identifier(share.environment.chance)
         self._catalog = Catalog(share.environment.disk)
         self._workers = share.environment.workers
+        self._retried: set[Name] = set()
         self.ddl_lock = share.ddl_lock
 
     async def prepare(self, definition: Definition) -> Instance:
@@ -93,25 +102,81 @@ class TableLifecycle:
             await self._register(instance)
         return instance
 
-    async def start(self, instance: Instance, *, forced: bool = False) -> None:
-        """Make an instance available under its name, in place of any view or Memory table."""
+    async def start(
+        self, definition: Definition, instance: Instance | None = None, *, forced: bool = False, reread: bool = False
+    ) -> ClickHouseError | None:
+        """Start what is in the catalog, in place of any view or Memory table. Return the error if it has failed.
+
+        With `reread`, the definition is read from the catalog again, where an operator may have repaired it.
+        """
+        message = f"{definition.database}.{definition.table} cannot be loaded"
+        try:
+            with reporting_full_disk():
+                if reread or is_unreadable(definition):
+                    definition = await self._catalog.read_again(definition)
+                instance = instance or await self._compile(definition)
+                if isinstance(instance, Table):
+                    await instance.load()
+        except NotEnoughSpace as problem:
+            log.warning("%s: %s", message, problem)
+            return await self._fail(definition, instance, problem, forced)
+        except ClickHouseError as problem:  # logged without a traceback; no simulated fault may cause it
+            asyncio.get_running_loop().call_exception_handler({"message": f"{message}: {problem}"})
+            return await self._fail(definition, instance, problem, forced)
+        except Exception as problem:
+            asyncio.get_running_loop().call_exception_handler({"message": message, "exception": problem})
+            return await self._fail(definition, instance, as_clickhouse_error(problem), forced)
+        self._vacate(name := (definition.database, definition.table))
         if isinstance(instance, Table):
-            await self._start(instance, forced=forced)
-        definition = instance[0] if isinstance(instance, tuple) else instance.definition
-        name = (definition.database, definition.table)
-        self._views.remove(name)
-        self._registry.memory.pop(name, None)
-        if isinstance(instance, MemoryTable):
+            self._begin(instance, forced)
+        elif isinstance(instance, MemoryTable):
             self._registry.memory[name] = instance
-        elif isinstance(instance, tuple):
+        else:
             self._views.add(*instance)
+        return None
+
+    def _vacate(self, name: Name) -> None:
+        self._views.remove(name)
+        for names in (self._registry.memory, self._tables, self._share.tables, self._views.failed):
+            names.pop(name, None)
+
+    async def _fail(
+        self, definition: Definition, instance: Instance | None, problem: ClickHouseError, forced: bool
+    ) -> ClickHouseError:
+        name = (definition.database, definition.table)
+        earlier = self._views.failed.get(name)
+        failed = FailedTable(
+            definition,
+            f"it cannot be loaded: {problem.message}",
+            earlier.since if earlier else self._share.environment.clock.now(),
+            known_znodes(definition, self._config.macros),
+        )
+        self._vacate(name)
+        self._views.failed[name] = failed
+        if isinstance(instance, PlainTable) and instance.is_readable:
+            await instance.shut_down(failed.error())
+            self._tables[name] = instance
+        if name not in self._retried:
+            self._retried.add(name)
+            self._tasks.create_task(self._keep_starting(name, forced))
+        return type(problem)(f"{failed.error().message}. Loading is retried in the background")
+
+    async def _keep_starting(self, name: Name, forced: bool) -> None:
+        seconds = _RETRY_SECONDS
+        while name in self._views.failed:
+            await asyncio.sleep(seconds)
+            async with self.ddl_lock:
+                if failed := self._views.failed.get(name):
+                    problem = await self.start(failed.definition, forced=forced, reread=True)
+                    is_full = isinstance(problem, NotEnoughSpace)
+                    seconds = _RETRY_SECONDS if is_full else min(2 * seconds, _LONGEST_RETRY_SECONDS)
+        self._retried.remove(name)
 
     async def stop(self, name: Name, reason: str = "dropped") -> None:
         """Remove a name, and wait for its running inserts."""
-        self._views.remove(name)
-        self._registry.memory.pop(name, None)
-        self._share.tables.pop(name, None)
-        if table := self._tables.pop(name, None):
+        table = self._tables.get(name)
+        self._vacate(name)
+        if table:
             await table.shut_down(TableIsDropped(f"Table {table.state.full_name} is {reason}"))
 
     async def alter_settings(self, command: AlterSettings) -> None:
@@ -124,9 +189,15 @@ class TableLifecycle:
 
     async def restart(self, command: RestartReplica) -> None:
         async with self.ddl_lock:
-            table = self._registry.replicated_table(command.database, command.table)
-            await table.shut_down(TableIsBeingRestarted(f"Table {table.state.full_name} is restarting: try again"))
-            await self._start_again(table)
+            if failed := self._views.failed.get(self._registry.owned(command.database, command.table)):
+                problem = await self.start(failed.definition, reread=True)
+            else:
+                table = self._registry.replicated_table(command.database, command.table)
+                refusal = TableIsBeingRestarted(f"Table {table.state.full_name} is restarting: try again")
+                await table.shut_down(refusal)
+                problem = await self.start(table.definition)
+            if problem:
+                raise problem
 
     async def restore(self, command: RestoreReplica) -> None:
         async with self.ddl_lock:
@@ -138,9 +209,13 @@ class TableLifecycle:
             try:
                 await take_over_metadata(table.state)
                 await put_parts_aside(table.state)
-                await self._register(await self._new_instance(table))
+                job = partial(ReplicatedTable, self._share, table.definition, self._config.macros)
+                await self._register(await self._workers.run("compile table", job))
             finally:
-                restored = await self._start_again(table)
+                problem = await self.start(table.definition)
+            if problem:
+                raise problem
+            restored = self._registry.replicated_table(command.database, command.table)
         await restored.wait_restored()
 
     async def _compile(self, definition: Definition) -> Instance:
@@ -159,20 +234,7 @@ class TableLifecycle:
                 return definition, None
         return definition, TableSchema.from_definitions(definition.columns)
 
-    async def start_stored(self, definition: Definition, *, forced: bool) -> None:
-        """Start a table from the catalog. Wait while the disk is too full to detach broken parts."""
-        while True:
-            try:
-                await self.start(await self._compile(definition), forced=forced)
-                return
-            except OSError as problem:
-                if problem.errno not in (errno.ENOSPC, errno.EDQUOT):
-                    raise
-                log.warning("%s.%s cannot be started: %s", definition.database, definition.table, problem)
-            await asyncio.sleep(_RETRY_SECONDS)
-
-    async def _start(self, table: Table, *, forced: bool = False) -> None:
-        await table.load()
+    def _begin(self, table: Table, forced: bool) -> None:
         definition = table.definition
         self._tables[definition.database, definition.table] = table
         self._share.tables[definition.database, definition.table] = table.state
@@ -182,34 +244,6 @@ class TableLifecycle:
         address, _, port = self._interserver_address.rpartition(":")
         host = Host(address, int(port), self._config.tcp_port, definition.database, definition.table)
         table.begin(self._tasks, host, self._identifier, forced=forced)
-
-    async def _new_instance(self, table: ReplicatedTable) -> ReplicatedTable:
-        return await self._workers.run(
-            "compile table", partial(ReplicatedTable, self._share, table.definition, self._config.macros)
-        )
-
-    async def _start_again(self, table: ReplicatedTable) -> ReplicatedTable:
-        """Replace a table that was shut down. On OSError, raise it and keep retrying in the background."""
-        instance = await self._new_instance(table)
-        try:
-            await self._start(instance)
-        except OSError:
-            self._tasks.create_task(self._keep_starting(table))
-            raise
-        return instance
-
-    async def _keep_starting(self, table: ReplicatedTable) -> None:
-        """Retry until the table starts, or another statement drops or starts it."""
-        while True:
-            await asyncio.sleep(_RETRY_SECONDS)
-            async with self.ddl_lock:
-                if self._tables.get((table.state.database, table.state.name)) is not table:
-                    return
-                try:
-                    await self._start(await self._new_instance(table))
-                    return
-                except OSError as problem:
-                    log.warning("%s cannot be started: %s", table.state.full_name, problem)
 
     async def _register(self, table: ReplicatedTable) -> None:
         retries = KeeperRetries(self._config.settings)

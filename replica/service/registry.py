@@ -49,10 +49,10 @@ class TableRegistry:
 
     def owned(self, database: str, name: str) -> Name:
         """Return the inner table of a view, or else the name itself. Raises UnknownDatabase and UnknownTable."""
-        return inner_name(self.views.definition((database, name))) or (database, name)
+        return inner_name(self.views.stored((database, name))) or (database, name)
 
     def table(self, database: str, name: str) -> Table:
-        """Return a table that has parts. Raises as `owned`, and NotImplementedInModel for another engine."""
+        """Return a table that has parts. Raises as `Views.definition`, and NotImplementedInModel."""
         found = self.views.definition(self.owned(database, name))
         if not isinstance(found, CreateTable):
             wanted = "a MergeTree table"
@@ -123,6 +123,7 @@ class TableRegistry:
 
     def list_tables(self) -> list[dict[str, Any]]:
         definitions = [*map(self.views.definition, sorted((*self.tables, *self.memory))), *self.views]
+        definitions += self.views.unloaded()
         own = [{"database": each.database, "name": each.table, "engine": engine_name(each)} for each in definitions]
         system = [{"database": "system", "name": name, "engine": "System"} for name in sorted(SYSTEM_TABLES)]
         return own + system

@@ -53,6 +53,7 @@ from replica.api.errors import (
     Aborted,
     BadArguments,
     NoSuchDataPart,
+    reporting_full_disk,
 )
 from replica.api.fault_points import Point
 from replica.async_insert.queue import AsyncInserts
@@ -117,12 +118,14 @@ class Server:
         """True if the server has started and has a session, and none of its tables is read-only."""
         if self._share is None or self._share.sessions.current is None or not self.started.is_set():
             return False
+        if self._views.failed:
+            return False
         return not any(isinstance(each, ReplicatedTable) and each.state.is_readonly for each in self._tables.values())
 
     async def run(self) -> None:
         """Load the tables, serve parts, keep a session; until cancelled."""
         environment = self._environment
-        # Read first, so that a damaged or newer catalog stops the server before it changes anything.
+        # Read first, so that a newer catalog stops the server before it changes anything.
         catalog = Catalog(environment.disk)
         contents = await catalog.contents()
         if contents.is_renaming:
@@ -139,6 +142,7 @@ class Server:
             catalog.add,
             snapshots=self._reads.snapshots,
             preserves_rows=self._config.preserves_rows,
+            failed=self._views.failed,
         )
         self._alters = Alters(self._share, self._registry)
         interserver_address = await environment.transfer.serve(self)
@@ -177,9 +181,14 @@ class Server:
 
         A command that creates, drops, alters or restarts a table completes even if it is cancelled.
         """
+        with reporting_full_disk():
+            return await self._execute_in_turn(command)
+
+    async def _execute_in_turn(self, command: Command) -> list[dict[str, Any]]:
         await self._registry.names_are_stable.wait()
         if isinstance(command, RestartReplica) and not command.table:
-            for name in sorted(name for name, each in self._tables.items() if isinstance(each, ReplicatedTable)):
+            loaded = sorted(name for name, each in self._tables.items() if isinstance(each, ReplicatedTable))
+            for name in (*loaded, *sorted(name for name, each in self._views.failed.items() if each.znodes)):
                 await self.execute(RestartReplica(*name))
             return []
         if isinstance(command, NameCommand):
@@ -318,7 +327,8 @@ class Server:
         with. After a ClickHouseError nothing is written.
         """
         await self._reach(Point.INSERT_RECEIVED, f"{database}.{table}")
-        outcome = await self._insert(database, table, options, source_number, block)
+        with reporting_full_disk():
+            outcome = await self._insert(database, table, options, source_number, block)
         await self._reach(Point.BEFORE_RESPONSE, f"{database}.{table}")
         return outcome
 
@@ -343,7 +353,8 @@ class Server:
         await self._reach(Point.BEFORE_ASYNC_FLUSH, f"{database}.{table}")
         await self._reach(Point.BEFORE_WRITE, f"{database}.{table}")
         await self._registry.names_are_stable.wait()
-        return await self._writes.insert_together((database, table), options, tokens, block)
+        with reporting_full_disk():
+            return await self._writes.insert_together((database, table), options, tokens, block)
 
     async def scan(
         self,

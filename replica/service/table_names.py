@@ -35,7 +35,7 @@ class TableNames:
         self._drops = drops
 
     async def execute(self, command: NameCommand) -> None:
-        """Raises ClickHouseError and OSError, with nothing changed."""
+        """Raises ClickHouseError and OSError, with nothing changed. A table that fails to load is attached."""
         started: list[Definition] = []
         async with self._lifecycle.ddl_lock:
             match command:
@@ -69,8 +69,10 @@ class TableNames:
         if (definition := self._registry.detached.get(name)) is None:
             raise UnknownTable(f"There is no detached table {'.'.join(name)}")
         await self._catalog.mark_detached(definition, detached=False)
-        await self._lifecycle.start_stored(definition, forced=False)
+        problem = await self._lifecycle.start(definition, reread=True)
         del self._registry.detached[name]
+        if problem:
+            raise problem
         return [definition]
 
     def _moves(self, first: RenameTable) -> Moves:
@@ -94,6 +96,7 @@ class TableNames:
         return {old: self._renamed(old, new) for new, old in origins.items() if old != new}
 
     def _renamed(self, old: Name, new: Name) -> Definition:
+        self._views.definition(old)  # raises if it is not loaded
         definition = self._own_definition(old)
         self._views.check_database(new[0])
         table_folder(*new)  # checks the name
@@ -110,7 +113,7 @@ class TableNames:
         return replace(definition, database=new[0], table=new[1])
 
     def _own_definition(self, name: Name) -> Definition:
-        if is_inner(definition := self._views.definition(name)):
+        if is_inner(definition := self._views.stored(name)):
             raise NotImplementedInModel(f"{'.'.join(name)} belongs to a materialized view: name the view instead")
         return definition
 
@@ -127,8 +130,8 @@ class TableNames:
                 await self._lifecycle.stop(old, "being renamed")
             await self._complete()
             for old, new in moves.items():
-                await self._lifecycle.start_stored(new, forced=False)
-                if old in memory:
+                problem = await self._lifecycle.start(new)
+                if old in memory and not problem:
                     renamed = self._registry.memory[new.database, new.table]
                     await renamed.append(memory[old].rows(), memory[old].schema)
         finally:

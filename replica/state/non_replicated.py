@@ -40,16 +40,16 @@ class PlainState(StoredTable):
         self._log_files = LocalLogFiles(server.environment.disk, table_folder(definition.database, definition.table))
         self._last_block_number = 0
 
-    async def load(self) -> None:
-        """Find the parts on the disk, and the ids of the blocks that came last, whether their parts are there or not.
-
-        Block numbers continue after the highest in any part, as in ClickHouse, or in any known id. A new part thus
-        never takes a name that the log uses for another block.
-        """
+    async def load_parts(self) -> None:
+        """Find the parts on disk. As in ClickHouse, block numbers continue after the highest in any part."""
         await self.store.load(self.now())
+        numbers = (max(part.name.max_block, part.name.mutation) for part in self.store.parts())
+        self.skip_block_numbers(max(numbers, default=0))
+
+    async def load_log(self) -> None:
+        """Read the deduplication log, and skip its block numbers so that no new part takes a name that it uses."""
         self.known_blocks = await self._log_files.load(self._window, fsync=self.store.fsync)
-        last = max((max(part.name.max_block, part.name.mutation) for part in self.store.parts()), default=0)
-        self._last_block_number = max(last, self.known_blocks.last_block_number())
+        self.skip_block_numbers(self.known_blocks.last_block_number())
         await self._save_log_if_possible()
 
     @property

@@ -24,6 +24,7 @@ from replica.runtime.cancellation import to_the_end
 from replica.runtime.environment import Environment, OtherTables
 from replica.scheduling.pools import Pools
 from replica.state.blockers import Blockers
+from replica.state.failed import FailedTable
 from replica.state.mutations import Failure, Mutation, Mutations
 from replica.state.table_requests import TableRequests
 from replica.storage.part_store import PartStore, StoredPart
@@ -49,6 +50,7 @@ class ServerShare:
     tables: dict[tuple[str, str], StoredTable] = field(default_factory=dict)
     snapshots: Callable[[Sequence[tuple[str, str]]], Awaitable[OtherTables]] | None = None  # for subqueries
     preserves_rows: bool = False  # see ServerConfig
+    failed: dict[tuple[str, str], FailedTable] = field(default_factory=dict)  # none of them is in `tables`
 
 
 class StoredTable(ABC):

@@ -118,6 +118,6 @@ class LocalLogFiles:
 def _corrupted(path: str, reason: str) -> CorruptedData:
     return CorruptedData(
         f"The deduplication log {path} is corrupted: {reason}. The log was not changed. Restore the file from a "
-        "backup, or copy it and delete the damaged line, then start the server again. No rows are affected, but a "
+        "backup, or copy it and delete the damaged line. No rows are affected, but a "
         "block whose line is deleted may be deduplicated incorrectly if it is inserted again"
     )

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from coordinator.api import CoordinationError, NoNode
+from coordinator.api import CoordinationError, NoNode, Stat
 from replica.api.errors import UnexpectedNodeInZooKeeper
+from replica.metadata.clauses import engine_name
 from replica.protocol.log_entry import INSERT_TYPES, EntryType
 from replica.protocol.znodes import sequence_number
 from replica.scheduling.queue import QueuedEntry
+from replica.state.failed import FailedTable, is_unreadable
 from replica.state.replicated import TableState
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
@@ -56,12 +58,34 @@ _COLUMNS = Columns.parse("""
 """)
 
 
+_LONGEST_COUNTER = 19  # digits that always fit a UInt64
 _MERGES = frozenset({EntryType.MERGE_PARTS})
 _MUTATIONS = frozenset({EntryType.MUTATE_PART})
 
 
 async def _rows(asked: Asked) -> list[Row]:
-    return [_own(state, asked.now()) | await _asked_of_the_coordinator(state) for state in asked.replicated]
+    rows = [_own(state, asked.now()) | await _asked_of_the_coordinator(state) for state in asked.replicated]
+    rows += [_failed(each, asked) for each in asked.share.failed.values()]
+    return sorted(rows, key=lambda row: (row["database"], row["table"]))
+
+
+def _failed(table: FailedTable, asked: Asked) -> dict[str, Any]:
+    """A table of any engine that could not be loaded is listed, because health checks read this table."""
+    row = {
+        "database": table.definition.database,
+        "table": table.definition.table,
+        "uuid": table.definition.uuid,
+        "engine": "" if is_unreadable(table.definition) else engine_name(table.definition),
+        "is_readonly": 1,
+        "readonly_start_time": int(table.since),
+        "readonly_duration": int(max(0.0, asked.now() - table.since)),
+        "is_session_expired": int(asked.share.sessions.current is None),
+        "zookeeper_exception": table.reason,
+        "last_queue_update_exception": table.reason,
+    }
+    if znodes := table.znodes:
+        row.update(zookeeper_path=znodes.table.root, replica_name=znodes.name, replica_path=znodes.root)
+    return row
 
 
 def _own(state: TableState, now: float) -> dict[str, Any]:
@@ -134,8 +158,8 @@ async def _asked_of_the_coordinator(state: TableState) -> dict[str, Any]:
     try:
         log_names = await session.children(table.log)
         log_max_index = sequence_number(log_names[-1]) if log_names else 0
-        pointer, _ = await session.get(znodes.log_pointer)
-        (lost_parts,) = await session.get_many([table.lost_part_count])
+        pointer = _counter(znodes.log_pointer, await session.get(znodes.log_pointer))
+        lost_parts = _counter(table.lost_part_count, *await session.get_many([table.lost_part_count]))
         replicas = await session.children(table.replicas)
         active = await session.get_many([table.replica(name).is_active for name in replicas])
     except (NoNode, UnexpectedNodeInZooKeeper) as problem:
@@ -144,12 +168,19 @@ async def _asked_of_the_coordinator(state: TableState) -> dict[str, Any]:
         return {"zookeeper_exception": str(problem), "is_session_expired": 1}
     return {
         "log_max_index": log_max_index,
-        "log_pointer": int(pointer or b"0"),
+        "log_pointer": pointer,
         "total_replicas": len(replicas),
         "active_replicas": sum(each is not None for each in active),
-        "lost_part_count": int(lost_parts[0] or b"0") if lost_parts is not None else 0,
+        "lost_part_count": lost_parts,
         "replica_is_active": [(name, int(each is not None)) for name, each in zip(replicas, active, strict=True)],
     }
+
+
+def _counter(path: str, found: tuple[bytes, Stat] | None) -> int:
+    value = (found and found[0]) or b"0"
+    if not (value.isdigit() and len(value) <= _LONGEST_COUNTER):
+        raise UnexpectedNodeInZooKeeper(f"{path} holds {value[:40]!r}: set it to a number")
+    return int(value)
 
 
 REPLICAS = SystemTable(_COLUMNS, _rows)

@@ -8,6 +8,7 @@ from replica.api.commands import ColumnDefinition, CreatePlainView, CreateView, 
 from replica.metadata.clauses import engine_full, engine_name
 from replica.metadata.create_statement import canonical, create_table_query
 from replica.metadata.create_view import create_dependent_query
+from replica.state.failed import is_unreadable
 from replica.state.memory import MemoryTable
 from replica.state.stored_table import StoredTable
 from replica.storage.file_names import table_folder
@@ -56,6 +57,8 @@ async def _rows(asked: Asked) -> list[Row]:
         *map(_memory, asked.memory),
         *(_dependent(*each) for each in asked.dependents),
     ]
+    loaded = {(each.database, each.name) for each in asked.tables}
+    rows += [_unloaded(each.definition) for name, each in asked.share.failed.items() if name not in loaded]
     views = [each for each, _ in asked.dependents if isinstance(each, CreateView)]
     return [_with_views(row, views) for row in sorted(rows, key=lambda row: (row["database"], row["name"]))]
 
@@ -101,6 +104,11 @@ def _merge_tree(table: StoredTable) -> Row:
         "total_marks": sum(marks(table, part) for part in active),
         "has_own_data": 1,
     }
+
+
+def _unloaded(definition: Definition) -> Row:
+    row = _common(definition, "")
+    return {**row, "engine": "", "engine_full": ""} if is_unreadable(definition) else row
 
 
 def _memory(table: MemoryTable) -> Row:

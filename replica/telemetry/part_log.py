@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from coordinator.api import CoordinationError
-from replica.api.errors import ClickHouseError, KeeperException, StdException
+from replica.api.errors import KeeperException, as_clickhouse_error
 from replica.metadata.partition import PartitionKey
 from replica.protocol.log_entry import MergeType
 from replica.runtime.environment import Clock
@@ -130,6 +130,4 @@ class TablePartLog:
 
 def error_code(problem: Exception) -> int:
     """The number under which ClickHouse knows such a failure."""
-    if isinstance(problem, ClickHouseError):
-        return problem.code
-    return KeeperException.code if isinstance(problem, CoordinationError) else StdException.code
+    return KeeperException.code if isinstance(problem, CoordinationError) else as_clickhouse_error(problem).code

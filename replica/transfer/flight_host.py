@@ -24,6 +24,8 @@ from replica.api.errors import (
     BadArguments,
     ClickHouseError,
     TimeoutExceeded,
+    as_clickhouse_error,
+    is_disk_full,
 )
 from replica.transfer.flight_auth import RequireSecret
 
@@ -65,6 +67,8 @@ class HostedFlightServer(flight.FlightServerBase):  # type: ignore[misc]  # pyar
         except CancelledError:
             raise _stopping() from None
         except Exception as problem:
+            if is_disk_full(problem):
+                raise as_clickhouse_error(problem) from problem
             raise ClickHouseError(f"{type(problem).__name__}: {problem}") from problem
 
     async def stop(self) -> None:

@@ -43,7 +43,6 @@ REVIEWED: dict[str, list[tuple[str, str]]] = {
     "clickhouse_sim/simulation/ingest/partition_log_scenario.py": [("run", "raises the group's first error")],
     "clickhouse_sim/simulation/reports/verdict.py": [("judged", "becomes a failing verdict")],
     "clickhouse_sim/simulation/world/loop.py": [("end_tasks", "on_task_error receives each error")],
-    "clickhouse_sim/simulation/world/network.py": [("_answer_to", "reports everything but a full disk to the loop")],
 }
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from clickhouse_sim.inspector.diagnosis.wording import listed
-from clickhouse_sim.inspector.model.table import Replica, Table
+from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
 from replica.protocol.part_name import PartName
 
 STUCK_AFTER_SECONDS = 300.0
@@ -76,8 +76,7 @@ def replica_cause(replica: Replica) -> Cause | None:
         return Cause("unreadable", Verdict.UNKNOWN, name, f"The znodes of {name} cannot be read.")
     if replica.server and replica.server.status["is_readonly"]:
         root = f"The server of {name} runs, but the table is read-only."
-        if error := replica.server.status["zookeeper_exception"].strip():
-            root += f" It reports: {error.splitlines()[0].rstrip('.')}."
+        root += reported_reason(replica.server)
         if replica.is_active:
             root += " Its is_active znode may belong to a previous session that has yet to expire."
         return Cause("replica-readonly", Verdict.STUCK, name, root)
@@ -93,6 +92,17 @@ def replica_cause(replica: Replica) -> Cause | None:
         )
         return Cause("replica-inactive", Verdict.STUCK, name, f"{name} is not active: {reason}.")
     return None
+
+
+def reported_reason(server: ServerState) -> str:
+    """Return a sentence, after a space, with the server's error for a read-only table; "" if it has none."""
+    for column, verb in (
+        ("zookeeper_exception", "It reports"),
+        ("last_queue_update_exception", "Its last error was"),
+    ):
+        if error := server.status[column].strip():
+            return f" {verb}: {error.splitlines()[0].rstrip('.')}."
+    return ""
 
 
 def unavailable(table: Table, part: PartName) -> Cause:

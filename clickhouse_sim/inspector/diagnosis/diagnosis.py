@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from clickhouse_sim.inspector.diagnosis import part_checks, replica_checks, table_checks
 from clickhouse_sim.inspector.diagnosis.advice import advice
-from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS
+from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS, reported_reason
 from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question, explain
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.waits import Waits
@@ -91,7 +91,10 @@ def unregistered(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
             any(is_below(path, each) for each in hidden),
             f"{path}/replicas/{replica} was not found",
         )
-        if state.status["is_readonly"]:
+        if state.status["is_readonly"] and not path:
+            severity, kind, replica = Severity.ERROR, "table-not-loaded", state.server
+            evidence = f"The table is read-only on {state.server}.{reported_reason(state)}"
+        elif state.status["is_readonly"]:
             severity, kind = Severity.ERROR, "replica-readonly" if is_hidden else "znodes-missing"
             evidence = f"The table is read-only on {state.server}, and {absent}."
         elif is_hidden:

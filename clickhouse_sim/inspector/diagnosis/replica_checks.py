@@ -38,6 +38,17 @@ def availability(waits: Waits) -> Iterator[Finding]:
                 f"It has {entry_count(len(replica.queue))} queued and {len(replica.uncopied):,} to copy from the log."
             )
             yield finding(Severity.ERROR, cause.kind, table, replica.name, f"{cause.root} {backlog}")
+            if cause.kind == "replica-readonly" and replica in waits.queues:
+                yield from _queue_conflicts(waits, replica)
+
+
+def _queue_conflicts(waits: Waits, replica: Replica) -> Iterator[Finding]:
+    """A replica cannot load a queue whose entries intersect, so it stays read-only."""
+    for znode, conflict in waits.queues[replica].conflicts.items():
+        if znode.startswith("queue-"):
+            evidence = f"{replica.name} cannot load {znode}: {conflict}"
+            yield finding(Severity.ERROR, "parts-intersect", waits.table, replica.name, evidence)
+            return
 
 
 def has_log_gap(table: Table, replica: Replica) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from replica.api.errors import LogicalError, UnknownTable, observing_logical_errors
+from replica.api.errors import LogicalError, TableIsReadOnly, UnknownTable, observing_logical_errors
 from replica.protocol.part_set import PartSet
 from replica.service.server import DEFAULT_DATABASE, Server
 
@@ -14,7 +14,7 @@ def check_queue(name: str, server: Server) -> None:
     """`virtual_parts = current_parts + queue`, and no two active parts overlap."""
     try:
         state = server.replicated_table(DEFAULT_DATABASE, "t").state
-    except UnknownTable:
+    except (UnknownTable, TableIsReadOnly):  # not loaded
         return  # not made yet, or not loaded after a start
     try:
         with observing_logical_errors(None):

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from coordinator.core.tree import Node
-from replica.api.errors import UnknownTable
+from replica.api.errors import TableIsReadOnly, UnknownTable
 from replica.protocol.znodes import TableZnodes
 from replica.service.server import DEFAULT_DATABASE, Server
 
@@ -20,7 +20,7 @@ def check_shown(name: str, server: Server, table: TableZnodes, nodes: Mapping[st
     """`nodes` are the coordinator's current znodes."""
     try:
         state = server.replicated_table(DEFAULT_DATABASE, "t").state
-    except UnknownTable:
+    except (UnknownTable, TableIsReadOnly):  # not loaded
         return  # not made yet, or not loaded after a start
     if state.is_readonly:
         return

@@ -44,7 +44,7 @@ from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import Session
 from coordinator.core.processor import Transaction
 from replica.api.commands import Engine
-from replica.api.errors import ChecksumDoesntMatch, CorruptedData, UnknownTable
+from replica.api.errors import ChecksumDoesntMatch, CorruptedData, TableIsReadOnly, UnknownTable
 from replica.service.server import DEFAULT_DATABASE
 from replica.storage.file_names import table_folder
 
@@ -223,7 +223,7 @@ class _Run:
 
     async def _force_start(self, session: Session) -> None:
         for name in self._world.running if self._plan.replicated else ():
-            with suppress(UnknownTable):
+            with suppress(UnknownTable, TableIsReadOnly):
                 state = self._cluster.server(name).replicated_table(DEFAULT_DATABASE, "t").state
                 await let_start_by_force(session, TABLE, name, state.readonly_reason)
 

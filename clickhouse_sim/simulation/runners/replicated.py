@@ -42,7 +42,7 @@ from coordinator.api import Session
 from coordinator.clients.local_service import Exchange
 from coordinator.core.processor import Transaction
 from replica.api.commands import BlockOutcome, InsertOptions
-from replica.api.errors import ChecksumDoesntMatch, CorruptedData, UnknownTable
+from replica.api.errors import ChecksumDoesntMatch, CorruptedData, TableIsReadOnly, UnknownTable
 from replica.dedup.hashes import HashKind
 from replica.metadata.settings import MergeTreeSettings
 from replica.protocol.log_entry import EntryType
@@ -306,7 +306,7 @@ class _History:
         tables = {DEFINITION.table: TABLE, **self._targets}
         for name in self._world.running:
             for table_name, table in tables.items():
-                with contextlib.suppress(UnknownTable):
+                with contextlib.suppress(UnknownTable, TableIsReadOnly):
                     state = self._cluster.server(name).replicated_table(DEFAULT_DATABASE, table_name).state
                     await let_start_by_force(session, table, name, state.readonly_reason)
 

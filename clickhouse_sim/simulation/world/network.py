@@ -6,7 +6,6 @@ Messages are bytes and may be reordered. The coordinator client adds its own ord
 from __future__ import annotations
 
 import asyncio
-import errno
 from collections.abc import Awaitable, Callable
 from contextvars import copy_context
 from dataclasses import dataclass
@@ -291,8 +290,7 @@ async def _answer_to(door: _Door, question: bytes) -> bytes:
         return _ERROR + error.to_json().encode()
     except Exception as problem:
         # Like the real endpoint, return the error to the client. Its retry must not hide a bug.
-        if not (isinstance(problem, OSError) and problem.errno == errno.ENOSPC):  # a full disk is an injected fault
-            asyncio.get_running_loop().call_exception_handler({"message": "a request failed", "exception": problem})
+        asyncio.get_running_loop().call_exception_handler({"message": "a request failed", "exception": problem})
         return _ERROR + ClickHouseError(f"{type(problem).__name__}: {problem}").to_json().encode()
 
 

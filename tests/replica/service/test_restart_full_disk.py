@@ -10,7 +10,7 @@ import pytest
 from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.workloads.operator import lose_tree
 from replica.api.commands import Command, DropTable, RestartReplica, RestoreReplica
-from replica.api.errors import UnknownTable
+from replica.api.errors import NotEnoughSpace, TableIsReadOnly, UnknownTable
 from tests.support.small_world import SmallWorld, keys_of, play
 
 RESTART = RestartReplica("default", "t")
@@ -28,7 +28,7 @@ async def with_a_rotten_part(world: SmallWorld) -> None:
 
 
 async def refused(world: SmallWorld, command: Command) -> None:
-    with pytest.raises(OSError, match="No space left"):
+    with pytest.raises(NotEnoughSpace, match="No space left"):
         await world.server("r1").execute(command)
 
 
@@ -51,8 +51,8 @@ def test_a_server_that_starts_on_a_full_disk_has_its_table_once_there_is_room() 
         world.kill("r1")
         world.world.start("r1")
         await asyncio.sleep(10)
-        with pytest.raises(UnknownTable):
-            world.server("r1").table("default", "t")
+        with pytest.raises(TableIsReadOnly, match="No space left"):
+            await world.keys("r1")
         world.world.images["r1"].full = False
         await world.settled("r1", "r2")
         assert await world.keys("r1") == keys_of(0, 1)
