@@ -8,7 +8,7 @@ import shutil
 import socket
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from functools import partial
 from importlib import import_module
@@ -17,18 +17,21 @@ from typing import Any
 
 from replica.sql_engine.channel import Channel
 from replica.sql_engine.configuration import write_configuration
-from replica.sql_engine.landlock import restrict
+from replica.sql_engine.landlock import landlock_version, restrict
 from replica.sql_engine.port import Limits
 
 _READABLE = (
     *("/usr/share/zoneinfo", "/proc/self", "/proc/meminfo", "/proc/cpuinfo"),
-    *("/sys/devices/system/cpu", "/sys/fs/cgroup", "/dev/urandom", "/dev/null"),
+    *("/sys/devices/system/cpu", "/sys/fs/cgroup", "/dev/urandom", "/dev/null", "/etc/ld.so.cache"),
 )
 _STACK_BYTES = 16 * 2**20
 
 
-def main(control: int, seconds: int, memory_bytes: int) -> None:
-    """Accept channels from the socket `control`. The working directory is the scratch folder."""
+def main(standard_path: list[str], control: int, seconds: int, memory_bytes: int) -> None:
+    """Accept channels from the socket `control`. The working directory is the scratch folder.
+
+    `standard_path` is `sys.path` without site directories and PYTHONPATH.
+    """
     scratch = Path.cwd()
     threading.stack_size(_STACK_BYTES)
     watcher = threading.Thread(target=_exit_with_parent, args=(scratch,), daemon=True)
@@ -36,7 +39,7 @@ def main(control: int, seconds: int, memory_bytes: int) -> None:
     sys.modules.update(dict.fromkeys(("pyarrow", "pandas", "numpy")))  # type: ignore[arg-type]  # slow and unused
     _chdb = import_module("chdb._chdb")
     configuration = write_configuration(scratch, Limits(seconds, memory_bytes))
-    restrict(_READABLE, str(scratch))
+    confine(standard_path, scratch)
     connect = partial(_chdb.connect, f"file:data?config-file={configuration.name}")
     first = connect()  # stays open, since the engine stops with its last connection
     # The built-in `default` resolves table names to files.
@@ -46,6 +49,31 @@ def main(control: int, seconds: int, memory_bytes: int) -> None:
             channel = Channel(socket.socket(fileno=received[1][0]))
             threading.Thread(target=_serve, args=(channel, connect, received[0].hex()), daemon=True).start()
     watcher.join()
+
+
+def confine(standard_path: list[str], scratch: Path) -> None:
+    """Restrict this thread. The standard library stays readable, because it imports modules on first use."""
+    if landlock_version():
+        code = [*_standard_modules(standard_path), *_shared_libraries()]
+        restrict([*_READABLE, *map(str, code)], str(scratch), listable=standard_path)
+
+
+def _standard_modules(standard_path: list[str]) -> Iterator[Path]:
+    """Select by name: the same folders hold `site-packages` and `sitecustomize`, which can contain secrets."""
+    for entry in map(Path, standard_path):
+        if entry.is_file():  # a zipped standard library
+            yield entry
+        for path in entry.glob("*"):
+            if path.name.partition(".")[0] in sys.stdlib_module_names or path.name.startswith("_sysconfigdata"):
+                yield path
+
+
+def _shared_libraries() -> Iterator[Path]:
+    """Yield the libraries that extension modules may link to: those in the folders of the loaded ones."""
+    with suppress(OSError):  # no /proc
+        maps = os.fsdecode(Path("/proc/self/maps").read_bytes())
+        for folder in set(re.findall(r"(?m) (/.*)/lib[^/\n]*\.so[.\d]*$", maps)):
+            yield from (path for path in Path(folder).glob("lib*.so*") if path.is_file())
 
 
 def _exit_with_parent(scratch: Path) -> None:

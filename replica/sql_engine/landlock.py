@@ -25,18 +25,24 @@ def landlock_version() -> int:
         return 0
 
 
-def restrict(readable: Iterable[str], writable: str) -> None:
-    """Deny all other files, execution and TCP, as far as the kernel can. Raises OSError."""
+def restrict(readable: Iterable[str], writable: str, *, listable: Iterable[str] = ()) -> None:
+    """Deny all other files, execution and TCP, as far as the kernel can. Raises OSError.
+
+    Below a `listable` folder, only the names can be read.
+    """
     version = landlock_version()
     if not version:
         return
     rights = (1 << _FILE_RIGHTS_BY_VERSION.get(version, 16)) - 1
     handled = struct.pack("=QQQ", rights, _TCP * (version >= 4), _SIGNALS_AND_ABSTRACT_SOCKETS * (version >= 6))
     ruleset = _call(_CREATE_RULESET, handled, len(handled), 0)
-    rules = {path: _READ_FILE | _READ_DIR * os.path.isdir(path) for path in readable if os.path.exists(path)}
+    rules = {path: _READ_DIR for path in listable if os.path.isdir(path)}
+    rules |= {path: _READ_FILE | _READ_DIR * os.path.isdir(path) for path in readable if os.path.exists(path)}
     for path, allowed in {**rules, writable: rights & ~_EXECUTE}.items():
-        # The descriptors stay open: a rule for /proc/self would be lost with its inode.
-        _call(_ADD_RULE, ruleset, 1, struct.pack("=Qi", allowed, os.open(path, os.O_PATH)), 0)
+        descriptor = os.open(path, os.O_PATH)
+        _call(_ADD_RULE, ruleset, 1, struct.pack("=Qi", allowed, descriptor), 0)
+        if not path.startswith("/proc/"):  # there, the rule would be lost with its inode
+            os.close(descriptor)
     ctypes.CDLL(None).prctl(*map(ctypes.c_long, (_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)))
     _call(_RESTRICT_SELF, ruleset, 0)
     os.close(ruleset)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import shutil
 import socket
@@ -17,8 +16,8 @@ from replica.sql_engine.channel import Channel
 from replica.sql_engine.port import Limits
 
 _START = (
-    "import json, sys; sys.path[:] = json.loads(sys.argv[1]); "
-    "from replica.sql_engine.child import main; main(*map(int, sys.argv[2:]))"
+    "import sys; standard = sys.path[:]; sys.path += sys.argv[4:]; "
+    "from replica.sql_engine.child import main; main(standard, *map(int, sys.argv[1:4]))"
 )
 _GRACE_SECONDS = 10  # after the time limit, for a query that does not check it
 _IDLE_CHANNELS = 8
@@ -34,12 +33,12 @@ class EngineProcess:
         self._opened = 0
         self.scratch = Path(tempfile.mkdtemp(prefix="chsim-engine-"))
         self._control, theirs = socket.socketpair()
-        paths = [str(Path(__file__).parents[2]), *map(os.path.abspath, sys.path)]
         numbers = (theirs.fileno(), limits.seconds, limits.memory_bytes)
         libraries = {name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}
+        (self.scratch / "stderr").touch(0o600)
         with theirs, (self.scratch / "stderr").open("wb") as errors:
             self._child = subprocess.Popen(
-                [sys.executable, "-I", "-S", "-c", _START, json.dumps(paths), *map(str, numbers)],
+                [sys.executable, "-I", "-S", "-c", _START, *map(str, numbers), *_package_folders()],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
                 stderr=errors,
@@ -96,3 +95,9 @@ class EngineProcess:
         self._control.close()
         while self._idle:
             self._idle.pop()[0].close()
+
+
+def _package_folders() -> list[str]:
+    """Return the folders of our packages and of chdb. The rest of `sys.path` can hold modules of the same names."""
+    with_chdb = [os.path.abspath(each) for each in sys.path if any(Path(each).glob("chdb/_chdb*.so"))]
+    return [str(Path(__file__).parents[2]), *with_chdb[:1]]
