@@ -1,13 +1,13 @@
 """clickhouse-sim: run a replicated cluster, ask it, break it, understand it."""
 
 import logging
+import sys
 
-from clickhouse_sim._moved import MOVED
-from coordinator._aliases import register_aliases
+from clickhouse_sim._imports import Finder
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"
 
 # The application configures logging.
 logging.getLogger(__name__).addHandler(logging.NullHandler())
 
-register_aliases(__name__, MOVED)
+sys.meta_path.insert(0, Finder)

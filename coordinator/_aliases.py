@@ -19,17 +19,23 @@ class _AliasImporter:
         self.targets: dict[str, str] = {}
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
-        return ModuleSpec(name, self) if name in self.targets else None  # type: ignore[arg-type]
+        return alias_spec(name, self.targets[name]) if name in self.targets else None
 
     def create_module(self, spec: ModuleSpec) -> None:
         return None
 
     def exec_module(self, module: ModuleType) -> None:
-        sys.modules[module.__name__] = import_module(self.targets[module.__name__])
+        assert module.__spec__ is not None
+        sys.modules[module.__name__] = import_module(module.__spec__.loader_state)
 
 
 _importer = _AliasImporter()
 sys.meta_path.append(_importer)
+
+
+def alias_spec(old: str, new: str) -> ModuleSpec:
+    """Return a spec that imports the module `new` under the name `old`."""
+    return ModuleSpec(old, _importer, loader_state=new)  # type: ignore[arg-type]
 
 
 def register_aliases(package: str, moved: dict[str, str]) -> None:

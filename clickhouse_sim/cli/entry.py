@@ -9,6 +9,8 @@ from __future__ import annotations
 import os
 import sys
 
+from clickhouse_sim._imports import own_path
+
 HELP_PAGE = os.path.join(os.path.dirname(__file__), "help.txt")
 
 
@@ -18,6 +20,7 @@ def main() -> None:
         with open(HELP_PAGE, encoding="utf-8") as page:
             sys.stdout.write(page.read())
         return
+    sys.path[:] = own_path()
     from clickhouse_sim.cli.main import main as commands
     from clickhouse_sim.terminal.garbage import collect_less_often
     from clickhouse_sim.terminal.without_pandas import hide_pandas

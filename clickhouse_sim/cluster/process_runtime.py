@@ -8,9 +8,8 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
 
-import clickhouse_sim
+from clickhouse_sim._imports import child_environment
 from clickhouse_sim.cluster import network_process, runtime, zookeeper
 from clickhouse_sim.cluster.client_ports import assign_ports
 from clickhouse_sim.cluster.errors import ClusterError
@@ -177,13 +176,12 @@ class ProcessRuntime:
         self._wait_ready(NETWORK, time.monotonic() + runtime.READY_SECONDS)
 
     def _spawn(self, name: str, command: Sequence[str]) -> None:
-        """Start the process, which will say itself when it serves."""
+        """Start the process. It writes `ready.json` once it serves."""
         self.folder.data(name).mkdir(parents=True, exist_ok=True)
         (self.folder.data(name) / "ready.json").unlink(missing_ok=True)
         log = self.folder.log(name)
         self._log_offsets[name] = log.stat().st_size if log.exists() else 0
-        package_root = str(Path(clickhouse_sim.__file__).parents[1])
-        environment = {"PYTHONPATH": package_root, "PYTHONUNBUFFERED": "1"}
+        environment = {**child_environment(), "PYTHONUNBUFFERED": "1"}
         spawn(command, log, environment, lambda process: self.folder.write_process(name, process))
 
     def _wait_ready(self, member: str, deadline: float) -> Ready:

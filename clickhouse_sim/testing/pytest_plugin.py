@@ -1,4 +1,4 @@
-"""The pytest fixture `chsim_cluster`."""
+"""The pytest fixture `chsim_cluster`. pytest imports this module in every run, so the cluster loads on first use."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from clickhouse_sim._imports import name_clash
+
 if TYPE_CHECKING:
     from clickhouse_sim.testing.cluster import ThrowawayCluster
 
@@ -14,6 +16,8 @@ if TYPE_CHECKING:
 @pytest.fixture
 def chsim_cluster() -> Iterator[ThrowawayCluster]:
     """An empty cluster of three replicas. The test fails if a fault that it injected did not fire."""
+    if clash := name_clash():
+        pytest.fail(clash, pytrace=False)
     from clickhouse_sim.testing.cluster import ThrowawayCluster
 
     with ThrowawayCluster() as cluster:

@@ -14,7 +14,7 @@ PACKAGES = {
         async_insert partition_commands alter background system_tables engines service
     """,
     "clickhouse_sim": """
-        _moved __init__ terminal timeline
+        _moved _imports __init__ terminal timeline
         access client formats sql ingest cluster inspector faults endpoints daemons
         simulation.__init__ simulation.world simulation.model simulation.harness simulation.faults
         simulation.properties simulation.workloads simulation.ingest simulation.scenarios simulation.runners

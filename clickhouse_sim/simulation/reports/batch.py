@@ -9,10 +9,12 @@ import threading
 from collections import deque
 from collections.abc import Iterable, Iterator
 from concurrent.futures import Future, ProcessPoolExecutor
+from contextlib import contextmanager
 from functools import partial
 from multiprocessing import get_context, parent_process
 from typing import NamedTuple
 
+from clickhouse_sim._imports import child_environment
 from clickhouse_sim.simulation.reports.verdict import Verdict, judge
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS
 from clickhouse_sim.terminal.interrupts import signals_held
@@ -36,7 +38,10 @@ def judge_seeds(seeds: Iterable[int], plan_name: str, jobs: int) -> Iterator[Jud
         prepare()
         yield from map(play, seeds)
         return
-    with ProcessPoolExecutor(jobs, mp_context=get_context("spawn"), initializer=_prepare_worker) as pool:
+    with (
+        _worker_environment(),
+        ProcessPoolExecutor(jobs, mp_context=get_context("spawn"), initializer=_prepare_worker) as pool,
+    ):
         begun: deque[Future[Judged]] = deque()
         try:
             for seed in seeds:
@@ -47,6 +52,20 @@ def judge_seeds(seeds: Iterable[int], plan_name: str, jobs: int) -> Iterator[Jud
             yield from (each.result() for each in begun)
         finally:
             pool.shutdown(cancel_futures=True)
+
+
+@contextmanager
+def _worker_environment() -> Iterator[None]:
+    """multiprocessing takes no environment, and would import from the working directory."""
+    added = child_environment()
+    before = {name: os.environ[name] for name in added if name in os.environ}
+    os.environ.update(added)
+    try:
+        yield
+    finally:
+        for name in added:
+            os.environ.pop(name, None)
+        os.environ.update(before)
 
 
 def _prepare_worker() -> None:

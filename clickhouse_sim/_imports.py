@@ -1,0 +1,75 @@
+"""Keep the user's modules apart from ours: `replica` and `coordinator` are common names.
+
+pytest imports `clickhouse_sim` in every run, so this module imports neither package until another module needs them.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from contextlib import suppress
+from importlib.machinery import ModuleSpec
+from importlib.util import find_spec
+
+from clickhouse_sim._moved import MOVED
+
+_ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+_STANDALONE = ("__main__", "cli", "cli.entry", "testing", "testing.pytest_plugin")
+
+
+class Finder:
+    """Checks for a name clash before a module of this package is loaded, and resolves the names in MOVED."""
+
+    @staticmethod
+    def find_spec(name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        package, _, module = name.partition(".")
+        if package != "clickhouse_sim" or module in _STANDALONE:
+            return None
+        if clash := name_clash():
+            raise ImportError(clash)
+        from coordinator._aliases import alias_spec
+
+        return alias_spec(name, f"{package}.{MOVED[module]}") if module in MOVED else None
+
+
+def name_clash() -> str | None:
+    """Return an error message if `import replica` or `import coordinator` would not give our package."""
+    for name in ("coordinator", "replica"):
+        if name in sys.modules:
+            file, folders = (getattr(sys.modules[name], each, None) for each in ("__file__", "__path__"))
+        elif spec := find_spec(name):
+            file, folders = spec.origin, spec.submodule_search_locations
+        else:
+            continue
+        ours = os.path.join(_ROOT, name, "__init__.py")
+        if file != ours and os.path.realpath(found := file or next(iter(folders or ()), "")) != os.path.realpath(
+            ours
+        ):
+            return (
+                f"clickhouse-sim needs its own package `{name}`, but {found or f'sys.modules[{name!r}]'} has that "
+                "name. Rename it or move it into a package. Alternatively, use `chsim up` or `chsim verify`, which "
+                "run in their own processes."
+            )
+    return None
+
+
+def own_path() -> list[str]:
+    """Return `sys.path` for our own processes: the standard library, our packages, installed ones, then PYTHONPATH.
+
+    The working directory is left out, unless our packages are in it.
+    """
+    standard = os.path.dirname(os.__file__)
+    start = sys.path.index(standard) if standard in sys.path else 0
+    given = [each for each in sys.path[:start] if not _is_working_directory(each)]
+    return list(dict.fromkeys([standard, _ROOT, *filter(None, sys.path[start:]), *given]))
+
+
+def child_environment() -> dict[str, str]:
+    """Return the variables that give a new Python process `own_path`."""
+    return {"PYTHONPATH": os.pathsep.join(own_path()), "PYTHONSAFEPATH": "1"}
+
+
+def _is_working_directory(entry: str) -> bool:
+    with suppress(OSError):
+        return not entry or os.path.samefile(entry, os.curdir)
+    return False
