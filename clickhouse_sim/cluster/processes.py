@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import os
 import signal
+import stat
 import subprocess
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -60,6 +62,15 @@ def _wait(is_so: Callable[[], bool], seconds: float) -> bool:
     return True
 
 
+def owner_only(path: str, flags: int) -> int:
+    """An `opener` for files that capture output, which can hold a credential. It also restricts an existing file."""
+    descriptor = os.open(path, flags, 0o600)
+    if stat.S_ISREG(os.fstat(descriptor).st_mode):
+        with suppress(OSError):  # another user's file, or a file system without permissions
+            os.fchmod(descriptor, 0o600)
+    return descriptor
+
+
 def spawn(
     command: Sequence[str],
     log: Path,
@@ -70,7 +81,7 @@ def spawn(
 
     The process starts only after `note` has recorded it, so a parent that dies leaves no untracked process.
     """
-    with log.open("ab") as output:
+    with open(log, "ab", opener=owner_only) as output:
         process = subprocess.Popen(
             ["/bin/sh", "-c", 'read noted && exec "$@" </dev/null', "chsim", *command],
             stdin=subprocess.PIPE,

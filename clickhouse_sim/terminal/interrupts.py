@@ -42,17 +42,18 @@ def signals_held(*numbers: signal.Signals) -> Iterator[None]:
 
 @contextmanager
 def terminated_as_interrupted() -> Iterator[None]:
-    """SIGTERM raises KeyboardInterrupt in the `with` block, so that what it has begun is taken back."""
-    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    """SIGTERM and SIGHUP raise KeyboardInterrupt in the `with` block, so that its cleanup runs."""
+    before = {number: signal.signal(number, signal.default_int_handler) for number in _terminating()}
     try:
         yield
     finally:
-        signal.signal(signal.SIGTERM, before)
+        for number, handler in before.items():
+            signal.signal(number, handler)
 
 
 @contextmanager
 def interrupted_once() -> Iterator[None]:
-    """The first Ctrl-C or SIGTERM in the `with` block raises KeyboardInterrupt, and the process must then exit.
+    """The first Ctrl-C, SIGTERM or SIGHUP in the `with` block raises KeyboardInterrupt. The process must then exit.
 
     Later ones are ignored, also after the block, so that they cannot abort the cleanup.
     """
@@ -64,13 +65,18 @@ def interrupted_once() -> Iterator[None]:
             interrupted = True
             raise KeyboardInterrupt
 
-    numbers = [signal.SIGTERM, signal.SIGINT] if _is_default() else [signal.SIGTERM]
+    numbers = [*_terminating(), signal.SIGINT] if _is_default() else _terminating()
     before = {number: signal.signal(number, interrupt) for number in numbers}
     try:
         yield
     finally:
         for number, handler in before.items():
             signal.signal(number, signal.SIG_IGN if interrupted else handler)
+
+
+def _terminating() -> list[signal.Signals]:
+    """Under `nohup`, SIGHUP stays ignored."""
+    return [signal.SIGTERM] if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else [signal.SIGTERM, signal.SIGHUP]
 
 
 def _is_default() -> bool:

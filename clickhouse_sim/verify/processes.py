@@ -1,10 +1,13 @@
-"""Find the processes that a program has started, including daemons that have left its session."""
+"""Find and kill the processes that a program has started, including daemons that have left its session."""
 
 from __future__ import annotations
 
 import os
+import signal
 import time
+from collections.abc import Iterable
 from contextlib import suppress
+from pathlib import Path
 
 import psutil
 
@@ -14,18 +17,36 @@ _EXEC_SECONDS = 0.02
 
 
 class ProcessFinder:
-    """Create it before the program starts.
+    """`earlier` are the pids that existed before the program started, which need no check.
 
     A daemon has no parent that leads to the program. It is recognized by what it inherited: the run's own value of
     STATE_VARIABLE, or the run's output file as stdout or stderr.
     """
 
-    def __init__(self, state: str, output: str) -> None:
-        self._state = state
+    def __init__(self, state: Path, output: Path, earlier: Iterable[int] = ()) -> None:
+        self._state = str(state)
         self._output = os.path.realpath(output)
-        self._earlier = set(psutil.pids())
+        self._earlier = set(earlier)
 
-    def running(self, session: int) -> list[psutil.Process]:
+    def kill(self, session: int | None) -> None:
+        """Send SIGKILL to the program's processes and their descendants."""
+        killed: set[psutil.Process] = set()
+        while True:  # they may fork until they are killed
+            left = set(self.running(session)) - killed
+            for each in list(left):
+                with suppress(psutil.Error):
+                    left.update(each.children(recursive=True))
+            if session is not None:
+                with suppress(ProcessLookupError, PermissionError):
+                    os.killpg(session, signal.SIGKILL)
+            if not left:
+                return
+            killed |= left
+            for each in left:
+                with suppress(psutil.Error):
+                    each.kill()
+
+    def running(self, session: int | None) -> list[psutil.Process]:
         """Return the running processes of the program whose first process leads `session`."""
         found = []
         checked: set[int] = set()
@@ -40,7 +61,7 @@ class ProcessFinder:
                 break
         return found
 
-    def _belongs(self, process: psutil.Process, session: int) -> bool:
+    def _belongs(self, process: psutil.Process, session: int | None) -> bool:
         if process.status() == psutil.STATUS_ZOMBIE:
             return False
         own_session = os.getsid(process.pid)

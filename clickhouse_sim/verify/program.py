@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import os
-import signal
 import subprocess
-import tempfile
 import threading
 import time
 from collections.abc import Mapping, Sequence
@@ -15,8 +13,10 @@ from typing import IO
 
 import psutil
 
+from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.verify.options import BadOptions
 from clickhouse_sim.verify.processes import STATE_VARIABLE, ProcessFinder
+from clickhouse_sim.verify.watchdog import Watchdog, watchdog
 
 _OUTPUT_BYTES = 2000
 _POLL_SECONDS = 0.02
@@ -51,13 +51,13 @@ class Program:
     def run(self) -> Exit:
         """Raises BadOptions if the command cannot start."""
         started = time.monotonic()
-        with tempfile.TemporaryDirectory(prefix="chsim-state-") as state, tempfile.NamedTemporaryFile() as output:
-            self._finder = ProcessFinder(state, output.name)
-            status = self._run_once(state, output)
+        with watchdog() as watcher, open(watcher.output, "w+b", opener=owner_only) as output:
+            self._finder = ProcessFinder(watcher.state, watcher.output, psutil.pids())
+            status = self._run_once(watcher, output)
             with self._killing:  # the restarted program must not be found by the search for the killed one
                 restarts = self._restarts
             if restarts:
-                status = self._run_once(state, output)
+                status = self._run_once(watcher, output)
             output.seek(max(0, output.seek(0, os.SEEK_END) - _OUTPUT_BYTES))
             text = output.read().decode(errors="replace").strip()
             return Exit(status, time.monotonic() - started, text, self._left_running)
@@ -68,16 +68,17 @@ class Program:
             self._restarts = True
             self._kill()
 
-    def _run_once(self, state: str, output: IO[bytes]) -> int | None:
+    def _run_once(self, watcher: Watchdog, output: IO[bytes]) -> int | None:
         try:
             self._process = subprocess.Popen(
                 self._command,
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
-                env={**os.environ, **self._environment, STATE_VARIABLE: state},
+                env={**os.environ, **self._environment, STATE_VARIABLE: str(watcher.state)},
                 start_new_session=True,
             )
+            watcher.follow(self._process.pid)
             deadline = time.monotonic() + self._timeout
             status = self._process.wait(self._timeout)
             while status == 0 and (running := self._running()):
@@ -104,19 +105,8 @@ class Program:
 
     def _kill(self) -> None:
         assert self._process is not None
-        process, descendants = self._process, []
-        if process.returncode is None:
-            with suppress(psutil.Error):
-                descendants = psutil.Process(process.pid).children(recursive=True)
-        with suppress(ProcessLookupError, PermissionError):
-            os.killpg(process.pid, signal.SIGKILL)
-        killed: set[psutil.Process] = set()
-        # Those that have left the process group may fork until they are killed.
-        while left := {*descendants, *self._running()} - killed:
-            killed |= left
-            for each in left:
-                with suppress(psutil.Error):
-                    each.kill()
+        assert self._finder is not None
+        self._finder.kill(self._process.pid)
 
 
 def _names(processes: Sequence[psutil.Process]) -> tuple[str, ...]:

@@ -11,6 +11,7 @@ import click
 from clickhouse_sim.cli.output.progress import progress_bar
 from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.cluster.errors import ClusterError
+from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.formats.sql_text import read_sql
 from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.terminal.interrupts import interrupted_once
@@ -37,7 +38,8 @@ def run_verify(options: Options, junit: Path | None, html: Path | None, *, as_js
         write("".join(f"{line}\n" for line in lines))
         for path, render in ((junit, junit_xml), (html, html_page)):
             if path is not None:
-                path.write_text(render(report), encoding="utf-8", errors="replace")
+                with open(path, "w", encoding="utf-8", errors="replace", opener=owner_only) as file:
+                    file.write(render(report))
     except (BadOptions, ClusterError, ClickHouseError, OSError) as problem:
         raise click.UsageError(str(problem)) from None
     return report.verdict.exit_code

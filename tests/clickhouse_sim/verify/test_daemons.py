@@ -64,9 +64,11 @@ def test_a_daemon_that_keeps_running_is_a_timeout_and_is_named(monkeypatch):
 def test_another_process_is_neither_awaited_nor_killed(monkeypatch):
     popen, others = subprocess.Popen, []
 
-    def start_both(*arguments, **options):
-        others.append(popen(["sleep", "60"], start_new_session=True, env=options["env"] | {"CHSIM_STATE_DIR": "/"}))
-        return popen(*arguments, **options)
+    def start_both(command, **options):
+        if command == ["true"]:
+            environment = options["env"] | {"CHSIM_STATE_DIR": "/"}
+            others.append(popen(["sleep", "60"], start_new_session=True, env=environment))
+        return popen(command, **options)
 
     monkeypatch.setattr(subprocess, "Popen", start_both)
     status = Program(["true"], {}, 30).run().status

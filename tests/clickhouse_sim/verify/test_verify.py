@@ -326,7 +326,7 @@ def test_an_interrupt_leaves_no_process(number, repeated):
     with psutil.Popen(
         command, stderr=subprocess.PIPE, preexec_fn=lambda: signal.signal(number, signal.SIG_DFL)
     ) as run:
-        while len(started := run.children(recursive=True)) < 3:  # the SQL engine, sh and sleep
+        while len(started := run.children(recursive=True)) < 4:  # the SQL engine, the watchdog, sh and sleep
             time.sleep(0.05)
         run.send_signal(number)
         for _ in range(50 * repeated):

@@ -1,0 +1,88 @@
+"""Remove a run's processes and files if `chsim verify` dies, even by SIGKILL.
+
+A shell in its own session reads a pipe, which closes when verify ends. Only then does it start Python, so a normal
+run costs one `sh`.
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO
+
+from clickhouse_sim._imports import child_environment
+from clickhouse_sim.verify.processes import ProcessFinder
+
+_SCRIPT = 'trap "" HUP INT TERM; pid=; while read -r line; do pid=$line; done; exec "$@" $pid'
+
+
+@dataclass(frozen=True, slots=True)
+class Watchdog:
+    """`state` is the program's empty folder, and `output` the path for its stdout and stderr."""
+
+    state: Path
+    output: Path
+    _pipe: IO[bytes]
+
+    def follow(self, pid: int) -> None:
+        """Name the program's first process. Until then, the program is found by its environment."""
+        with suppress(BrokenPipeError):  # the run does not depend on the watchdog
+            self._pipe.write(b"%d\n" % pid)
+
+
+@contextmanager
+def watchdog() -> Iterator[Watchdog]:
+    """Create a run's private folder, and remove it after the `with` block."""
+    folder = Path(tempfile.gettempdir(), f"chsim-verify-{secrets.token_hex(8)}")
+    with subprocess.Popen(
+        ["/bin/sh", "-c", _SCRIPT, "chsim-watchdog", sys.executable, "-m", __name__, folder],
+        bufsize=0,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        env={**os.environ, **child_environment()},
+        start_new_session=True,
+    ) as shell:
+        assert shell.stdin is not None
+        try:
+            folder.mkdir(0o700)  # after the watchdog, so that it is never unwatched
+            state, output = _contents(folder)
+            state.mkdir(0o700)
+            yield Watchdog(state, output, shell.stdin)
+        except BaseException:
+            shell.communicate()  # an interrupt can come before the caller knows the program's pid
+            raise
+        finally:
+            _remove(folder)
+            shell.kill()
+
+
+def _contents(folder: Path) -> tuple[Path, Path]:
+    return folder / "state", folder / "output"
+
+
+def _remove(folder: Path) -> None:
+    """The program may have made its folders read-only."""
+    for parent, names, _ in os.walk(folder):
+        for path in (Path(parent, name) for name in names):
+            with suppress(OSError):
+                if not path.is_symlink():
+                    path.chmod(0o700)
+    shutil.rmtree(folder, ignore_errors=True)
+
+
+def _clean_up(folder: str, pid: str = "") -> None:
+    ProcessFinder(*_contents(Path(folder))).kill(int(pid) if pid else None)
+    _remove(Path(folder))
+
+
+if __name__ == "__main__":
+    _clean_up(*sys.argv[1:])
