@@ -43,22 +43,33 @@ def with_session(
     digest: str = "",
     tls: ssl.SSLContext | None = None,
 ) -> T:
-    """Do the work in a session of its own.
+    """Run `work` in a new session. Raises CoordinatorUnreachable.
 
-    `seconds` bound the connecting, and where it is `bounded` all of the work. Raises CoordinatorUnreachable.
+    `seconds` is the time limit for connecting and, if `bounded`, for each response. The whole work has no limit,
+    because it grows with the number of tables.
     """
 
     async def run() -> T:
         session = await KazooCoordinator(address, connect_timeout_seconds=seconds, digest=digest, tls=tls).connect()
         try:
-            async with asyncio.timeout(seconds if bounded else None):
-                return await work(session)
+            return await (_while_responding(session, work(session), seconds) if bounded else work(session))
         except TimeoutError:
             raise CoordinatorUnreachable(f"{address}: no response in {seconds:g} s") from None
         finally:
             await _closed(session)
 
     return asyncio.run(run())
+
+
+async def _while_responding(session: Session, work: Awaitable[T], seconds: float) -> T:
+    """Raises TimeoutError. A session answers in order, so a probe also waits for all earlier requests."""
+    task = asyncio.ensure_future(work)
+    try:
+        while not (await asyncio.wait([task], timeout=seconds / 10))[0]:
+            await asyncio.wait_for(session.exists("/"), seconds)
+        return task.result()
+    finally:
+        task.cancel()
 
 
 async def _closed(session: Session) -> None:

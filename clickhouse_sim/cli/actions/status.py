@@ -1,4 +1,4 @@
-"""Implementation of `chsim status`. Members are queried concurrently, with a timeout of a few seconds."""
+"""Implementation of `chsim status`. Members are queried concurrently, and each response has a short timeout."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from clickhouse_sim.cli.actions.system_tables import system_rows
+from clickhouse_sim.cli.actions.system_tables import SlowReport, system_rows
 from clickhouse_sim.cli.output.listing import Listing
 from clickhouse_sim.cluster import zookeeper
 from clickhouse_sim.cluster.cluster import Cluster
@@ -18,6 +18,7 @@ from clickhouse_sim.cluster.runtime import MemberState
 from clickhouse_sim.cluster.settings import COORDINATOR
 from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.pending_quorums import PendingQuorum, pending_quorums
+from clickhouse_sim.inspector.sources.readers import concurrently
 from coordinator.api import CoordinationError, Session
 from replica.api.errors import AuthenticationFailed, ClickHouseError
 from replica.protocol.quoting import string_literal
@@ -25,6 +26,7 @@ from replica.protocol.quoting import string_literal
 ANSWER_SECONDS = 2.0
 SILENT = "does not answer"
 _MANY = 100
+_TABLES_AT_ONCE = 16
 
 _COLUMNS = (
     "name",
@@ -88,7 +90,14 @@ def status_listing(folder: Path) -> Listing:
     spare = ("log", "interserver", "pid", "tables", "endpoint", "native", "http")
     cuts = cluster.network_notes()
     waiting = [] if known is None else [f"{each.sentence()} See chsim queue for details." for each in known.quorums]
-    return Listing(_COLUMNS, rows, key=("name",), spare=spare, notes=[*cuts, *waiting, *_what_grows(backlogs or [])])
+    slow = [
+        f"{name} responds but did not report its tables in time, so some may be read-only. It is busy, starting or "
+        f"waiting for the coordinator: see chsim logs {name}."
+        for name, tables in told.items()
+        if isinstance(tables, SlowReport)
+    ]
+    notes = [*cuts, *slow, *waiting, *_what_grows(backlogs or [])]
+    return Listing(_COLUMNS, rows, key=("name",), spare=spare, notes=notes)
 
 
 def _has_quorum(member: MemberState) -> bool:
@@ -112,12 +121,14 @@ def _what_grows(backlogs: Sequence[_Backlog]) -> list[str]:
     return notes
 
 
-def _tables_of(member: MemberState) -> list[dict[str, Any]] | None:
-    """What the replica says of its tables in system.replicas, None when it does not serve or not answer."""
+def _tables_of(member: MemberState) -> list[dict[str, Any]] | SlowReport | None:
+    """Return the replica's rows of system.replicas, or None if it is not running or does not respond."""
     if not member.running:
         return None
     try:
         return system_rows(member.endpoint, "replicas", ANSWER_SECONDS)
+    except SlowReport as slow:
+        return slow
     except AuthenticationFailed:
         raise  # the replica is healthy, and the caller must fix the secret
     except ClickHouseError:
@@ -125,15 +136,18 @@ def _tables_of(member: MemberState) -> list[dict[str, Any]] | None:
 
 
 def _read_znodes(cluster: Cluster) -> _Told | None:
-    """Of every replica of every table; None when the coordinator does not answer."""
+    """Read the backlogs and quorums of all tables. Return None if the coordinator does not respond."""
 
     async def read(session: Session) -> _Told:
-        told = _Told([], [])
-        for path in await znodes.tables(session):
-            told.quorums.extend(await pending_quorums(session, path))
-            for name in await znodes.replicas(session, path):
-                told.backlogs.append(await _backlog(session, path, name))
-        return told
+        async def of_table(path: str) -> _Told:
+            backlogs = [await _backlog(session, path, name) for name in await znodes.replicas(session, path)]
+            return _Told(backlogs, await pending_quorums(session, path))
+
+        tables = await concurrently(of_table, await znodes.tables(session), _TABLES_AT_ONCE)
+        return _Told(
+            [each for table in tables for each in table.backlogs],
+            [each for table in tables for each in table.quorums],
+        )
 
     try:
         return znodes.with_session(cluster.coordinator_address(), read, ANSWER_SECONDS, bounded=True)
@@ -157,9 +171,10 @@ def _coordinator_row(member: MemberState, *, answered: bool) -> Sequence[Any]:
 
 
 def _replica_row(
-    member: MemberState, tables: list[dict[str, Any]] | None, backlogs: list[_Backlog] | None
+    member: MemberState, report: list[dict[str, Any]] | SlowReport | None, backlogs: list[_Backlog] | None
 ) -> Sequence[Any]:
-    state = SILENT if member.running and tables is None else member.condition.value
+    state = SILENT if member.running and report is None else member.condition.value
+    tables = None if isinstance(report, SlowReport) else report
     own = None if backlogs is None else _own(member, tables, backlogs)
     if tables is not None:
         queued: int | None = sum(table["queue_size"] for table in tables)

@@ -2,22 +2,40 @@
 
 from __future__ import annotations
 
+import time
 from typing import Any
 
 import pyarrow as pa
 
 from clickhouse_sim.client.flight import EndpointClient
+from replica.api.commands import ListTables
+from replica.api.errors import NetworkError
 
 PATIENCE_SECONDS = 30.0
+_SECONDS_PER_TABLE = 0.05  # a row of system.replicas takes five requests to the coordinator
+
+
+class SlowReport(NetworkError):
+    """The server responds, but did not return a system table in time."""
 
 
 def system_rows(address: str, table: str, seconds: float = PATIENCE_SECONDS) -> list[dict[str, Any]]:
     """Return the rows of `system.<table>` on the server at `address`. Times are in UTC and have no zone.
 
-    Raises NetworkError if the server does not respond in time.
+    Raises NetworkError if the server does not respond in `seconds`. The read itself gets more time for each
+    replicated table, and then raises SlowReport.
     """
     with EndpointClient(address, seconds) as client:
-        block = client.scan("system", table)
+        engines = [each["engine"] for each in client.execute(ListTables())]
+    seconds += _SECONDS_PER_TABLE * sum(each.startswith("Replicated") for each in engines)
+    deadline = time.monotonic() + seconds
+    try:
+        with EndpointClient(address, seconds) as client:
+            block = client.scan("system", table)
+    except NetworkError:
+        if time.monotonic() < deadline - _SECONDS_PER_TABLE:  # gRPC has its own clock
+            raise
+        raise SlowReport(f"{address} responds, but did not return system.{table} in {seconds:.0f} s") from None
     rows: list[dict[str, Any]] = pa.table(list(map(_without_zone, block.columns)), block.column_names).to_pylist()
     return rows
 

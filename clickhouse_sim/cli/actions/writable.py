@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from clickhouse_sim.cli.actions.system_tables import system_rows
+from clickhouse_sim.cli.actions.system_tables import SlowReport, system_rows
 from clickhouse_sim.cli.output.messages import narrate
 from clickhouse_sim.cluster import zookeeper
 from clickhouse_sim.cluster.cluster import Cluster
@@ -94,6 +94,8 @@ def _why_it_waits(cluster: Cluster, replica: str, address: str) -> str:
     """A sentence; "" when nothing is known to be in the way."""
     try:
         reasons = _reasons(address, _ANSWER_SECONDS)
+    except SlowReport:
+        return f"Still waiting: {replica} is busy or is waiting for the coordinator.{_of_the_coordinator(cluster)}"
     except ClickHouseError:
         return f"Still waiting: {replica} is not responding."
     if not reasons:

@@ -1,0 +1,85 @@
+"""A member "does not answer" if it is silent, not if there is much to read."""
+
+import asyncio
+
+import pytest
+
+from clickhouse_sim.cli.actions import status, system_tables, writable
+from clickhouse_sim.cluster.cluster import Cluster
+from clickhouse_sim.inspector import znodes
+from clickhouse_sim.simulation.world.loop import run
+from clickhouse_sim.simulation.world.tape import Tape
+from coordinator.api import CoordinatorUnreachable
+
+CREATE = "CREATE TABLE t (id UInt64) ENGINE = ReplicatedMergeTree('/tables/t', '{replica}') ORDER BY id"
+
+
+class SlowCoordinator:
+    """Takes a second for each response, and stops responding after `responses`."""
+
+    def __init__(self, responses):
+        self.responses = responses
+
+    async def connect(self):
+        return self
+
+    async def exists(self, path):
+        self.responses -= 1
+        await asyncio.sleep(1 if self.responses >= 0 else 3600)
+
+    async def close(self):
+        pass
+
+
+def read_100_znodes(monkeypatch, responses):
+    async def work(session):
+        return len([await session.exists("/") for _ in range(100)])
+
+    monkeypatch.setattr(znodes, "KazooCoordinator", lambda *_, **__: SlowCoordinator(responses))
+    monkeypatch.setattr(asyncio, "run", lambda main: run(main, Tape(1)))  # virtual time
+    return znodes.with_session("coordinator", work, 2, bounded=True)
+
+
+def test_a_long_read_is_not_a_silent_coordinator(monkeypatch):
+    assert read_100_znodes(monkeypatch, responses=1000) == 100
+
+
+def test_a_coordinator_that_falls_silent_during_the_read(monkeypatch):
+    with pytest.raises(CoordinatorUnreachable, match="no response in 2 s"):
+        read_100_znodes(monkeypatch, responses=50)
+
+
+@pytest.fixture
+def slow_r1(toy_cluster, monkeypatch):
+    """r1 responds at once, but returns system.replicas only after the time limit for one response."""
+    toy_cluster.records("sql", CREATE)
+    server = toy_cluster.servers["r1"]
+    scan = server.scan
+
+    async def slow_scan(*arguments, **options):
+        await asyncio.sleep(status.ANSWER_SECONDS + 0.5)
+        return await scan(*arguments, **options)
+
+    monkeypatch.setattr(server, "scan", slow_scan)
+    return toy_cluster
+
+
+def test_a_replica_gets_time_for_each_table(slow_r1):
+    tables = slow_r1.servers["r1"].tables
+    tables.update({f"t{number}": tables["t"] for number in range(279)})
+    row = slow_r1.records("status")[1]
+    assert (row["state"], row["tables"], row["readonly"]) == ("serves", 280, "")
+
+
+def test_a_replica_that_only_lacks_its_report_is_not_silent(slow_r1):
+    result = slow_r1.chsim("status", "--format", "tsv")
+    assert status.SILENT not in result.stdout
+    assert "r1 responds but did not report its tables in time" in result.stderr
+
+
+def test_a_waiting_insert_does_not_call_a_slow_replica_unresponsive(toy_cluster, monkeypatch):
+    def slow(*_):
+        raise system_tables.SlowReport("late")
+
+    monkeypatch.setattr(writable, "system_rows", slow)
+    assert "r1 is busy or is waiting" in writable._why_it_waits(Cluster(toy_cluster.folder), "r1", "")
