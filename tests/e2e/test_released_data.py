@@ -1,4 +1,4 @@
-"""Data written by release 9ab3d30 opens intact, and data of a later release is left alone."""
+"""Data written by each release opens intact, and data of a later release is left alone."""
 
 import json
 import subprocess
@@ -11,19 +11,26 @@ from tests.support.paths import DATA
 
 
 @pytest.fixture
-def chsim(tmp_path):
-    subprocess.run(["tar", "xzf", DATA / "released" / "9ab3d30-data.tar.gz"], cwd=tmp_path, check=True)
+def release():
+    return "9ab3d30"
+
+
+@pytest.fixture
+def chsim(tmp_path, release):
+    subprocess.run(["tar", "xzf", DATA / "released" / f"{release}-data.tar.gz"], cwd=tmp_path, check=True)
     chsim = Chsim(tmp_path / "cluster")
     yield chsim
     chsim.run("down")
 
 
-def test_cluster_folder(chsim):
-    def values(replica, sql):
-        return [row["x"] for row in chsim.records("sql", "--replica", replica, sql) if "x" in row]
+def values(chsim, replica, sql):
+    return [row["x"] for row in chsim.records("sql", "--replica", replica, sql) if "x" in row]
 
+
+def test_cluster_folder(chsim):
     chsim.records("up")
-    assert values("r2", "SYSTEM SYNC REPLICA visits; SELECT sum(user) AS x FROM visits") == [11]  # a queued fetch
+    queued_fetch = "SYSTEM SYNC REPLICA visits; SELECT sum(user) AS x FROM visits"
+    assert values(chsim, "r2", queued_fetch) == [11]
     steps = {
         "INSERT INTO visits VALUES ('2026-10-01',1,'/a',['x'],1.5,0); SELECT sum(user) AS x FROM visits": 11,
         "ALTER TABLE visits ATTACH PARTITION 202609; SELECT sum(user) AS x FROM visits": 15,
@@ -33,7 +40,23 @@ def test_cluster_folder(chsim):
         "ALTER TABLE visits RENAME COLUMN n TO m; SELECT sum(m) AS x FROM visits": 2,
         "ALTER TABLE notes ADD COLUMN added UInt8 DEFAULT 5; SELECT sum(added) AS x FROM notes": 5,
     }
-    assert values("r1", ";".join(steps)) == list(steps.values())
+    assert values(chsim, "r1", ";".join(steps)) == list(steps.values())
+
+
+@pytest.mark.parametrize("release", ["431e004"])
+def test_databases_mutations_views_and_a_snapshot(chsim, tmp_path):
+    chsim.records("up")
+    queued_mutation = "SYSTEM SYNC REPLICA shop.orders; SELECT note AS x FROM shop.orders ORDER BY note"
+    assert values(chsim, "r2", queued_mutation) == ["none", "none", "seen"]
+    assert values(chsim, "r2", "SYSTEM SYNC REPLICA shop.latest; SELECT sum(id) AS x FROM shop.open") == [2]
+    distributed = """
+        INSERT INTO shop.orders_all SETTINGS distributed_foreground_insert = 1 VALUES (3, '2026-11-02', 'open', 4, 1);
+        SELECT toUInt32(sum(amount)) AS x FROM shop.orders_all;
+        SELECT toUInt32(sumMerge(total)) AS x FROM shop.totals
+    """
+    assert values(chsim, "r1", distributed) == [35, 35]
+    queue = chsim.records("queue", "--snapshot", str(tmp_path / "snapshot.jsonl.gz"))
+    assert "MUTATE_PART" in {entry["type"] for entry in queue}
 
 
 def test_ledger(chsim, tmp_path):

@@ -1,5 +1,6 @@
 """The modules, names, parameters, commands and options of every release still exist."""
 
+import hashlib
 import inspect
 import pickle
 from importlib import import_module
@@ -15,6 +16,16 @@ from coordinator.api import ANY_VERSION, Check, Session
 from coordinator.clients.local_client import LocalCoordinator
 from tests.support.paths import DATA
 from tests.support.sql_session import SqlSession
+
+# A new release adds lines here. If a released name is missing, restore it in the code and leave its list alone.
+RECORDS = {
+    "431e004-api.txt": "944dea3b9e5fabad",
+    "431e004-data.tar.gz": "ac3baf133aae984f",
+    "9ab3d30-api.txt": "d1a5dee9a3184a81",
+    "9ab3d30-data.tar.gz": "48ffa6de6fe28157",
+    "9ab3d30-modules.txt": "c4078dc7ac2d15d2",
+    "9ab3d30-partition-log.sql": "fcfcb297397c9896",
+}
 
 
 def released(kind):
@@ -34,11 +45,16 @@ def options_of(place):
 
 def parameters_of(place):
     module, name = place.split(":")
-    value = getattr(import_module(module), name)
+    value = attrgetter(name)(import_module(module))
     try:
         return set(inspect.signature(value).parameters)
     except (TypeError, ValueError):  # a constant or a built-in class
         return set()
+
+
+def test_no_record_of_a_release_is_shortened_changed_or_removed():
+    files = (DATA / "released").iterdir()
+    assert {file.name: hashlib.sha256(file.read_bytes()).hexdigest()[:16] for file in files} == RECORDS
 
 
 def test_released_names_keep_their_parameters_and_options():
