@@ -6,6 +6,8 @@ import asyncio
 import socket
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
 from weakref import WeakKeyDictionary
 
 from aiohttp import web
@@ -15,16 +17,16 @@ from clickhouse_sim.access.http_guard import HttpGuard
 from clickhouse_sim.endpoints.http.connection import ClientConnection
 from clickhouse_sim.endpoints.http.errors import error_response
 from clickhouse_sim.endpoints.http.parameters import MAX_FORM_BYTES, Parameters
+from clickhouse_sim.endpoints.http.protocol import HttpProtocol
 from clickhouse_sim.endpoints.http.query import HttpQuery
 from clickhouse_sim.endpoints.http.replicas_status import replicas_status
 from clickhouse_sim.endpoints.http.sessions import NamedSessions
 from clickhouse_sim.endpoints.service import Service
 from coordinator.primitives.shielded import shielded
-from replica.api.errors import AccessDenied, ClickHouseError, StdException
+from replica.api.errors import AccessDenied, ClickHouseError, StdException, error_class
 from replica.api.fault_points import ConnectionDropped
 
 _OK = "Ok.\n"
-_MAX_URI_BYTES = 2**20
 _SPARE_THREADS = 16  # to refuse and cancel queries while the limit is reached
 _SHUTDOWN_SECONDS = 1.0
 
@@ -36,18 +38,13 @@ async def serve(
     # Threads start on demand. A query that waits for a quorum or an asynchronous insert holds only its own.
     threads = ThreadPoolExecutor(max_queries + _SPARE_THREADS, "http")
     routes = _Routes(route, guard, threads)
-    runner = web.AppRunner(
-        routes.application(),
-        access_log=None,  # a URL may contain the password
-        auto_decompress=False,
-        handler_cancellation=True,
-        max_line_size=_MAX_URI_BYTES,
-        shutdown_timeout=_SHUTDOWN_SECONDS,
-    )
+    runner = web.AppRunner(routes.application(), handler_cancellation=True, shutdown_timeout=_SHUTDOWN_SECONDS)
     await runner.setup()
     try:
-        await web.SockSite(runner, listener, backlog=socket.SOMAXCONN).start()
-        await asyncio.Event().wait()
+        assert runner.server is not None
+        protocol, loop = partial(HttpProtocol, runner.server), asyncio.get_running_loop()
+        with closing(await loop.create_server(protocol, sock=listener, backlog=socket.SOMAXCONN)):
+            await asyncio.Event().wait()
     finally:
         for service in list(routes.sessions):
             await asyncio.to_thread(service.queries.cancel_all)
@@ -105,6 +102,10 @@ class _Routes:
     async def _query(self, request: web.Request) -> web.StreamResponse:
         if request.method != "POST" and request.raw_path == "/":
             return await self._ping(request)
+        if request.method == "POST" and request.content_length is None and not request.body_exists:
+            raise error_class(381, "HTTP_LENGTH_REQUIRED")(
+                "A POST request needs Content-Length or chunked Transfer-Encoding. With curl, add -d ''"
+            )
         service = await self._route()
         sessions = self.sessions.setdefault(service, NamedSessions(profile=service.profile))
         parameters, client = Parameters(request), ClientConnection(request, service.on_loop)

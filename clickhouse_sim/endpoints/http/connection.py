@@ -68,5 +68,7 @@ async def _transfer(step: Awaitable[T], error: type[ClickHouseError]) -> T:
             return await step
     except TimeoutError:
         raise SocketTimeout(f"The client transferred no data for {_IDLE_SECONDS:g} s") from None
-    except (OSError, HttpProcessingError, web.RequestPayloadError) as problem:
+    except (HttpProcessingError, web.RequestPayloadError):  # their text may quote the next request
+        raise error("The HTTP body is incomplete, or its chunked encoding is malformed") from None
+    except OSError as problem:
         raise error(f"The transfer of the HTTP body was interrupted: {problem}") from None

@@ -16,12 +16,12 @@ from replica.api.errors import AuthenticationFailed, BadArguments, ClickHouseErr
 MAX_FORM_BYTES = 2**24
 _MAX_FORM_FIELDS = 100_000
 _PREFIX = "param_"
-_HEADERS = {"database": "Database", "default_format": "Format", "query_id": "Query-Id"}
+_OVERRIDING_HEADERS = {"database": "X-ClickHouse-Database", "default_format": "X-ClickHouse-Format"}
 _NOT_SETTINGS = frozenset(
     (
         *("query", "user", "password", "quota_key", "role", "stacktrace", "compress", "decompress", "buffer_size"),
         *("wait_end_of_query", "session_id", "session_timeout", "session_check", "close_session"),
-        *("client_protocol_version", "", *_HEADERS),
+        *("client_protocol_version", "query_id", "", *_OVERRIDING_HEADERS),
     )
 )
 
@@ -31,11 +31,12 @@ class Parameters:
 
     def __init__(self, request: web.BaseRequest) -> None:
         self._request = request
-        self._values = {name: request.headers.get(f"X-ClickHouse-{header}", "") for name, header in _HEADERS.items()}
+        self._values = {"query_id": request.headers.get("X-ClickHouse-Query-Id", "")}
         self._values.update(parse_qsl(request.raw_path.partition("?")[2], True, errors="surrogateescape"))
 
     def text(self, name: str) -> str:
-        return self._values.get(name, "")
+        value = self._values.get(name, "")
+        return self._request.headers.get(_OVERRIDING_HEADERS[name], value) if name in _OVERRIDING_HEADERS else value
 
     def flag(self, name: str, default: bool = False) -> bool:
         value = self.text(name).lower()
@@ -43,7 +44,7 @@ class Parameters:
 
     def number(self, name: str, default: int = 0, error: type[ClickHouseError] = BadArguments) -> int:
         if not re.fullmatch(r"[0-9]{0,20}", value := self.text(name)):
-            raise error(f"The parameter {name} must be a non-negative integer, not {value!r}")
+            raise error(f"The parameter {name} must be a non-negative integer")
         return int(value or default)
 
     @property
@@ -57,10 +58,11 @@ class Parameters:
     def credentials(self) -> Credentials:
         """Raises AuthenticationFailed if they are malformed or given in more than one way."""
         headers = self._request.headers
+        authorization = headers.get("Authorization", "never")  # `never` asks for no password prompt in a browser
         ways = (
             (headers.get("X-ClickHouse-User", ""), headers.get("X-ClickHouse-Key", "")),
             (self.text("user"), self.text("password")),
-            _basic(headers["Authorization"]) if "Authorization" in headers else ("", ""),
+            ("", "") if authorization == "never" else _basic(authorization),
         )
         (user, password), *others = list(filter(any, ways)) or [("", "")]
         if others:
@@ -81,8 +83,10 @@ class Parameters:
                     raise BadArguments(f"A form may have {MAX_FORM_BYTES:,} bytes and {_MAX_FORM_FIELDS:,} fields")
                 earlier = self.text(name) if name == "query" else ""
                 self._values[name] = earlier + value.decode(errors="surrogateescape")
-        except (ValueError, HttpProcessingError, web.RequestPayloadError, web.HTTPRequestEntityTooLarge) as problem:
-            raise BadArguments(f"Cannot read the multipart form: {problem}") from None
+        except (ValueError, HttpProcessingError, web.RequestPayloadError, web.HTTPRequestEntityTooLarge):
+            raise BadArguments(  # without aiohttp's text, which quotes headers
+                f"Cannot read the multipart form: check its boundary, and the limit of {MAX_FORM_BYTES:,} bytes"
+            ) from None
 
 
 def _basic(authorization: str) -> tuple[str, str]:
