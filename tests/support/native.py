@@ -68,7 +68,7 @@ def text_block(*values, name="s"):
 class RawNativeClient:
     def __init__(self, port):
         self.socket = socket.create_connection(("127.0.0.1", port), timeout=120)
-        self._reader = Reader(iter(lambda: self.socket.recv(2**16), b""))
+        self.reader = Reader(iter(lambda: self.socket.recv(2**16), b""))
 
     def __enter__(self):
         return self
@@ -88,7 +88,7 @@ class RawNativeClient:
 
     def responses(self):
         """Yield blocks, error codes, "pong" and "end"."""
-        reader = self._reader
+        reader = self.reader
         while not reader.at_end():
             kind = reader.varint()
             if kind == 1:

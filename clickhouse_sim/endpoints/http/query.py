@@ -7,9 +7,9 @@ import math
 import secrets
 import time
 import uuid
-from collections.abc import Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from contextlib import closing
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from functools import cache
 from itertools import chain
 from tempfile import SpooledTemporaryFile
@@ -25,9 +25,13 @@ from clickhouse_sim.endpoints.http.parameters import Parameters
 from clickhouse_sim.endpoints.http.sessions import DEFAULT_TIMEOUT, NamedSessions
 from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.formats.chunked_file import as_file, chunks_of
+from clickhouse_sim.formats.native.block import Block
+from clickhouse_sim.formats.native.revisions import LAST_COMPATIBLE_REVISION, OLDEST_REVISION, REVISION
 from clickhouse_sim.sql.cancellation import Cancellation
-from clickhouse_sim.sql.request import Request, Response, run_request
-from replica.api.errors import ClickHouseError, InvalidSessionTimeout, LimitExceeded
+from clickhouse_sim.sql.query.native_blocks import native_blocks
+from clickhouse_sim.sql.query.result import QueryResult
+from clickhouse_sim.sql.request import Request, Response, Summary, run_request
+from replica.api.errors import ClickHouseError, InvalidSessionTimeout, LimitExceeded, NotImplementedInModel
 from replica.api.fault_points import ConnectionDropped
 from replica.sql_engine.engine import connect
 
@@ -66,6 +70,8 @@ class HttpQuery:
             ):
                 output = self._output()  # before the statement, which a bad parameter must not let run
                 result = run_request(self._request(), session, service.servers, self._cancellation)
+                if output.revision and result.rows and result.format.lower() == "native":
+                    result = replace(result, chunks=_native_chunks(result.rows, output.revision, result.summary))
                 with closing(result.chunks):
                     self._is_read_only, self._has_inserted = result.is_read_only, result.summary.written_rows > 0
                     if self._is_abandoned:
@@ -113,7 +119,8 @@ class HttpQuery:
         waits = given.flag("wait_end_of_query", given.flag("http_wait_end_of_query")) or request.method == "HEAD"
         size = given.number("buffer_size", given.number("http_response_buffer_size")) or _MEMORY_BUFFER_BYTES
         accepted = request.headers.get("Accept-Encoding", "") if given.flag("enable_http_compression", True) else ""
-        return _Output(math.inf if waits else size, preferred_encoding(accepted), given.flag("compress"))
+        revision = given.number("client_protocol_version")
+        return _Output(math.inf if waits else size, preferred_encoding(accepted), given.flag("compress"), revision)
 
     def _respond(self, result: Response, output: _Output) -> web.StreamResponse:
         with SpooledTemporaryFile(_MEMORY_BUFFER_BYTES) as buffer:
@@ -163,6 +170,23 @@ class _Output:
     buffer_bytes: float
     encoding: str
     in_blocks: bool
+    revision: int
+
+
+def _native_chunks(rows: QueryResult, revision: int, summary: Summary) -> Generator[bytes]:
+    """As in `NativeFormat.cpp`, there is no header block, and there are no totals or extremes."""
+    if not OLDEST_REVISION <= revision <= LAST_COMPATIBLE_REVISION:
+        raise NotImplementedInModel(
+            f"client_protocol_version must be from {OLDEST_REVISION} to {LAST_COMPATIBLE_REVISION}: use {REVISION}"
+        )
+    with rows.staged() as (connection, sql):
+        for item in native_blocks(connection, sql, rows.context)[1]:
+            if isinstance(item, Block):
+                summary.result_rows += item.rows
+                yield item.encoded(revision)
+            else:
+                summary.read_rows += item.read_rows
+                summary.read_bytes += item.read_bytes
 
 
 def _fill(buffer: IO[bytes], chunks: Iterator[bytes], limit: float) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import select
 import socket
 import time
@@ -24,6 +25,7 @@ class Channel:
         with suppress(OSError):  # macOS refuses this once the client has gone
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.timeout = STALL_SECONDS
+        self.is_authenticated = False
         self.reader = Reader(iter(self._receive, b""))
 
     def next_packet(self, limit: int = MAX_MESSAGE_BYTES) -> int:
@@ -58,8 +60,12 @@ class Channel:
                 raise NetworkError(f"Cannot send to the client: {problem}") from None
 
     def send_last(self, packet: bytes) -> None:
-        """Send, then discard input for a while: closing with unread input could reset the connection first."""
-        self.timeout, deadline = _LINGER_SECONDS, time.monotonic() + _LINGER_SECONDS
+        """Send, then discard input: closing with unread input could reset the connection before the client reads.
+
+        A client may send its whole insert first, so an authenticated one gets as long as it keeps sending.
+        """
+        linger = math.inf if self.is_authenticated else _LINGER_SECONDS
+        self.timeout, deadline = min(linger, self.timeout), time.monotonic() + linger
         with suppress(NetworkError, SocketTimeout):
             self.send(packet)
             self.shut_down(socket.SHUT_WR)

@@ -7,12 +7,13 @@ from dataclasses import dataclass
 
 from clickhouse_sim.access.credentials import DEFAULT_USER, Credentials
 from clickhouse_sim.endpoints.compressed_blocks import decompress_blocks
-from clickhouse_sim.endpoints.native.protocol import Since
 from clickhouse_sim.endpoints.native.settings import read_parameters, read_settings
 from clickhouse_sim.formats.native.binary import IncorrectData, Reader
 from clickhouse_sim.formats.native.block import Block, read_block
+from clickhouse_sim.formats.native.revisions import Since
 
-_TCP_INTERFACE = 1
+_TCP_INTERFACE, _HTTP_INTERFACE = 1, 2
+_NO_QUERY, _SECONDARY_QUERY = 0, 2
 _COMPLETE_STAGE = 2
 
 
@@ -25,7 +26,7 @@ class Hello:
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """`is_partial` means that another server asks for an intermediate result."""
+    """Another server may ask for an intermediate result (`is_partial`) or for only some rows (`shares_reading`)."""
 
     id: str
     settings: Mapping[str, str]
@@ -33,6 +34,8 @@ class Query:
     is_compressed: bool
     text: bytes
     parameters: Mapping[str, str]
+    is_forwarded: bool
+    shares_reading: bool
 
 
 def read_hello(reader: Reader) -> Hello:
@@ -44,17 +47,19 @@ def read_hello(reader: Reader) -> Hello:
 
 def read_query(reader: Reader, revision: int) -> Query:
     query_id = reader.string()
-    _skip_client_info(reader, revision)
+    kind = reader.byte()
+    shares_reading = kind != _NO_QUERY and _read_client_info(reader, revision)
     settings = read_settings(reader, revision)
     if revision >= Since.INTERSERVER_SECRET:
         reader.string()
     stage, compression, text = reader.varint(), reader.varint(), reader.read(reader.varint())
     parameters = read_parameters(reader) if revision >= Since.PARAMETERS else {}
-    return Query(query_id, settings, stage != _COMPLETE_STAGE, bool(compression), text, parameters)
+    is_partial, is_forwarded = stage != _COMPLETE_STAGE, kind == _SECONDARY_QUERY
+    return Query(query_id, settings, is_partial, bool(compression), text, parameters, is_forwarded, shares_reading)
 
 
 def read_data(reader: Reader, revision: int, *, is_compressed: bool) -> Block:
-    reader.string()  # the name of an external table
+    reader.string()  # the name of an external table or scalar
     if not is_compressed:
         return read_block(reader, revision)
     block = read_block(decompressed := Reader(decompress_blocks(reader)), revision)
@@ -63,23 +68,27 @@ def read_data(reader: Reader, revision: int, *, is_compressed: bool) -> Block:
     return block
 
 
-def _skip_client_info(reader: Reader, revision: int) -> None:
-    """ClickHouse: `ClientInfo::read`."""
-    if not reader.byte():  # the kind of query
-        return
+def _read_client_info(reader: Reader, revision: int) -> bool:
+    """Return whether this server is one of several parallel replicas (`ClientInfo::read`)."""
     reader.skip_strings(3)  # the initial user, query id and address
     reader.skip(8 if revision >= Since.QUERY_START_TIME else 0)
-    if (interface := reader.byte()) != _TCP_INTERFACE:
-        raise IncorrectData(f"The query was forwarded from interface {interface}: connect to this server directly")
-    reader.skip_strings(3)  # the OS user, host and client name
-    _skip_varints(reader, 3)  # the version and revision
+    interface = reader.byte()  # for a forwarded query, the one on which its initiator received it
+    if interface == _TCP_INTERFACE:
+        reader.skip_strings(3)  # the OS user, host and client name
+        _skip_varints(reader, 3)  # the version and revision
+    elif interface == _HTTP_INTERFACE:
+        reader.byte()  # the method, before the user agent
+        reader.skip_strings(1 + (revision >= Since.FORWARDED_FOR) + (revision >= Since.REFERER))
     reader.string()  # the quota key
-    _skip_varints(reader, 2 if revision >= Since.DISTRIBUTED_DEPTH else 1)  # the depth and the patch version
+    _skip_varints(reader, (revision >= Since.DISTRIBUTED_DEPTH) + (interface == _TCP_INTERFACE))  # and patch version
     if revision >= Since.OPENTELEMETRY and reader.byte():
         reader.skip(16 + 8)  # the trace and span ids
         reader.string()
         reader.byte()
-    _skip_varints(reader, 3 if revision >= Since.PARALLEL_REPLICAS else 0)
+    if revision < Since.PARALLEL_REPLICAS:
+        return False
+    collaborates, _replicas, _number = reader.varint(), reader.varint(), reader.varint()
+    return bool(collaborates)
 
 
 def _skip_varints(reader: Reader, count: int) -> None:

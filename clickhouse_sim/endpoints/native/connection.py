@@ -8,9 +8,11 @@ from collections.abc import Callable
 from clickhouse_sim.endpoints.native import server_packets
 from clickhouse_sim.endpoints.native.channel import STALL_SECONDS, Channel
 from clickhouse_sim.endpoints.native.client_packets import read_hello, read_query
-from clickhouse_sim.endpoints.native.protocol import OLDEST_REVISION, REVISION, ClientPacket, Since, unexpected_packet
+from clickhouse_sim.endpoints.native.protocol import ClientPacket, unexpected_packet
 from clickhouse_sim.endpoints.native.query import NativeQuery
+from clickhouse_sim.endpoints.native.tables_status import read_status_request, status_response
 from clickhouse_sim.endpoints.service import Service
+from clickhouse_sim.formats.native.revisions import OLDEST_REVISION, REVISION, Since
 from clickhouse_sim.sql.dispatch import Dispatcher
 from clickhouse_sim.sql.session import ContextChange, Session
 from replica.api.errors import ClickHouseError, NotImplementedInModel
@@ -64,8 +66,8 @@ class NativeConnection:
         session = Session(service.profile)
         Dispatcher(service.servers, session, io.BytesIO()).require_database(hello.database)
         session.context = ContextChange(hello.database).applied_to(session.context)
-        channel.timeout = STALL_SECONDS
-        channel.send(server_packets.hello(service.servers.local().name))
+        channel.timeout, channel.is_authenticated = STALL_SECONDS, True
+        channel.send(server_packets.hello(service.servers.local().name, hello.revision))
         if hello.revision >= Since.ADDENDUM and channel.has_input(_IDLE_SECONDS):  # it may come with the first query
             channel.reader.string()  # the quota key
         return session, min(hello.revision, REVISION)
@@ -82,7 +84,11 @@ class NativeConnection:
             case ClientPacket.PING:
                 self._route()
                 self.channel.send(server_packets.PONG)
+            case ClientPacket.TABLES_STATUS_REQUEST:
+                names, servers = read_status_request(self.channel.reader), self._route().servers
+                with servers.connect(servers.local()) as replica:
+                    self.channel.send(status_response(replica, names, session.context.database, revision))
             case ClientPacket.CANCEL:
                 pass  # its query has ended
             case other:
-                raise unexpected_packet(other, "Query or Ping")
+                raise unexpected_packet(other, "Query, TablesStatusRequest or Ping")

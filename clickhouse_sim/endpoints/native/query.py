@@ -8,7 +8,7 @@ import uuid
 from collections.abc import Iterator
 from contextlib import closing
 
-from clickhouse_sim.endpoints.native import server_packets
+from clickhouse_sim.endpoints.native import forwarded, server_packets
 from clickhouse_sim.endpoints.native.channel import Channel
 from clickhouse_sim.endpoints.native.client_packets import Query, read_data
 from clickhouse_sim.endpoints.native.protocol import ClientPacket, ServerPacket, unexpected_packet
@@ -19,6 +19,7 @@ from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.insert import ClientBlocks
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.request import Request, Summary, run_request
+from clickhouse_sim.sql.script import next_statement
 from clickhouse_sim.sql.session import Session
 from replica.api.errors import ClickHouseError, IncompatibleColumns, NotImplementedInModel, QueryWasCancelled
 from replica.api.fault_points import ConnectionDropped
@@ -72,8 +73,9 @@ class NativeQuery:
         """Return the packets that precede EndOfStream."""
         if sum(1 for _ in self._received_blocks()):
             raise NotImplementedInModel("External data is not supported: insert it into a Memory table")
-        if self._query.is_partial:
-            raise NotImplementedInModel("Only the stage `complete` is supported: query this server directly")
+        forwarded.require_complete(self._query)
+        if self._query.is_forwarded:
+            forwarded.require_independent(next_statement(self._query.text.decode(errors="surrogateescape"))[0])
         with self._service.queries.register(self._id, self.cancellation, replace=self._replaces):
             response = run_request(self._request(), self._session, self._service.servers, self.cancellation)
             self._is_read_only = response.is_read_only
@@ -83,13 +85,17 @@ class NativeQuery:
                 self._service.on_abandoned_insert()
         if not self._takes_blocks:
             return self._progress(response.summary)
-        events = server_packets.insert_events(self._revision)
-        return events + self._progress(response.summary) if events else b""  # old clients accept neither here
+        events = self._insert_events()
+        return events + self._progress(response.summary) if events else b""
+
+    def _insert_events(self) -> bytes:
+        """Old clients and forwarding servers (`RemoteInserter.cpp`) accept neither events nor progress."""
+        return b"" if self._query.is_forwarded else server_packets.insert_events(self._revision)
 
     def _request(self) -> Request:
         return Request(
             source=io.BytesIO(self._query.text),
-            settings=self._query.settings,
+            settings=forwarded.own_settings(self._query) if self._query.is_forwarded else self._query.settings,
             parameters=self._query.parameters,
             query_id=self._id,
             user=self._service.credentials.user,
@@ -106,7 +112,7 @@ class NativeQuery:
                 raise IncompatibleColumns(
                     f"Each block must have the columns of the INSERT: {', '.join(listed.names)}"
                 )
-            self._channel.send(server_packets.insert_events(self._revision))
+            self._channel.send(self._insert_events())
             if block.rows:
                 yield block
 
@@ -119,6 +125,8 @@ class NativeQuery:
                     self._expects_data = bool(block.columns)
                     if block.columns:
                         yield block
+                case ClientPacket.SCALAR if self._query.is_forwarded:  # `require_independent` refuses their use
+                    read_data(self._channel.reader, self._revision, is_compressed=self._query.is_compressed)
                 case ClientPacket.PING:
                     self._channel.send(server_packets.PONG)
                 case ClientPacket.CANCEL:
@@ -128,8 +136,10 @@ class NativeQuery:
                     raise unexpected_packet(other, "Data")
 
     def _send_rows(self, result: QueryResult) -> bytes:
+        if self._query.is_forwarded:
+            forwarded.require_no_positions(result.sql)
         rows = blocks = size = 0
-        with closing(result_blocks(result)) as items:
+        with closing(result_blocks(result, self._check_result)) as items:
             for item in items:
                 self.check_client()
                 self.cancellation.check()
@@ -142,6 +152,11 @@ class NativeQuery:
                     rows, blocks = rows + block.rows, blocks + 1
                     size += sum(len(column.data) for column in block.columns)
         return server_packets.profile_info(rows, blocks, size) + self._data(Block())
+
+    def _check_result(self, sql: str, header: Block) -> None:
+        if self._query.is_forwarded:
+            forwarded.require_independent(sql)
+            forwarded.require_exact(header)
 
     def _data(self, block: Block, kind: ServerPacket = ServerPacket.DATA) -> bytes:
         return server_packets.data(block, self._revision, self._compression, kind)

@@ -6,9 +6,10 @@ import struct
 from functools import cache
 
 from clickhouse_sim.endpoints.compressed_blocks import compress_blocks
-from clickhouse_sim.endpoints.native.protocol import REVISION, ServerPacket, Since
+from clickhouse_sim.endpoints.native.protocol import ServerPacket
 from clickhouse_sim.formats.native.binary import strings, varints
 from clickhouse_sim.formats.native.block import Block
+from clickhouse_sim.formats.native.revisions import REVISION, Since
 from clickhouse_sim.sql.request import Summary
 from replica.api.errors import ClickHouseError
 from replica.schema import TableSchema
@@ -27,10 +28,12 @@ _EVENT_COLUMNS = {
 }
 
 
-def hello(display_name: str) -> bytes:
+def hello(display_name: str, revision: int) -> bytes:
     major, minor, patch, *_ = _engine_version()
     head = varints(ServerPacket.HELLO) + strings("ClickHouse") + varints(major, minor, REVISION)
-    return head + strings("UTC", display_name) + varints(patch)
+    password_rules = varints(0) if revision >= Since.PASSWORD_RULES else b""
+    nonce = bytes(8) if revision >= Since.NONCE else b""  # only for a cluster's <secret>, which is not supported
+    return head + strings("UTC", display_name) + varints(patch) + password_rules + nonce
 
 
 def data(block: Block, revision: int, compression: str = "", kind: ServerPacket = ServerPacket.DATA) -> bytes:
@@ -46,9 +49,10 @@ def exception(error: ClickHouseError) -> bytes:
 
 def progress(added: Summary, nanoseconds: int, revision: int) -> bytes:
     """The client sums these packets, so `added` and `nanoseconds` count from the previous one."""
+    total = (added.read_rows, added.read_bytes) if revision >= Since.TOTAL_BYTES else (added.read_rows,)
     written = (added.written_rows, added.written_bytes) if revision >= Since.WRITE_PROGRESS else ()
     elapsed = (nanoseconds,) if revision >= Since.ELAPSED_TIME else ()
-    return varints(ServerPacket.PROGRESS, added.read_rows, added.read_bytes, added.read_rows, *written, *elapsed)
+    return varints(ServerPacket.PROGRESS, added.read_rows, added.read_bytes, *total, *written, *elapsed)
 
 
 def profile_info(rows: int, blocks: int, size: int) -> bytes:

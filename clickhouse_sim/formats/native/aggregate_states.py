@@ -16,11 +16,21 @@ from replica.sql_engine.rows import create_table
 _TRUNCATED = ("CANNOT_READ_ALL_DATA", "ATTEMPT_TO_READ_AFTER_EOF")
 _FIELD_BYTES = 2**24 - 1  # the longest FixedString
 _BYTES_LEFT = re.compile(rf"Bytes read: (\d+)\. Bytes expected: {_FIELD_BYTES}\b")
+_QUOTED_OR_STATE = re.compile(r"""('(?:[^'\\]|\\.)*+'|`(?:[^`\\]|\\.)*+`)|\bAggregateFunction\((\d+, )?""")
+
+
+def has_states(type_text: str) -> bool:
+    return any(not found[1] for found in _QUOTED_OR_STATE.finditer(type_text))
 
 
 def without_state_versions(type_text: str) -> str:
     """Return a type as the engine names it in Native data, whose states are in version 0 of their encoding."""
-    return re.sub(r"\bAggregateFunction\(\d+, ", "AggregateFunction(", type_text)
+    return _QUOTED_OR_STATE.sub(lambda found: found[1] or "AggregateFunction(", type_text)
+
+
+def with_state_versions(type_text: str) -> str:
+    """Spell out version 0, for a reader that would otherwise assume the latest version of its revision."""
+    return _QUOTED_OR_STATE.sub(lambda found: found[1] or f"AggregateFunction({found[2] or '0, '}", type_text)
 
 
 def skip_states(reader: Reader, arguments: str, count: int) -> None:

@@ -1,6 +1,6 @@
 """Split a Native block into its columns and join them again (`NativeReader.cpp`, `NativeWriter.cpp`).
 
-A block's framing depends on the protocol revision. Files, HTTP and the SQL engine use revision 0.
+A block's framing depends on the protocol revision. Files, HTTP request bodies and the SQL engine use revision 0.
 """
 
 from __future__ import annotations
@@ -11,12 +11,13 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
+from clickhouse_sim.formats.native.aggregate_states import with_state_versions
 from clickhouse_sim.formats.native.binary import MAX_MESSAGE_BYTES, IncorrectData, Reader, strings, varints
 from clickhouse_sim.formats.native.layouts import skip_column
+from clickhouse_sim.formats.native.revisions import Since
 from replica.api.errors import LimitExceeded
 from replica.protocol.quoting import abbreviated
 
-_WITH_SERIALIZATION_KIND = 54454
 _INFO = b"\x01\x00\x02\xff\xff\xff\xff\x00"  # is_overflows = false, bucket_num = -1
 _INFO_FIELD_BYTES = {1: 1, 2: 4}
 _MAX_COLUMNS = 1_000_000
@@ -44,10 +45,11 @@ class Block:
         return cls(tuple(EncodedColumn(name, type_text) for name, type_text in columns))
 
     def encoded(self, revision: int = 0) -> bytes:
-        kind = b"\x00" if revision >= _WITH_SERIALIZATION_KIND else b""
+        kind = b"\x00" if revision >= Since.SERIALIZATION_KIND else b""
         pieces = [_INFO if revision else b"", varints(len(self.columns), self.rows)]
         for column in self.columns:
-            pieces += (strings(column.name, column.type), kind, column.data)
+            type_text = with_state_versions(column.type) if revision >= Since.STATE_VERSIONS else column.type
+            pieces += (strings(column.name, type_text), kind, column.data)
         return b"".join(pieces)
 
 
@@ -74,8 +76,8 @@ def blocks_in(document: bytes) -> Iterator[Block]:
 
 def _read_column(reader: Reader, rows: int, revision: int) -> EncodedColumn:
     name, type_text = reader.string(), reader.string()
-    if revision >= _WITH_SERIALIZATION_KIND and reader.byte():
-        raise IncorrectData(f"Column {abbreviated(name)} has a custom serialization, which needs a later revision")
+    if revision >= Since.SERIALIZATION_KIND and reader.byte():
+        raise IncorrectData(f"Column {abbreviated(name)} has a custom serialization, such as sparse: send it in full")
     start, ends = reader.position, None
     if type_text in ("String", "Nullable(String)") and rows <= _MAX_STRING_ENDS:
         reader.skip(0 if type_text == "String" else rows)

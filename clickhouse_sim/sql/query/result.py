@@ -3,27 +3,28 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
+from functools import partial
 
-from clickhouse_sim.formats.native.zones import with_zones
+from clickhouse_sim.formats.native.binary import Reader
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.sources import Source
 from clickhouse_sim.sql.query.staging import stage
 from clickhouse_sim.sql.result_values import Answer, fetch_answer
 from replica.sql_engine.port import Connection, Output
-from replica.sql_engine.rows import describe
 
-# The engine streams each block as a document of its own. These formats can be joined, once header lines are cut.
+# The engine streams each block as a document of its own. These formats can be joined, once the header is cut.
 _JOINABLE = re.compile(
-    r"(?:TabSeparated|TSV|CSV|JSONCompact(?:Strings)?EachRow)(?:(WithNames)(AndTypes)?)?"
-    r"|(?:TabSeparated|TSV)?Raw|TSKV|JSON(?:Strings)?EachRow|JSONLines|NDJSON|RowBinary|Native",
+    r"(?:TabSeparated|TSV|CSV|JSONCompact(?:Strings)?EachRow|RowBinary)(?:(WithNames)(AndTypes)?)?"
+    r"|(?:TabSeparated|TSV)?Raw|TSKV|JSON(?:Strings)?EachRow|JSONLines|NDJSON|Native",
     re.IGNORECASE,
 )
 _LINE, _CSV_LINE = rb"[^\n]*\n", rb'(?:"[^"]*"|[^"\n])*\n'
 _WHOLE_DOCUMENT_SETTINGS = ("extremes", "output_format_json_array_of_rows")
+_BINARY_TYPES = "output_format_binary_encode_types_in_binary_format"
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,20 +49,34 @@ class QueryResult:
     def formatted(self, format: str) -> Generator[Output]:
         """Yield consecutive chunks of the output in a ClickHouse format."""
         with self.staged() as (connection, sql):
-            is_select = not sql.startswith("EXPLAIN")
-            columns = describe(connection, sql) if is_select and format.lower() == "native" else []
-            joinable = _JOINABLE.fullmatch(format) if is_select and " FROM " in sql else None
-            if joinable and not any(map(self.context.is_on, _WHOLE_DOCUMENT_SETTINGS)) and "WITH TOTALS" not in sql:
-                line = _CSV_LINE if format.upper().startswith("CSV") else _LINE
-                outputs = _joined(connection.stream(sql, format), line * sum(map(bool, joinable.groups())))
-            else:
-                outputs = iter([connection.query(sql, format)])
+            header_size = _header_size(format, self.context)
+            if header_size is None or not is_streamable(sql, self.context):
+                yield connection.query(sql, format)
+                return
+            outputs = connection.stream(sql, format)
+            yield next(outputs)
             for output in outputs:
-                yield replace(output, data=with_zones(output.data, columns)) if columns else output
+                yield replace(output, data=output.data[header_size(output.data) :]) if output.data else output
 
 
-def _joined(outputs: Iterator[Output], header: bytes) -> Iterator[Output]:
-    yield next(outputs)
-    for output in outputs:
-        repeated = re.match(header, output.data)
-        yield replace(output, data=output.data[repeated.end() :]) if repeated else output
+def is_streamable(sql: str, context: Context) -> bool:
+    """Return whether a staged query may have several blocks, with nothing that must follow them."""
+    is_whole = sql.startswith("EXPLAIN") or "WITH TOTALS" in sql or any(map(context.is_on, _WHOLE_DOCUMENT_SETTINGS))
+    return " FROM " in sql and not is_whole
+
+
+def _header_size(format: str, context: Context) -> Callable[[bytes], int] | None:
+    """Return the function that measures a document's header, or None if documents cannot be joined."""
+    if not (joinable := _JOINABLE.fullmatch(format)):
+        return None
+    rows = sum(map(bool, joinable.groups()))  # of names and of types
+    if rows and format.upper().startswith("ROWBINARY"):
+        return None if rows > 1 and context.is_on(_BINARY_TYPES) else partial(_binary_header_size, rows)
+    lines = re.compile((_CSV_LINE if format.upper().startswith("CSV") else _LINE) * rows)
+    return lambda data: found.end() if (found := lines.match(data)) else 0
+
+
+def _binary_header_size(rows: int, data: bytes) -> int:
+    reader = Reader([data])
+    reader.skip_strings(rows * reader.varint())
+    return reader.position

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
+from clickhouse_sim.formats.native.revisions import REVISION
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.sources import SYSTEM, Source
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.servers import Member
 from replica.api.errors import NoElementsInConfig
-from replica.sql_engine.syntax import Node, children, string_of, subtrees, to_sql, walk
+from replica.sql_engine.syntax import Node, children, parse, string_of, subtrees, to_sql, walk
 
 _HOST = ("hostname", "fqdn", "fullhostname", "displayname")
 _OF_CONTEXT: Mapping[str, Callable[[Context], str]] = {
@@ -40,10 +41,22 @@ def _is_server_call(node: Node) -> bool:
     return not arguments and (name in _HOST or name in _OF_CONTEXT)
 
 
+def replace_revision(tree: Node) -> None:
+    """Drivers choose how to decode Native blocks by revision(), so it must be the server's and not the engine's."""
+    for node in [each for each in walk(tree) if _is_revision(each)]:
+        (constant,) = children(parse(f"SELECT toUInt32({REVISION})"), "list_of_selects")
+        replace_call(node, children(constant, "select")[0])
+
+
+def _is_revision(node: Node) -> bool:
+    return node["type"] == "Function" and node["name"].lower() == "revision" and not children(node, "arguments")
+
+
 def keep_column_names(select: Node) -> None:
     """Give an alias to each result column whose name would change when its calls are replaced."""
     for column in children(select, "select"):
-        if column["type"] == "Function" and "alias" not in column and any(map(_is_server_call, walk(column))):
+        is_replaced = any(_is_server_call(node) or _is_revision(node) for node in walk(column))
+        if column["type"] == "Function" and "alias" not in column and is_replaced:
             column["alias"] = to_sql(column)
 
 

@@ -13,7 +13,13 @@ import pyarrow as pa
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query import system_views
 from clickhouse_sim.sql.query.final import final_setting, has_final, parts_of, with_target_columns
-from clickhouse_sim.sql.query.server_functions import keep_column_names, replace_call, server_calls, value_of
+from clickhouse_sim.sql.query.server_functions import (
+    keep_column_names,
+    replace_call,
+    replace_revision,
+    server_calls,
+    value_of,
+)
 from clickhouse_sim.sql.query.sources import INSERTED_BLOCK, ClusterSource, Source, Storage
 from clickhouse_sim.sql.query.temporary_table import (
     LOADING,
@@ -88,6 +94,7 @@ class _Staging:
             keep_column_names(select)
             for call in () if any(select is each for each in remote) else server_calls(select):
                 replace_call(call, string_node(value_of(call, self._context, self._source, None)))
+        replace_revision(tree)
         paths = [path for (name, *_), group in groups.items() if name == ZOOKEEPER for path in self._paths(group)]
         mentioned, whole = mentioned_names(tree), takes_all_columns(tree)
         _drop_database_qualifiers(tree, {name for name, *_ in groups})

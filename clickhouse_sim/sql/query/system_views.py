@@ -91,6 +91,11 @@ _INFORMATION_SCHEMA = {
 }
 
 
+def is_built_in(name: TableName) -> bool:
+    """Return whether this module defines the table."""
+    return name in (*ENGINE_TABLES, *FIXED_TABLES, CLUSTERS, SETTINGS) or bool(information_schema_select(name))
+
+
 def constant_select(columns: str, rows: Iterable[Sequence[object]]) -> str:
     """Return a SELECT of these rows. `columns` is `name Type, …`."""
     data = "\n".join(json.dumps(list(row), ensure_ascii=False) for row in rows)

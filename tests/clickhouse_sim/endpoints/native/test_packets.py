@@ -5,7 +5,7 @@ from contextlib import suppress
 import pytest
 
 from clickhouse_sim.endpoints.compressed_blocks import compress_blocks
-from clickhouse_sim.endpoints.native import server
+from clickhouse_sim.endpoints.native import channel, server
 from clickhouse_sim.endpoints.native.client_packets import read_data, read_hello, read_query
 from clickhouse_sim.formats.native.binary import Reader, strings, varints
 from clickhouse_sim.formats.native.block import Block
@@ -83,16 +83,34 @@ def test_a_disconnect_cancels_a_select(cluster, raw):
         (CANCEL, "end"),
         (HELLO, 101),
         (varints(77), 99),
+        (varints(6), 99),
+        (varints(7), 101),
         (data_packet(text_block("c", name="other")) + END_OF_DATA, 122),
         (data_packet(Block(rows=1)), 117),
         (data_packet(Block(text_block("c").columns, 2**40)), 290),
         (ROWS.replace(b"String", b"Strong") + END_OF_DATA, 50),
     ],
-    ids=range(7),
+    ids=range(9),
 )
 def test_an_interrupted_insert_stores_nothing(raw, http, table, packet, response):
     assert raw.exchange(query_packets(f"INSERT INTO {table} VALUES"), ROWS, packet)[1:] == [response]
     assert http.sql(f"SELECT count() FROM {table}") == "0"
+
+
+def test_a_client_that_keeps_sending_receives_the_error(raw, table, monkeypatch):
+    monkeypatch.setattr(channel, "_LINGER_SECONDS", 0)
+    raw.send(query_packets(f"INSERT INTO {table} VALUES"), data_packet(text_block("c", name="other")))
+    large = data_packet(text_block("x" * 2**20))
+    assert raw.exchange(*[large] * 32, END_OF_DATA)[1:] == [122]
+
+
+def test_the_status_of_tables_follows_the_revision(raw, table):
+    names = strings("", table), strings("default", "missing"), strings("system", "parts")
+    expected = varints(9, 2) + names[0] + varints(1, 0) + names[2] + varints(0)  # no read-only flag yet
+    raw.send(PING, varints(5, len(names)), *names)
+    assert next(raw.responses()) == "pong"
+    assert raw.reader.read(len(expected)) == expected
+    assert raw.exchange(varints(5, 2**40)) == [290]
 
 
 def test_only_a_complete_insert_is_stored(cluster, http, table):
