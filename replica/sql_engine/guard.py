@@ -15,7 +15,17 @@ CLUSTER_FUNCTIONS = ("cluster", "clusterallreplicas")
 _TABLE_FUNCTIONS = frozenset(
     (
         *("numbers", "numbers_mt", "zeros", "zeros_mt", "generate_series", "generateseries", "generaterandom"),
-        *("primes", "values", "sqlstandardvalues", "format", "null", "view", "viewexplain", "input"),
+        *(
+            "primes",
+            "values",
+            "sqlstandardvalues",
+            "format",
+            "null",
+            "view",
+            "viewexplain",
+            "viewifpermitted",
+            "input",
+        ),
         *CLUSTER_FUNCTIONS,
     )
 )
@@ -43,6 +53,11 @@ def _external(node: Node) -> str:
     for key in ("table_function", "as_table_function"):
         if key in node and node[key]["name"].lower() not in _TABLE_FUNCTIONS:
             return f"Table function {node[key]['name']}"
+    if node["type"] == "Function" and node["name"].lower() == "viewifpermitted":
+        # What follows ELSE is a table function too, but the tree does not mark it as one.
+        for fallback in children(node, "arguments")[1:]:
+            if fallback["type"] != "Function" or fallback["name"].lower() != "null":
+                return "viewIfPermitted with anything but null(…) after ELSE"
     if (call := node.get("table_function", {})).get("name", "").lower() == "format":
         names = [
             string_of(each) or (each["type"] == "Identifier" and each["name"])
