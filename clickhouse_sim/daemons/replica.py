@@ -33,6 +33,7 @@ from replica.api.errors import CorruptedData, UnknownFormatVersion
 from replica.metadata.settings import ServerSettings
 from replica.runtime.clock import WallClock
 from replica.runtime.environment import Environment, PartSource
+from replica.runtime.insert_memory import INSERT_MEMORY
 from replica.runtime.randomness import SystemChance
 from replica.runtime.workers import ThreadWorkers
 from replica.service.flight_endpoint import Endpoint
@@ -166,6 +167,7 @@ async def _wait_until_ready(server: Server) -> None:
 
 def _apply_limits(settings: ServerSettings) -> None:
     ENGINE.limits = Limits(settings.sql_engine_max_seconds, settings.sql_engine_max_memory_mib * 2**20)
+    INSERT_MEMORY.settings = settings
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = soft + _FILES_PER_QUERY * settings.max_concurrent_queries
     if soft != resource.RLIM_INFINITY:

@@ -11,6 +11,7 @@ import pyarrow as pa
 from clickhouse_cityhash.cityhash import CityHash128
 
 from replica.api.errors import CannotDecompress, CannotReadAllData, ChecksumDoesntMatch
+from replica.runtime.insert_memory import INSERT_MEMORY
 
 _CHECKSUM = struct.Struct("<QQ")
 _HEADER = struct.Struct("<BII")  # method, size with this header, decompressed size
@@ -35,16 +36,19 @@ def compress_blocks(chunks: Iterable[bytes], codec: str = "LZ4") -> Iterator[byt
 
 
 def decompress_blocks(source: Source, *, verify: bool = True) -> Iterator[bytes]:
-    """Raises CannotReadAllData, ChecksumDoesntMatch and CannotDecompress."""
+    """Raises CannotReadAllData, ChecksumDoesntMatch, CannotDecompress and MemoryLimitExceeded."""
     while checksum := source.read(_CHECKSUM.size):
         header = _exactly(source, _HEADER.size)
         method, size, full_size = _HEADER.unpack(header)
         if method not in (_NONE, _LZ4, _ZSTD) or size < _HEADER.size or max(size, full_size) > _MAX_BLOCK_BYTES:
             raise CannotDecompress("The data is not in ClickHouse's compressed format with LZ4, ZSTD or NONE")
-        data = _exactly(source, size - _HEADER.size)
-        if verify and _checksum(header + data) != checksum:
-            raise ChecksumDoesntMatch("Checksum doesn't match: a compressed block is corrupted. Send it again")
-        yield _decompressed(method, data, full_size)
+        with INSERT_MEMORY.reservation() as memory:
+            memory.add_data(size + full_size)  # the reader can count the data only after it is decompressed
+            data = _exactly(source, size - _HEADER.size)
+            if verify and _checksum(header + data) != checksum:
+                raise ChecksumDoesntMatch("Checksum doesn't match: a compressed block is corrupted. Send it again")
+            data = _decompressed(method, data, full_size)
+        yield data
 
 
 def _compressed(method: int, data: bytes) -> bytes:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from itertools import chain, islice
 from typing import BinaryIO
 
+import lz4.block
 import pyarrow as pa
 
 from clickhouse_sim.formats.batch import Batch, Document, Warn
@@ -16,18 +18,19 @@ from clickhouse_sim.formats.column_names import Target
 from clickhouse_sim.formats.files import Reading, file_batches
 from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.formats.native.plain_columns import is_plain, plain_rows
-from clickhouse_sim.formats.settings import numeric_setting
+from clickhouse_sim.formats.settings import engine_memory, numeric_setting
 from clickhouse_sim.formats.small_data import single_chunk
 from clickhouse_sim.formats.squashing import clickhouse_blocks
 from clickhouse_sim.formats.staging import Staging
 from clickhouse_sim.formats.strict import strict_blocks
 from clickhouse_sim.formats.values import ValueRows, checked_values, split_values
 from replica.api.errors import IllegalColumn, NoSuchColumnInTable, SqlSyntaxError
+from replica.runtime.insert_memory import BLOCK_COPIES, MemoryLimitExceeded, Reservation
 from replica.schema import TableSchema
 from replica.sql_engine.engine import connect
 
 _READ_BYTES = 1 << 20
-_UNCOMPRESSED_PIECES = 64  # the engine holds a longer request compressed
+_UNCOMPRESSED_PIECES = 64  # a longer request is held compressed, here and in the engine
 # The formats that `chsim insert` reads too, and whether they have a header.
 _FILE_FORMATS = {
     "csv": ("csv", None),
@@ -50,12 +53,14 @@ def read_insert_data(
     *,
     strict: bool,
     warn: Warn = lambda _: None,
+    memory: Reservation | None = None,
 ) -> Iterator[pa.Table]:
     """Yield conformed blocks of the listed columns, or of the ordinary ones if none are listed.
 
     `settings` are those that differ from ClickHouse's defaults. Without `strict`, values are read and blocks are cut
-    as in ClickHouse, and a parsing error or an error of the source comes before the first block. With `strict`, the
-    rules are those of `chsim insert`, and `warn` receives a sentence about anything skipped.
+    as in ClickHouse, and a parsing error or an error of the source comes before the first block; `memory` counts
+    the data and the blocks. With `strict`, the rules are those of `chsim insert`, and `warn` receives a sentence
+    about anything skipped.
     """
     listed = listed_columns(schema, columns, settings)
     session = {**settings, **{f"param_{name}": value for name, value in parameters.items()}}
@@ -63,24 +68,29 @@ def read_insert_data(
         target = Target(listed, cache(warn), lambda _: None)
         batches = _batches(source, format, target, settings)
         return strict_blocks(batches, target, schema, MAX_INSERT_BLOCK_SIZE, session)
-    return _like_clickhouse(source, format, schema, listed, session)
+    memory = memory or Reservation()
+    return _like_clickhouse(_counted(source, memory), format, schema, listed, session, memory)
 
 
 def read_native_blocks(
-    blocks: Iterator[Block], schema: TableSchema, listed: TableSchema, settings: Mapping[str, str]
+    blocks: Iterator[Block],
+    schema: TableSchema,
+    listed: TableSchema,
+    settings: Mapping[str, str],
+    memory: Reservation | None = None,
 ) -> Iterator[pa.Table]:
-    """As `read_insert_data` without `strict`, for Native data that is already split into blocks with rows."""
-    taken, size = [], 0
+    """As `read_insert_data` without `strict`, for Native blocks with rows, whose data `memory` has counted."""
+    taken, size, memory = [], 0, memory or Reservation()
     for block in blocks:
         taken.append(block)
         size += len(block.encoded())
         if size > _UNCOMPRESSED_PIECES * _READ_BYTES or not is_plain(block, listed):
             source = as_file(each.encoded() for each in chain(taken, blocks))
-            return _like_clickhouse(source, "Native", schema, listed, settings)
+            return _like_clickhouse(_counted(source, Reservation()), "Native", schema, listed, settings, memory)
     chunks = [plain_rows(block, listed) for block in taken]
     if chunks and _is_queued(size, settings):
-        return iter([pa.Table.from_batches(chunks)])
-    return clickhouse_blocks(chunks, listed, settings)
+        return _queued(pa.Table.from_batches(chunks), memory)
+    return clickhouse_blocks(chunks, listed, settings, memory)
 
 
 def listed_columns(schema: TableSchema, names: Sequence[str], settings: Mapping[str, str]) -> TableSchema:
@@ -96,33 +106,59 @@ def listed_columns(schema: TableSchema, names: Sequence[str], settings: Mapping[
     return TableSchema(columns)
 
 
+def _counted(source: BinaryIO, memory: Reservation) -> Iterator[bytes]:
+    while piece := source.read(_READ_BYTES):
+        memory.add_data(len(piece))
+        yield piece
+
+
 def _like_clickhouse(
-    source: BinaryIO, format: str, schema: TableSchema, listed: TableSchema, settings: Mapping[str, str]
+    pieces: Iterator[bytes],
+    format: str,
+    schema: TableSchema,
+    listed: TableSchema,
+    settings: Mapping[str, str],
+    memory: Reservation,
 ) -> Iterator[pa.Table]:
-    size = 0
-
-    def pieces() -> Iterator[bytes]:
-        nonlocal size
-        while piece := source.read(_READ_BYTES):
-            size += len(piece)
-            yield piece
-
-    data = iter([checked_values(b"".join(pieces()))]) if format.lower() == "values" else pieces()
-    head = list(islice(data, _UNCOMPRESSED_PIECES))
-    if len(head) == 1 and (rows := single_chunk(head[0], format, listed, settings)):
+    # Receiving everything before parsing refuses an oversized request quickly.
+    head = list(islice(pieces, _UNCOMPRESSED_PIECES))
+    size, tail = sum(map(len, head)), deque[bytes]()
+    for piece in pieces:
+        size += len(piece)
+        tail.append(lz4.block.compress(piece))
+    data: Iterable[bytes] = chain(head, (lz4.block.decompress(tail.popleft()) for _ in range(len(tail))))
+    if format.lower() == "values":
+        memory.hold_block(size)  # it is checked in one piece
+        data = [checked_values(b"".join(data))]
+    elif len(head) == 1 and (rows := single_chunk(head[0], format, listed, settings)):
         chunks = rows.combine_chunks().to_batches()
-        yield from [rows] if _is_queued(size, settings) else clickhouse_blocks(chunks, listed, settings)
+        yield from (
+            _queued(rows, memory)
+            if _is_queued(size, settings)
+            else clickhouse_blocks(chunks, listed, settings, memory)
+        )
         return
     with connect() as connection:
-        connection.set(settings)
+        connection.set({**settings, **engine_memory(settings, memory)})
         staging = Staging(connection, compress=len(head) == _UNCOMPRESSED_PIECES)
-        staging.load(chain(head, data), format, listed, schema)
+        try:
+            staging.load(data, format, listed, schema)
+        except MemoryLimitExceeded as error:
+            advice = "Insert fewer rows at a time, or raise max_insert_memory_mib and sql_engine_max_memory_mib"
+            raise MemoryLimitExceeded(f"{error.message}. {advice}") from None
+        if size * BLOCK_COPIES > memory.left:  # exporting a chunk only to refuse it is costly
+            memory.hold_block(staging.largest_chunk_bytes(listed))
         if not _is_queued(size, settings):
-            yield from clickhouse_blocks(staging.chunks(listed), listed, settings)
+            yield from clickhouse_blocks(staging.chunks(listed), listed, settings, memory)
             return
         rows = staging.rows(listed)
-    if rows.num_rows:  # a queued insert is one block, number 0
-        yield rows
+    yield from _queued(rows, memory)
+
+
+def _queued(rows: pa.Table, memory: Reservation) -> Iterator[pa.Table]:
+    """A queued insert is one block, number 0."""
+    memory.hold_block(rows.nbytes)
+    return iter([rows] if rows.num_rows else [])
 
 
 def _is_queued(size: int, settings: Mapping[str, str]) -> bool:

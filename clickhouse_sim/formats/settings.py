@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
-from replica.sql_engine.engine import connect
+from replica.runtime.insert_memory import Reservation
+from replica.sql_engine.engine import ENGINE, connect
 
 BLOCK_DEFAULTS = {
     "async_insert": 1,
@@ -20,9 +21,16 @@ _ALIASES = {"max_insert_block_size": "max_insert_block_size_rows"}
 
 
 def numeric_setting(changed: Mapping[str, str], name: str) -> int:
-    text = changed.get(name) or changed.get(_ALIASES.get(name, name), str(BLOCK_DEFAULTS[name]))
+    text = changed.get(name) or changed.get(_ALIASES.get(name, name)) or str(BLOCK_DEFAULTS[name])
     if text.isdecimal():
         return int(text)
     with connect() as connection:  # for spellings such as `true` and `10M`
         connection.set({name: text})
         return int(connection.query(f"SELECT toUInt64(getSetting('{name}'))").text)
+
+
+def engine_memory(settings: Mapping[str, str], memory: Reservation) -> dict[str, str]:
+    """Return the setting that holds the engine to what an insert has left, since data can expand as it is parsed."""
+    name = "max_memory_usage"
+    limit = numeric_setting(settings, name) if name in settings else ENGINE.limits.memory_bytes
+    return {name: str(max(1, int(memory.left)))} if memory.left < limit else {}

@@ -10,14 +10,30 @@ import pyarrow.compute as pc
 from clickhouse_sim.formats.settings import numeric_setting
 from replica.dedup.chunk_number import with_chunk_number
 from replica.dedup.column_stream import column_stream
+from replica.runtime.insert_memory import Reservation
 from replica.schema import DataType, TableSchema
 from replica.schema.types.wrappers import LowCardinality
 
 
 def clickhouse_blocks(
-    chunks: Iterable[pa.RecordBatch], schema: TableSchema, settings: Mapping[str, str]
+    chunks: Iterable[pa.RecordBatch], schema: TableSchema, settings: Mapping[str, str], memory: Reservation
 ) -> Iterator[pa.Table]:
-    """Return the blocks of a synchronous INSERT whose source produced these chunks."""
+    """Yield the blocks of a synchronous INSERT whose source produced these chunks. Raises MemoryLimitExceeded."""
+    waiting = 0
+
+    def counted() -> Iterator[pa.RecordBatch]:
+        nonlocal waiting
+        for chunk in chunks:
+            waiting += chunk.nbytes
+            memory.hold_block(waiting)
+            yield chunk
+
+    for block in _joined(counted(), schema, settings):
+        yield block
+        waiting -= block.nbytes
+
+
+def _joined(chunks: Iterable[pa.RecordBatch], schema: TableSchema, settings: Mapping[str, str]) -> Iterator[pa.Table]:
     min_rows, min_bytes = (numeric_setting(settings, f"min_insert_block_size_{unit}") for unit in ("rows", "bytes"))
     if numeric_setting(settings, "use_strict_insert_block_limits"):
         return _within_limits(chunks, schema, min_rows, min_bytes, numeric_setting(settings, "max_insert_block_size"))

@@ -92,6 +92,11 @@ class Staging:
         """Return the content of `TABLE`, conformed."""
         return select_rows(self.connection, _select(listed), listed)
 
+    def largest_chunk_bytes(self, listed: TableSchema) -> int:
+        """Return the size in the Native format of the largest of `chunks`."""
+        sql = f"SELECT max(blockSerializedSize({_names(listed)})) FROM {TABLE} SETTINGS {assignments(WHOLE_RESULT)}"
+        return int.from_bytes(self.connection.query(sql, "RowBinary").data, "little")
+
     def chunks(self, listed: TableSchema) -> Iterator[pa.RecordBatch]:
         """Yield the same rows in the chunks in which they were inserted."""
         for rows in stream_rows(self.connection, _select(listed), listed):

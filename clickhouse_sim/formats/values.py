@@ -67,15 +67,18 @@ def checked_values(data: bytes) -> bytes:
     """Return the same rows without comments. Raises AccessDenied for external resources, and SqlSyntaxError."""
     if _LITERALS.fullmatch(data):
         return data
-    rows = list(split_values(data))
-    expressions = list(dict.fromkeys(value for row in rows for value in row if not _LITERALS.fullmatch(value)))
+    checked, distinct = bytearray(), dict[bytes, None]()
+    for row in split_values(data):  # one at a time, since a list of rows takes many times their size
+        checked += b"," * bool(checked) + join_values([row])
+        distinct.update((value, None) for value in row if not _LITERALS.fullmatch(value))
+    expressions = list(distinct)
     for start in range(0, len(expressions), _EXPRESSIONS_PER_CALL):
         text = join_values([[each] for each in expressions[start : start + _EXPRESSIONS_PER_CALL]])
         if _IDENTIFIER_PARAMETER.search(text):  # it could name a function
             raise AccessDenied("Identifier parameters are not allowed in VALUES: write the name in the statement")
         for expression in parse_expressions(text.decode("utf-8", "surrogateescape")):
             check_access(expression)
-    return join_values(rows)
+    return bytes(checked)
 
 
 def join_values(rows: Sequence[Sequence[bytes]]) -> bytes:

@@ -64,6 +64,7 @@ from replica.api.errors import (
     UnknownTable,
 )
 from replica.mutations.commands import unknown_status
+from replica.runtime.insert_memory import INSERT_MEMORY, Reservation
 from replica.schema import TableSchema
 from replica.sql_engine.syntax import parse
 
@@ -130,9 +131,11 @@ class Dispatcher:
             columns = ", ".join(f"{name} {'UInt8' if name in _FLAGS else 'String'}" for name in found.columns)
             yield QueryResult(constant_select(columns, found.rows), parsed.context, GivenSource({}))
         elif isinstance(step, InsertStatement):
-            yield from self._insert(step)
+            with INSERT_MEMORY.reservation() as memory:
+                yield from self._insert(step, memory)
         elif isinstance(step, DerivedCreate):
-            yield from self._create_derived(step, parsed)
+            with INSERT_MEMORY.reservation() as memory:
+                yield from self._create_derived(step, parsed, memory)
         elif isinstance(step, Mutate):
             yield self._mutate(step, parsed)
         elif isinstance(step, Optimization):
@@ -161,13 +164,14 @@ class Dispatcher:
                     return run.describe(replace(step, full=True), replica)
             return run.describe(step, replica)
 
-    def _insert(self, step: InsertStatement) -> Iterator[PendingInsert]:
+    def _insert(self, step: InsertStatement, memory: Reservation) -> Iterator[PendingInsert]:
         with self._local() as replica:
             schema = run.schema_of(replica, step.database, step.table)
-            with closing(run.inserted_blocks(step, schema, self._servers, self.data, self.cancellation)) as blocks:
+            blocks = run.inserted_blocks(step, schema, self._servers, self.data, self.cancellation, memory)
+            with closing(blocks):
                 yield PendingInsert(replica, step.database, step.table, *queued_only_if_small(step.options, blocks))
 
-    def _create_derived(self, step: DerivedCreate, parsed: Parsed) -> Iterator[Result]:
+    def _create_derived(self, step: DerivedCreate, parsed: Parsed, memory: Reservation) -> Iterator[Result]:
         with self._local() as replica:
             definition = step.resolve(replica)
             name = (definition.database, definition.table)
@@ -181,7 +185,9 @@ class Dispatcher:
         assert isinstance(insert, InsertSelect)
         schema = TableSchema.from_definitions(getattr(definition, "columns", ()) or selected)
         # Select first: a failure then creates nothing, and OR REPLACE may read the table that it replaces.
-        blocks = list(run.inserted_blocks(insert, schema, self._servers, self.data, self.cancellation))
+        rows = run.inserted_blocks(insert, schema, self._servers, self.data, self.cancellation, memory)
+        with closing(rows):
+            blocks = memory.kept(rows)
         if not replaces or is_temporary(definition) or not isinstance(definition, TableDefinition):
             yield self._command(definition, parsed)
             yield from self._fill(definition, parsed, insert.options, blocks)

@@ -19,6 +19,7 @@ from clickhouse_sim.sql.select import Query, query_of
 from clickhouse_sim.sql.settings import INSERT_SETTINGS, insert_options
 from replica.api.commands import ColumnDefinition, InsertOptions, RowSource
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled
+from replica.runtime.insert_memory import Reservation
 from replica.schema import TableSchema
 from replica.schema.table import refuse_duplicates
 from replica.sql_engine.engine import connect
@@ -61,14 +62,16 @@ class InsertFormat(_Insert):
     options: InsertOptions
     data: str | None = None
 
-    def blocks(self, schema: TableSchema, separate_data: BinaryIO | ClientBlocks) -> Iterator[pa.Table]:
+    def blocks(
+        self, schema: TableSchema, separate_data: BinaryIO | ClientBlocks, memory: Reservation | None = None
+    ) -> Iterator[pa.Table]:
         """Parse the rows. Raises as `read_insert_data`."""
         context, listed = self.context, self.listed(schema)
         settings = engine_settings(context.effective_settings)
         source = separate_data if self.data is None else io.BytesIO(self.data.encode("utf-8", "surrogateescape"))
         if isinstance(source, ClientBlocks):
             columns = listed_columns(schema, listed, settings)
-            return read_native_blocks(source.request(columns, schema), schema, columns, settings)
+            return read_native_blocks(source.request(columns, schema), schema, columns, settings, memory)
         return read_insert_data(
             source,
             self.format,
@@ -78,6 +81,7 @@ class InsertFormat(_Insert):
             context.parameters,
             strict=context.profile.strict_input,
             warn=context.warn,
+            memory=memory,
         )
 
 

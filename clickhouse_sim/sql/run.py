@@ -21,6 +21,7 @@ from clickhouse_sim.sql.servers import OneServer, Replica, Servers
 from clickhouse_sim.sql.show import ExistsTable
 from replica.api.commands import Command, Definition, DescribeTable, ListTables, OptimizeTable, ShowCreateTable
 from replica.api.errors import ClickHouseError, TableIsReadOnly
+from replica.runtime.insert_memory import Reservation
 from replica.schema import TableSchema
 
 OPTIMIZE_COLUMNS = ("partition_id", "new_part", "reason")
@@ -71,19 +72,24 @@ def inserted_blocks(
     servers: Servers,
     data: BinaryIO | ClientBlocks,
     cancellation: Cancellation,
+    memory: Reservation | None = None,
 ) -> Generator[pa.Table]:
+    memory = memory or Reservation()
     if not isinstance(statement, InsertSelect):
-        yield from statement.blocks(schema, data)
+        yield from statement.blocks(schema, data, memory)
         return
     context = statement.query.context
     result = result_of(statement.query, servers, cancellation)
     if statement.input is not None:
         given, structure = statement.input
-        rows = pa.concat_tables([structure.arrow_schema.empty_table(), *given.blocks(structure, data)])
+        blocks = memory.kept(given.blocks(structure, data, memory))
+        rows = pa.concat_tables([structure.arrow_schema.empty_table(), *blocks])
         result = replace(result, source=GivenSource({INPUT: (rows, structure)}, result.source))
     with result.staged() as (connection, sql):
         settings, strict = engine_settings(context.effective_settings), context.profile.strict_input
-        yield from selected_blocks(connection, sql, schema, statement.listed(schema), settings, strict=strict)
+        yield from selected_blocks(
+            connection, sql, schema, statement.listed(schema), settings, strict=strict, memory=memory
+        )
 
 
 def result_of(query: Query, servers: Servers, cancellation: Cancellation) -> QueryResult:

@@ -11,10 +11,12 @@ import pyarrow.compute as pc
 from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE, cut
 from clickhouse_sim.formats.insert_data import listed_columns
 from clickhouse_sim.formats.ranges import is_random
+from clickhouse_sim.formats.settings import engine_memory
 from clickhouse_sim.formats.squashing import clickhouse_blocks
 from clickhouse_sim.formats.staging import Staging
 from replica.api.errors import NumberOfColumnsDoesntMatch
 from replica.protocol.plurals import counted
+from replica.runtime.insert_memory import Reservation
 from replica.schema import Column, TableSchema, conform, parse_type
 from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import describe
@@ -39,6 +41,7 @@ def selected_blocks(
     settings: Mapping[str, str],
     *,
     strict: bool,
+    memory: Reservation | None = None,
 ) -> Iterator[pa.Table]:
     """Return the blocks of INSERT … SELECT. Raises NumberOfColumnsDoesntMatch, and as `listed_columns`.
 
@@ -52,12 +55,13 @@ def selected_blocks(
             f"The SELECT returns {counted(width, 'column')}, but the INSERT expects {len(names)} "
             f"({', '.join(names)})."
         )
-    staging = Staging(connection)
+    staging, memory = Staging(connection), memory or Reservation()
+    connection.set(engine_memory(settings, memory))
     if strict:
         _refuse_wrapping(staging, select, listed, types)
     staging.select(select, listed, schema)
     chunks = staging.chunks(listed)
-    return cut(chunks, MAX_INSERT_BLOCK_SIZE) if strict else clickhouse_blocks(chunks, listed, settings)
+    return cut(chunks, MAX_INSERT_BLOCK_SIZE) if strict else clickhouse_blocks(chunks, listed, settings, memory)
 
 
 def _refuse_wrapping(staging: Staging, select: str, listed: TableSchema, types: Sequence[str]) -> None:

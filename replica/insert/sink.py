@@ -6,6 +6,7 @@ pieces are committed one after another, and the first that fails ends the block.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -29,7 +30,9 @@ from replica.insert.view_pieces import Produced, view_pieces, view_rows
 from replica.metadata.table_structure import TableStructure
 from replica.quorum.insert_quorum import InsertQuorum
 from replica.runtime.environment import PartCodec
+from replica.runtime.insert_memory import BLOCK_COPIES, require_memory
 from replica.schema import conform
+from replica.schema.sizes import completed_bytes
 from replica.state.memory import MemoryTable
 from replica.state.stored_table import StoredTable
 from replica.storage.file_names import INSERT_PREFIX
@@ -100,6 +103,7 @@ async def insert_tokens(
         is_async=is_async,
         max_partitions=partition_limit(options),
         optimize=options.optimize_on_insert,
+        memory_mib=table.server.settings.max_insert_memory_mib,
     )
     prepared = await environment.workers.run("prepare insert", job)
     if prepared.computations:
@@ -143,12 +147,19 @@ def prepare_block(
     is_async: bool = False,
     max_partitions: int = 0,
     optimize: bool = True,
+    memory_mib: float = math.inf,
 ) -> PreparedBlock:
-    """The parts that the block makes, one a partition, without names. A pure job for the workers."""
+    """Return the block's parts, one per partition, without names. A pure job for the workers.
+
+    Raises MemoryLimitExceeded if the block, with its defaults, needs more than `memory_mib`.
+    """
+    require_memory(BLOCK_COPIES * completed_bytes(block, structure.schema), memory_mib)
     listed = conform(block, structure.schema)
     version = structure.settings.insert_deduplication_version
     info = DeduplicationInfo(listed, structure.schema, tokens, version, is_async=is_async)
     stored = rows_to_store(listed, structure.schema)
+    if stored.num_columns > listed.num_columns:
+        require_memory(BLOCK_COPIES * stored.nbytes, memory_mib)
     recipe = Recipe.of_table(structure, codec, optimize=optimize)
     pieces = (
         pieces_of(recipe, info, deduplicated=deduplicated, max_partitions=max_partitions, rows=stored)
@@ -227,6 +238,7 @@ async def _push(
         deduplicated=deduplication.enabled,
         max_partitions=partition_limit(options),
         optimize=options.optimize_on_insert,
+        memory_mib=table.server.settings.max_insert_memory_mib,
     )
     try:
         with table.requests.insert():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from functools import partial
 
 import pyarrow as pa
@@ -11,6 +12,7 @@ from replica.insert.dependents import Dependent
 from replica.insert.piece import Piece, Recipe, pieces_of
 from replica.metadata.table_structure import TableStructure
 from replica.runtime.environment import PartCodec
+from replica.runtime.insert_memory import BLOCK_COPIES, require_memory
 
 
 class Produced:
@@ -51,9 +53,10 @@ def view_pieces(
     deduplicated: bool,
     max_partitions: int = 0,
     optimize: bool = True,
+    memory_mib: float = math.inf,
 ) -> list[Piece]:
-    """Return the parts as `pieces_of` does, and add to `produced`. Raises as `Passage.rows`."""
-    view_rows(dependent, produced)
+    """Return the parts as `pieces_of` does, and add to `produced`. Raises as `Passage.rows` and `require_memory`."""
+    require_memory(BLOCK_COPIES * view_rows(dependent, produced).nbytes, memory_mib)
     views, anchor = dependent.views, 0
     for length, passage in enumerate(dependent.passages, start=1):
         if passage.through_alias:

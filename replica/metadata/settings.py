@@ -287,6 +287,8 @@ class ServerSettings:
     sql_engine_max_memory_mib: int = 4096
     clickhouse_version: str = CURRENT
     database_atomic_delay_before_drop_table_sec: int = 480
+    max_insert_memory_mib: int = 4096
+    max_server_insert_memory_mib: int = 8192
 
     @property
     def merges_mutations_at_once(self) -> int:

@@ -1,4 +1,4 @@
-"""The clients' door of a server, over Arrow Flight.
+"""A server's Arrow Flight endpoint for clients.
 
 | call | request | answer |
 |---|---|---|
@@ -26,6 +26,8 @@ import pyarrow.flight as flight
 from replica.api.commands import BlockOutcome, Command, InsertOptions, from_json, to_json
 from replica.api.errors import BadArguments, ClickHouseError
 from replica.dedup.chunk_number import with_chunk_number
+from replica.runtime.insert_memory import INSERT_MEMORY
+from replica.schema.sizes import decoded_bytes
 from replica.transfer.flight_errors import sent_as_flight_errors
 from replica.transfer.flight_host import HostedFlightServer, request_record, text_of
 
@@ -35,7 +37,7 @@ _MOST_PATHS = 1000
 _SEQUENTIAL = "select_sequential_consistency"
 _ROWS_PER_BATCH = 65_536
 
-# How long a server is given for one thing; whoever asks may give up sooner.
+# The time limit of one request. The client may have a shorter one.
 _ANSWER_SECONDS = 3600.0
 
 
@@ -112,9 +114,11 @@ class Endpoint(HostedFlightServer):
             block = pa.Table.from_batches([chunk.data], reader.schema)
             if chunk.app_metadata:
                 block = with_chunk_number(block, chunk.app_metadata.to_pybytes())
-            inserting = self._server.insert(database, table, options, source_number, block)
             try:
-                outcome = self.answer(inserting, _ANSWER_SECONDS)
+                with INSERT_MEMORY.reservation() as memory:
+                    memory.hold_block(decoded_bytes(block))
+                    inserting = self._server.insert(database, table, options, source_number, block)
+                    outcome = self.answer(inserting, _ANSWER_SECONDS)
             except ClickHouseError as error:
                 writer.write(json.dumps({"error": json.loads(error.to_json())}).encode())
                 return

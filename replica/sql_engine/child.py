@@ -8,6 +8,7 @@ import shutil
 import socket
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from functools import partial
@@ -120,7 +121,7 @@ def _stream(channel: Channel, connection: Any, sql: bytes, format: str, params: 
 
 def _load(channel: Channel, connection: Any, sql: bytes, format: str, _: dict[str, str]) -> None:
     """chdb reports parsing errors, but drops the rows silently if writing fails. So count what has arrived."""
-    before = _count_target(connection, sql)
+    before, started = _count_target(connection, sql), int(time.time())
     sink = _checked(connection.send_insert(sql, format))
     try:
         channel.send({})
@@ -132,9 +133,12 @@ def _load(channel: Channel, connection: Any, sql: bytes, format: str, _: dict[st
         raise
     rows = _checked(connection.insert_done(sink)).rows_written()
     if (stored := _count_target(connection, sql) - before) != rows:
+        recent = f"SELECT last_error_message FROM system.errors WHERE code = 241 AND last_error_time >= {started}"
+        if reason := connection.query(recent, "RawBLOB").bytes().decode(errors="replace"):
+            raise RuntimeError(f"Code: 241. DB::Exception: {reason}. (MEMORY_LIMIT_EXCEEDED)")
         raise RuntimeError(
             f"Code: 117. DB::Exception: The SQL engine accepted only {stored} of {rows} rows. Check that the table's "
-            "DEFAULT expressions work for them, and that the engine has memory and disk space. (INCORRECT_DATA)"
+            "DEFAULT expressions work for them, and that the engine has disk space. (INCORRECT_DATA)"
         )
     channel.send({"rows": rows})
 
