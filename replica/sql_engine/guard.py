@@ -15,17 +15,8 @@ CLUSTER_FUNCTIONS = ("cluster", "clusterallreplicas")
 _TABLE_FUNCTIONS = frozenset(
     (
         *("numbers", "numbers_mt", "zeros", "zeros_mt", "generate_series", "generateseries", "generaterandom"),
-        *(
-            "primes",
-            "values",
-            "sqlstandardvalues",
-            "format",
-            "null",
-            "view",
-            "viewexplain",
-            "viewifpermitted",
-            "input",
-        ),
+        *("primes", "values", "sqlstandardvalues", "format", "null", "input"),
+        *("view", "viewexplain", "viewifpermitted"),
         *CLUSTER_FUNCTIONS,
     )
 )

@@ -11,7 +11,13 @@ from aiohttp import BodyPartReader, web
 from aiohttp.http import HttpProcessingError
 
 from clickhouse_sim.access.credentials import DEFAULT_USER, Credentials
-from replica.api.errors import AuthenticationFailed, BadArguments, ClickHouseError, NotImplementedInModel
+from replica.api.errors import (
+    AuthenticationFailed,
+    BadArguments,
+    ClickHouseError,
+    NotImplementedInModel,
+    UnknownSetting,
+)
 
 MAX_FORM_BYTES = 2**24
 _MAX_FORM_FIELDS = 100_000
@@ -49,7 +55,11 @@ class Parameters:
 
     @property
     def settings(self) -> dict[str, str]:
-        return {n: value for n, value in self._values.items() if n not in _NOT_SETTINGS and not n.startswith(_PREFIX)}
+        """Raises UnknownSetting, without the name, for one such as `password%3D…`."""
+        names = [name for name in self._values if name not in _NOT_SETTINGS and not name.startswith(_PREFIX)]
+        if not all(name.isascii() and name.isidentifier() for name in names):
+            raise UnknownSetting("The URL has a malformed parameter name: write name=value and encode only the value")
+        return {name: self._values[name] for name in names}
 
     @property
     def substitutions(self) -> dict[str, str]:

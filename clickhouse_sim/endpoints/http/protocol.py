@@ -42,6 +42,12 @@ class HttpProtocol(web.RequestHandler):
             finally:
                 module.HttpRequestParser = usual
 
+    def data_received(self, data: bytes) -> None:
+        try:
+            super().data_received(data)
+        except ValueError:  # the parser lets it escape for a Content-Length of thousands of digits
+            self.force_close()
+
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:

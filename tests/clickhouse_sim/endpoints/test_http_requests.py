@@ -156,6 +156,7 @@ def test_requests_are_read_as_in_clickhouse(cluster, line, headers, status, end)
         ("GET ?password=SECRET", "", b""),
         (f"GET /?password=SECRET&query={'1' * 2**20}", "", b""),
         ("GET /password=SECRET", "", b""),
+        ("GET /?query=SELECT+1&password%3DSECRET", "", b""),
         ("GET /?query=SELECT+1&compress=1?password=SECRET", "", b""),
         ("GET /?query=SELECT+1", "X-ClickHouse-Key : SECRET\r\n", b""),
         ("GET /?query=SELECT+1", "X-ClickHouse-Key: SECRET\x00\r\n", b""),
@@ -164,12 +165,19 @@ def test_requests_are_read_as_in_clickhouse(cluster, line, headers, status, end)
         ("POST /", "Content-Type: multipart/form-data; key=SECRET\r\nContent-Length: 1\r\n", b"x"),
         ("POST /", "Transfer-Encoding: chunked\r\n", b"GET /?password=SECRET HTTP/1.1\r\n"),
     ],
-    ids=range(12),
+    ids=range(13),
 )
 def test_an_error_repeats_no_url_or_header(cluster, caplog, line, headers, body):
     status, response = exchange(cluster, line, headers, body)
     assert status >= 400
     assert "SECRET" not in response + caplog.text
+
+
+def test_an_absurd_length_logs_no_traceback(cluster, caplog):
+    with socket.create_connection((cluster.host, cluster.port), 60) as connection:
+        connection.sendall(b"POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: %b\r\n\r\n" % (b"9" * 5000))
+        assert b" 200 " not in connection.recv(100)
+    assert "Traceback" not in caplog.text
 
 
 def test_a_client_that_sends_everything_first_receives_the_error(cluster):

@@ -1,6 +1,7 @@
 """Another ClickHouse server, played by chdb, uses the replicas through remote() and Distributed tables."""
 
 import json
+import socket
 import subprocess
 import sys
 
@@ -9,8 +10,10 @@ import pytest
 from clickhouse_sim.endpoints.native.client_packets import read_query
 from clickhouse_sim.endpoints.native.forwarded import require_complete
 from clickhouse_sim.formats.native.binary import Reader, strings, varints
+from clickhouse_sim.formats.native.block import Block
 from replica.api.errors import NotImplementedInModel
 from tests.support.http_cluster import HttpReplica, wait_until
+from tests.support.native import RawNativeClient, text_block
 
 _INITIATOR = """
 import json, sys
@@ -205,10 +208,14 @@ def test_a_query_that_would_differ_is_refused(initiator, cluster, remote, filled
     assert reason in output
 
 
-def forwarded_packet(interface, collaborates=0, settings=b""):
+def forwarded_bytes(interface, collaborates=0, settings=b"", sql="SELECT 1"):
     info = b"\x02" + strings("user", "id", "127.0.0.1:1") + bytes(8) + interface + b"\x00"
-    body = info + varints(collaborates, 0, 0) + settings + strings("", "") + varints(2, 0) + strings("SELECT 1", "")
-    return read_query(Reader([strings("") + body]), 54468)
+    body = info + varints(collaborates, 0, 0) + settings + strings("", "") + varints(2, 0) + strings(sql, "")
+    return strings("") + body
+
+
+def forwarded_packet(interface, **options):
+    return read_query(Reader([forwarded_bytes(interface, **options)]), 54468)
 
 
 _QUOTA_AND_DEPTH = strings("quota") + varints(1)
@@ -221,6 +228,19 @@ def test_the_initiator_may_have_any_interface(interface):
     query = forwarded_packet(interface)
     assert (query.text, query.is_forwarded) == (b"SELECT 1", True)
     require_complete(query)
+
+
+def test_a_forwarded_insert_gets_only_its_header_and_the_end(cluster, r1):
+    """ClickHouse 25.5 fails on events or progress, which chdb tolerates."""
+    hello = varints(0) + strings("test") + varints(25, 5, 54477) + strings("", "", "", "")
+    query = varints(1) + forwarded_bytes(_FROM_TCP, sql=f"INSERT INTO {r1.create('s String', 'ORDER BY s')} VALUES")
+    data = (varints(2) + strings("") + block.encoded(54468) for block in (Block(), text_block("a"), Block()))
+    header = varints(1) + strings("") + text_block().encoded(54468)
+    with RawNativeClient(cluster.native_port) as client:
+        client.send(hello, query, *data)
+        client.socket.shutdown(socket.SHUT_WR)
+        received = b"".join(iter(lambda: client.socket.recv(2**16), b""))
+    assert received.endswith(bytes(9) + header + varints(5))  # the Hello ends with no password rules and a nonce
 
 
 @pytest.mark.parametrize(
