@@ -30,7 +30,7 @@ from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE, bind_temporar
 from replica.api.commands import Command, CreateMemoryTable, DropTable
 from replica.api.errors import BadArguments, ClickHouseError, NotImplementedInModel, SqlSyntaxError
 from replica.sql_engine.guard import check_access
-from replica.sql_engine.syntax import Node, children, name_parts, parse, to_sql
+from replica.sql_engine.syntax import Node, check_nesting, children, name_parts, parse, to_sql
 
 __all__ = [
     "Parsed",
@@ -116,6 +116,7 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
         tree = parse(with_partition_in_tuple(sql))
     except BadArguments:
         tree = object_query_tree(sql)
+    check_nesting(tree)
     check_access(tree)
     context = parse_change(tree.pop("settings_ast", {})).applied_to(context)
     output_format = tree.pop("format_ast", {}).get("name", "")

@@ -252,6 +252,10 @@ class Readonly(ClickHouseError):
     code, name = 164, "READONLY"
 
 
+class TooDeepAst(ClickHouseError):
+    code, name = 167, "TOO_DEEP_AST"
+
+
 class CyclicAliases(ClickHouseError):
     code, name = 174, "CYCLIC_ALIASES"
 

@@ -35,6 +35,7 @@ def write_configuration(folder: Path, limits: Limits) -> Path:
         "max_execution_time": limits.seconds,
         "max_memory_usage": limits.memory_bytes,
         "max_query_size": 2**28,  # parameters and views are expanded into the text
+        "max_parser_depth": 2000,  # the canonical text of `a + b + …` has parentheses around each operator
         "fsync_metadata": 0,
         "implicit_select": 0,
         "allow_introspection_functions": 0,

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from functools import lru_cache
 from typing import Any
 
-from replica.api.errors import BadArguments, ClickHouseError, SqlSyntaxError
+from replica.api.errors import BadArguments, ClickHouseError, SqlSyntaxError, TooDeepAst
 from replica.protocol.quoting import abbreviated, escape
 from replica.sql_engine.engine import connect
 from replica.sql_engine.json_arguments import hide_json_arguments, restore_json_arguments
@@ -15,7 +15,11 @@ from replica.sql_engine.json_arguments import hide_json_arguments, restore_json_
 Node = dict[str, Any]
 
 _CACHED_CHARACTERS = 20_000
-_TOO_DEEP = "the statement is nested too deeply: simplify its expressions"
+MAX_LEVELS = 300
+"""Nested calls or chained operators. Each takes three levels of JSON, of the 1,000 that Python 3.11 can parse."""
+
+_MAX_JSON_DEPTH = 3 * MAX_LEVELS + 20  # with the statement around the expression
+_TOO_DEEP = f"the statement is nested too deeply: use at most {MAX_LEVELS} levels of calls and operators"
 
 
 def parse(sql: str) -> Node:
@@ -27,7 +31,7 @@ def parse(sql: str) -> Node:
             raise
         return parse(hidden)
     except RecursionError:
-        raise SqlSyntaxError(_TOO_DEEP) from None
+        raise TooDeepAst(_TOO_DEEP) from None
     return tree
 
 
@@ -36,7 +40,26 @@ def to_sql(tree: Node) -> str:
     try:
         return restore_json_arguments(_call("formatQueryFromJSON", json.dumps(tree, ensure_ascii=False)))
     except RecursionError:
-        raise SqlSyntaxError(_TOO_DEEP) from None
+        raise TooDeepAst(_TOO_DEEP) from None
+
+
+def check_nesting(statement: Node) -> None:
+    """Raise TooDeepAst unless a user's statement leaves room for the queries that are later built around it."""
+    level: list[Any] = [statement]
+    for _ in range(_MAX_JSON_DEPTH):
+        values = (value for each in level for value in (each.values() if isinstance(each, dict) else each))
+        if not (level := [value for value in values if isinstance(value, dict | list)]):
+            return
+    raise TooDeepAst(_TOO_DEEP)
+
+
+def copied(tree: Node) -> Node:
+    """Return a deep copy. `copy.deepcopy` needs twice the stack."""
+    try:
+        copy: Node = json.loads(json.dumps(tree))
+    except RecursionError:
+        raise TooDeepAst(_TOO_DEEP) from None
+    return copy
 
 
 def formatted(sql: str, *, one_line: bool = True) -> str:

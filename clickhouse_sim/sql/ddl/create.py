@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from copy import deepcopy
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.sql.columns import select_columns
@@ -15,7 +14,7 @@ from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
 from replica.api.commands import CreateDatabase, Definition, ListTables
 from replica.api.errors import IncorrectQuery, NotImplementedInModel, UnknownDatabaseEngine
 from replica.metadata.table_syntax import comment_of
-from replica.sql_engine.syntax import Node, children, name_parts, to_sql
+from replica.sql_engine.syntax import Node, children, copied, name_parts, to_sql
 
 _UNSUPPORTED = {
     "is_dictionary": "CREATE DICTIONARY is not supported: use a table and a JOIN",
@@ -36,7 +35,7 @@ class DerivedCreate:
 
     def resolve(self, server: Replica) -> Definition:
         """Return the definition, with columns from the server's tables. Raises ClickHouseError."""
-        tree = deepcopy(self.tree)
+        tree = copied(self.tree)
         if tree.get("as_table"):
             copy_structure(tree, self.context, server)
         else:
@@ -57,7 +56,7 @@ def parse_create(tree: Node, context: Context) -> Definition | CreateDatabase | 
     for key, refusal in _UNSUPPORTED.items():
         if tree.get(key):
             raise NotImplementedInModel(refusal)
-    tree = deepcopy(tree)
+    tree = copied(tree)
     if context.is_on("create_if_not_exists") and not _replaces(tree):
         tree["if_not_exists"] = True
     if not name_at(tree, "table"):
