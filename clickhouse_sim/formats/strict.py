@@ -190,7 +190,9 @@ class _Parser:
         """Raises NoSuchColumnInTable if no key so far is a column."""
         self._staging.load([data], "JSONAsString", _JSON_TEXT)
         select = f"SELECT DISTINCT toValidUTF8(arrayJoin(JSONExtractKeys(row))) FROM {TABLE} ORDER BY ALL"
-        (keys,) = json.loads(self._staging.connection.query(select, "JSONCompactColumns").text)
+        # Invalid JSON has no keys here. Parsing the row again reports its error.
+        lines = self._staging.connection.query(select, "JSONCompactEachRow").data.splitlines()
+        keys = [key for (key,) in map(json.loads, lines)]
         known = {each.lower() for name in self._target.schema.names for each in (name, name.partition(".")[0])}
         unknown = [key for key in keys if key.lower() not in known]
         if keys and unknown == keys and not self._has_known_keys:

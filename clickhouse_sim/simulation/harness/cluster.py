@@ -24,7 +24,14 @@ from coordinator.clients.delivery import Delivery, Message
 from coordinator.clients.local_client import LocalCoordinator
 from coordinator.clients.local_service import Observer, TransactionObserver
 from replica.api.commands import CreateTable
-from replica.api.errors import BadArguments, ChecksumDoesntMatch, CorruptedData, TableIsReadOnly, UnknownTable
+from replica.api.errors import (
+    BadArguments,
+    ChecksumDoesntMatch,
+    CorruptedData,
+    NotImplementedInModel,
+    TableIsReadOnly,
+    UnknownTable,
+)
 from replica.metadata.settings import ServerSettings
 from replica.protocol.znodes import TableZnodes, sequence_number
 from replica.runtime.environment import Environment, PartFiles, QueryEngine
@@ -153,9 +160,8 @@ class SimulatedCluster:
         """Return the table's queue on each running replica that has it."""
         queues = {}
         for name in self.world.running:
-            with contextlib.suppress(
-                UnknownTable, TableIsReadOnly, BadArguments
-            ):  # one that is not replicated has no queue
+            # Only a loaded, replicated table has a queue.
+            with contextlib.suppress(UnknownTable, TableIsReadOnly, BadArguments, NotImplementedInModel):
                 queues[name] = self._queue(name, self._table_name)
         return queues
 

@@ -149,6 +149,9 @@ class _Play:
                 self._cluster.world.network.cancel_requests_of(step.values["who"])
             case "wait":
                 await asyncio.sleep(float(step.values["seconds"]))
+            case "restart":
+                self._cluster.world.service.restart()
+                self._session = await self._cluster.observer()  # the restart has ended the previous one
             case "quiet":
                 await self._everything_is_done(f"line {step.line}")
             case "at point":
@@ -192,8 +195,6 @@ class _Play:
                 network.lose_multi_requests(who)
             case "deliver":
                 network.deliver_multis(who)
-            case "restart":
-                world.service.restart()
             case "expire":
                 for session_id in world.service.sessions_of(who):
                     world.service.expire(session_id)

@@ -55,13 +55,14 @@ GRAMMAR = MappingProxyType(
         "once": rf"block (?P<block>\d{{1,15}}) is once on (?P<names>{_NAME}(?: {_NAME})*)",
         "not there": rf"block (?P<block>\d{{1,15}}) is not on (?P<names>{_NAME}(?: {_NAME})*)",
         "parts": rf"{_WHO} has the parts (?P<parts>\S+(?: \S+)*)",
-        "queue": rf"the queue of {_WHO} has (?P<count>\d+) entr(?:y|ies)",
+        "queue": rf"the queue of {_WHO} has (?P<count>\d{{1,15}}) entr(?:y|ies)",
         "readonly": rf"{_WHO} is read-only",
         "writable": rf"{_WHO} is writable",
     }
 )
-"""The steps: how each is written. `coordinator` is a machine's name like those of replicas."""
+"""The steps: how each is written. `coordinator` may be one end of a link."""
 
+_LONGEST_WAIT_SECONDS = 365 * 86400
 _ASKED = frozenset({"insert", "answer", "ask"})
 _CLIENTS = _ASKED | {"begin", "begin asking", "cancel"}
 
@@ -102,6 +103,8 @@ class Scenario:
         for again in named[1:2]:
             raise ScenarioError(f"line {again.line}: {again.kind} may appear only once: {again.text!r}")
         replicas = tuple(named[0].values["names"].split()) if named else ("r1", "r2", "r3")
+        if "coordinator" in replicas or len(set(replicas)) < len(replicas):
+            raise ScenarioError(f"line {named[0].line}: replicas need distinct names, and none may be coordinator")
         story = tuple(step for step in steps if step.kind not in ("replicas", "table"))
         _check_names(story, replicas)
         return cls(title, replicas, "\n;".join(step.values["sql"] for step in created), story)
@@ -129,6 +132,8 @@ def _step(number: int, line: str) -> Step:
             values = {name: value for name, value in match.groupdict().items() if value is not None}
             if "point" in values and values["point"] not in list(Point):
                 raise ScenarioError(f"line {number}: there is no such point; use one of {', '.join(Point)}")
+            if kind == "wait" and float(values["seconds"]) > _LONGEST_WAIT_SECONDS:
+                raise ScenarioError(f"line {number}: at most {_LONGEST_WAIT_SECONDS} s, a year, can pass in one step")
             return Step(number, line, kind, values, expected)
     raise ScenarioError(f"line {number}: {line!r} is not a valid step; see docs/scenarios.md")
 
@@ -139,5 +144,5 @@ def _check_names(steps: tuple[Step, ...], replicas: tuple[str, ...]) -> None:
         if step.kind not in _CLIENTS:
             names += [step.values.get("who"), step.values.get("other")]
         for name in filter(None, names):
-            if name not in (*replicas, "coordinator"):
+            if name not in replicas and not (name == "coordinator" and step.kind in ("cut", "heal")):
                 raise ScenarioError(f"line {step.line}: there is no replica {name}; use one of {', '.join(replicas)}")
