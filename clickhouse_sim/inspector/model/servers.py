@@ -46,7 +46,8 @@ def attach_servers(tables: list[Table], reports: list[ServerReport]) -> None:
     by_name: dict[tuple[TableName | None, str], list[ServerState]] = defaultdict(list)
     for state in (state for report in reports for state in server_states(report)):
         by_path[_path(state), state.status["replica_name"]] = state
-        by_name[state.table_name, state.status["replica_name"]].append(state)
+        # A chsim server that cannot read a table's definition knows neither its path nor its replica name.
+        by_name[state.table_name, state.status["replica_name"] or state.server].append(state)
     down = {report.name for report in reports if report.is_down}
     running = {report.name for report in reports if not report.is_down and not report.error}
     paths = {table.path for table in tables}
