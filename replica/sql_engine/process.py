@@ -10,6 +10,7 @@ import sys
 import tempfile
 import threading
 from contextlib import suppress
+from itertools import count
 from pathlib import Path
 
 from replica.sql_engine.channel import Channel
@@ -28,9 +29,9 @@ class EngineProcess:
 
     def __init__(self, limits: Limits) -> None:
         self.limits = limits
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()  # the garbage collector can close a connection at any allocation
         self._idle: list[tuple[Channel, str]] = []
-        self._opened = 0
+        self._numbers = count(1)
         self.scratch = Path(tempfile.mkdtemp(prefix="chsim-engine-"))
         self._control, theirs = socket.socketpair()
         numbers = (theirs.fileno(), limits.seconds, limits.memory_bytes)
@@ -58,8 +59,7 @@ class EngineProcess:
         with self._lock:
             if self._idle:
                 return self._idle.pop()
-            self._opened += 1
-            tag = self._opened.to_bytes(8)
+            tag = next(self._numbers).to_bytes(8)
             ours, theirs = socket.socketpair()
             theirs.setblocking(True)
             ours.settimeout(self.limits.seconds + _GRACE_SECONDS)

@@ -54,6 +54,23 @@ def test_a_session_leaves_nothing_to_the_next():
         query("SELECT * FROM t")
 
 
+def test_a_connection_can_be_closed_while_another_opens(monkeypatch):
+    """The garbage collector does that when it finalizes an abandoned generator."""
+    engine, socketpair = SqlEngine(), socket.socketpair
+    abandoned = engine.connect()
+
+    def collect_garbage():
+        abandoned.__exit__(None, None, None)
+        return socketpair()
+
+    monkeypatch.setattr(socket, "socketpair", collect_garbage)
+    opening = threading.Thread(target=lambda: engine.connect().__exit__(None, None, None), daemon=True)
+    opening.start()
+    opening.join(30)
+    assert not opening.is_alive()
+    engine.stop()
+
+
 def test_an_error_keeps_its_code_between_processes_even_with_binary_text():
     with pytest.raises(ClickHouseError) as caught:
         query("SELECT throwIf(1, '\udcff (OTHER)')")
