@@ -1,7 +1,7 @@
 # One image for every role: coordinator, replica, toolbox. Built from the root of the checkout:
 #   docker build -f compose/Dockerfile -t clickhouse-sim .
 #
-# BASE     any image with Python 3.11 or newer as python3, and its venv module
+# BASE     any image with Python 3.11 to 3.14 as python3, and its venv module
 # INSTALL  what pip installs: the checkout, or the wheels in compose/wheels, without an index:
 #          --build-arg INSTALL="--no-index --find-links /src/compose/wheels clickhouse-sim"
 ARG BASE=python:3.11-slim-bookworm
