@@ -672,13 +672,13 @@ def is_disk_full(problem: BaseException) -> bool:
     return isinstance(problem, OSError) and problem.errno in (errno.ENOSPC, errno.EDQUOT)
 
 
-def as_clickhouse_error(problem: Exception) -> ClickHouseError:
-    """Return the error that a client gets for any exception."""
+def as_clickhouse_error(problem: Exception, advice: str = "") -> ClickHouseError:
+    """Return the error that a client gets for any exception. `advice` follows the text of an unexpected one."""
     if isinstance(problem, ClickHouseError):
         return problem
     if is_disk_full(problem):
         return NotEnoughSpace(f"The disk is full: {problem}. Free some space and try again")
-    return StdException(f"{type(problem).__name__}: {problem}")
+    return StdException(f"{type(problem).__name__}: {problem}{advice}")
 
 
 @contextmanager

@@ -23,7 +23,7 @@ from clickhouse_sim.endpoints.http.replicas_status import replicas_status
 from clickhouse_sim.endpoints.http.sessions import NamedSessions
 from clickhouse_sim.endpoints.service import Service
 from coordinator.primitives.shielded import shielded
-from replica.api.errors import AccessDenied, ClickHouseError, StdException, error_class
+from replica.api.errors import AccessDenied, ClickHouseError, as_clickhouse_error, error_class
 from replica.api.fault_points import ConnectionDropped
 
 _OK = "Ok.\n"
@@ -84,7 +84,7 @@ class _Routes:
             return error_response(error, {})
         except Exception as problem:
             asyncio.get_running_loop().call_exception_handler({"message": "A query failed", "exception": problem})
-            return error_response(StdException(f"{type(problem).__name__}: {problem}. See the server's log"), {})
+            return error_response(as_clickhouse_error(problem, ". See the server's log"), {})
 
     async def _ping(self, request: web.Request) -> web.Response:
         await self._route()

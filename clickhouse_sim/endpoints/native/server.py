@@ -15,7 +15,7 @@ from clickhouse_sim.endpoints.native import server_packets
 from clickhouse_sim.endpoints.native.channel import Channel
 from clickhouse_sim.endpoints.native.connection import NativeConnection
 from clickhouse_sim.endpoints.service import Service
-from replica.api.errors import NetworkError, StdException, TooManySimultaneousQueries
+from replica.api.errors import NetworkError, TooManySimultaneousQueries, as_clickhouse_error
 
 _log = logging.getLogger(__name__)
 
@@ -91,7 +91,7 @@ class _Connections:
         try:
             connection.serve()
         except Exception as problem:
-            error = StdException(f"{type(problem).__name__}: {problem}. See the server's log")
+            error = as_clickhouse_error(problem, ". See the server's log")
             connection.channel.send_last(server_packets.exception(error))
             raise
         finally:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections import defaultdict
 from collections.abc import Sequence
-from copy import deepcopy
 from dataclasses import replace
 
 import pyarrow as pa
@@ -50,7 +49,7 @@ from replica.schema.virtual_columns import PARTITION_ID, with_part
 from replica.sql_engine.guard import check_access
 from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import create_table, insert_rows
-from replica.sql_engine.syntax import Node, children, name_parts, parse, string_node, string_of, to_sql, walk
+from replica.sql_engine.syntax import Node, children, copied, name_parts, parse, string_node, string_of, to_sql, walk
 from replica.storage.engine_merge import load_parts
 
 _MAX_VIEW_DEPTH = 32
@@ -224,7 +223,7 @@ class _Staging:
         columns: dict[str, Node] = {}
         for reference in group:
             for call in server_calls(reference.select):
-                bare = {key: deepcopy(value) for key, value in call.items() if key != "alias"}
+                bare = copied({key: value for key, value in call.items() if key != "alias"})
                 column = f"_{to_sql(bare)}"
                 columns[column] = bare
                 replace_call(call, identifier(column))
