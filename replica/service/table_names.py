@@ -96,7 +96,6 @@ class TableNames:
         return {old: self._renamed(old, new) for new, old in origins.items() if old != new}
 
     def _renamed(self, old: Name, new: Name) -> Definition:
-        self._views.definition(old)  # raises if it is not loaded
         definition = self._own_definition(old)
         self._views.check_database(new[0])
         table_folder(*new)  # checks the name
@@ -121,7 +120,7 @@ class TableNames:
         for old, new in moves.items():
             await self._drops.wait(*old)
             await self._drops.wait(new.database, new.table)
-            await self._catalog.unstage(self._views.definition(old))
+            await self._catalog.unstage(self._views.definition(old))  # raises if it is not loaded
         await commit_renames(self._disk, moves)
         memory = dict(self._registry.memory)
         self._registry.names_are_stable.clear()
