@@ -114,7 +114,7 @@ async def _wait_for_place(state: TableState, session: ServerSession, place: Take
 
 
 async def _activate(state: TableState, session: ServerSession, host: Host, identifier: str) -> LogPuller:
-    await check_registered(session, state.znodes, state.full_name)
+    await check_registered(state, session)
     await _announce(state, session, host, identifier)
     await put_failed_parts_away(state, session)
     await clone_if_lost(state, session)

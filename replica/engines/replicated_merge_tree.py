@@ -141,7 +141,7 @@ class ReplicatedTable:
         while True:
             session = await state.server.sessions.live()
             try:
-                await check_registered(session, state.znodes, state.full_name)
+                await check_registered(state, session)
                 await add_later_znodes(session, state.znodes, self.definition.uuid)
                 await check_up_parts(state, session, forced=forced)
                 return

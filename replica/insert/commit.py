@@ -84,7 +84,8 @@ class PartCommit(PieceCommit):
                     return outcome
             except (TableIsReadOnly, SessionLost, _TryAgain) as problem:
                 self.error_code = error_code(problem)
-                if not await self._retries.wait():
+                # Only an operator can restore missing znodes (StorageReplicatedMergeTree.cpp, `write`).
+                if not (self._state.has_znodes and await self._retries.wait()):
                     return await self._not_stored(str(problem))
             except RequestTooLarge as problem:
                 self.error_code = error_code(problem)

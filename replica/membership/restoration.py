@@ -37,9 +37,11 @@ _PREFIX = f"{_RESTORING}_"
 _RETRY_SECONDS = 1.0
 
 
-async def check_registered(session: ServerSession, znodes: ReplicaZnodes, full_name: str) -> None:
-    """Raises TableIsReadOnly, with what helps, when the znodes of this replica are not there. One round trip."""
-    if await session.exists(znodes.root) is None:
+async def check_registered(state: TableState, session: ServerSession) -> None:
+    """Update `state.has_znodes` in one round trip. Raises TableIsReadOnly if this replica's znodes are missing."""
+    znodes, full_name = state.znodes, state.full_name
+    state.has_znodes = await session.exists(znodes.root) is not None
+    if not state.has_znodes:
         table = await session.exists(znodes.table.root)
         gone = f"the znodes of replica {znodes.name}" if table is not None else "the znodes of the table"
         raise TableIsReadOnly(

@@ -77,6 +77,7 @@ class TableState(StoredTable):
         self.last_queue_update = 0.0
         self.queue_update_started = 0.0
         self.readonly_since: float | None = self.now()
+        self.has_znodes = True  # until a check finds that they are missing
         self._session: ServerSession | None = None
         self._optimizer: Optimizer | None = None
         self._puller: Puller | None = None
@@ -139,6 +140,7 @@ class TableState(StoredTable):
         self._session = session
         self._puller = puller
         self._optimizer = optimizer
+        self._readonly_reason = "its session was lost"  # shown from that moment, before the table's tasks notice
         self.readonly_since = None
         self.activation_attempted.set()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 from pathlib import Path
 
@@ -51,6 +52,16 @@ def detached(cluster: Cluster, name: str) -> list[str]:
 
 
 # --- why it is read-only -------------------------------------------------------------------------------------
+
+
+async def test_an_insert_does_not_wait_for_missing_znodes(cluster: Cluster) -> None:
+    r1, _, session = await two_with_parts(cluster, (2, 4))
+    await wipe(session, ROOT)
+    reason = await told_gone(r1)
+    async with asyncio.timeout(30):  # the retries would take over two minutes
+        failure = (await r1.insert(rows(6))).failure()
+    assert isinstance(failure, TableIsReadOnly)
+    assert reason in failure.message
 
 
 async def test_an_empty_tree_is_told_from_a_lost_session(cluster: Cluster) -> None:
