@@ -21,7 +21,8 @@ _ANY_TYPE = (
 # A client's session may have changed any of these.
 _INPUT = (
     "input_format_column_name_matching_mode = 'match_case', input_format_arrow_case_insensitive_column_matching = 0, "
-    "input_format_binary_read_json_as_string = 0, input_format_null_as_default = 0, max_insert_threads = 1"
+    "input_format_binary_read_json_as_string = 0, input_format_null_as_default = 0, max_insert_threads = 1, "
+    "input_format_defaults_for_omitted_fields = 0"
 )
 _DESCRIBE = (
     "print_pretty_type_names = 0, describe_include_subcolumns = 0, max_result_rows = 0, max_result_bytes = 0, "

@@ -44,7 +44,9 @@ def test_the_limit(place):
 async def test_the_deepest_expressions_work_before_and_after_a_restart(cluster):
     deepest = chain(MAX_LEVELS)
     sql = SqlSession((await cluster.start("r1")).server)
-    await sql(TABLE.format(f"v UInt64 DEFAULT {deepest}", f"ORDER BY k PARTITION BY {deepest}"))
+    await sql(
+        TABLE.format(f"v UInt64 DEFAULT {deepest}, a UInt64 ALIAS {deepest}", f"ORDER BY k PARTITION BY {deepest}")
+    )
     await sql(f"CREATE MATERIALIZED VIEW m ENGINE = MergeTree ORDER BY x AS SELECT {deepest} AS x FROM t")
     await sql("INSERT INTO t (k) VALUES (1)")
     await cluster.stop("r1")
@@ -52,4 +54,5 @@ async def test_the_deepest_expressions_work_before_and_after_a_restart(cluster):
     await cluster.writable()
     await sql("INSERT INTO t (k) VALUES (2)")
     assert await sql(f"SELECT v, _partition_id, {deepest} FROM t ORDER BY k") == "301\t301\t301\n602\t602\t602\n"
+    assert await sql("SELECT a FROM t ORDER BY k") == "301\n602\n"
     assert await sql("SELECT x FROM m ORDER BY x") == "301\n602\n"
