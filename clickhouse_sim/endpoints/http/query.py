@@ -31,6 +31,7 @@ from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.query.native_blocks import native_blocks
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.request import Request, Response, Summary, run_request
+from clickhouse_sim.sql.session import ContextChange, Session
 from replica.api.errors import ClickHouseError, InvalidSessionTimeout, LimitExceeded, NotImplementedInModel
 from replica.api.fault_points import ConnectionDropped
 from replica.sql_engine.engine import connect
@@ -68,7 +69,7 @@ class HttpQuery:
                 sessions.use(given.text("session_id"), timeout, must_exist=given.flag("session_check")) as session,
                 service.queries.register(self._id, self._cancellation, replace=given.flag("replace_running_query")),
             ):
-                output = self._output()  # before the statement, which a bad parameter must not let run
+                output = self._output(session)  # before the statement, which a bad parameter must not let run
                 result = run_request(self._request(), session, service.servers, self._cancellation)
                 if output.revision and result.rows and result.format.lower() == "native":
                     result = replace(result, chunks=_native_chunks(result.rows, output.revision, result.summary))
@@ -114,11 +115,13 @@ class HttpQuery:
             verify = not given.flag("http_native_compression_disable_checksumming_on_decompress")
             yield from decompress_blocks(as_file(body), verify=verify) if given.flag("decompress") else body
 
-    def _output(self) -> _Output:
+    def _output(self, session: Session) -> _Output:
         given, request = self._parameters, self._client.request
         waits = given.flag("wait_end_of_query", given.flag("http_wait_end_of_query")) or request.method == "HEAD"
         size = given.number("buffer_size", given.number("http_response_buffer_size")) or _MEMORY_BUFFER_BYTES
-        accepted = request.headers.get("Accept-Encoding", "") if given.flag("enable_http_compression", True) else ""
+        context = ContextChange(settings=given.settings).applied_to(session.context)
+        compresses = context.is_on("enable_http_compression", default=True)
+        accepted = request.headers.get("Accept-Encoding", "") if compresses else ""
         revision = given.number("client_protocol_version")
         return _Output(math.inf if waits else size, preferred_encoding(accepted), given.flag("compress"), revision)
 

@@ -109,6 +109,15 @@ def test_queries_views_and_our_own_statements_follow_the_release(earlier):
     assert earlier.outcome("CREATE TABLE times (t Time) ENGINE = MergeTree ORDER BY ()")[1] == 44
 
 
+def test_responses_are_compressed_only_on_request(release, earlier, current):
+    def encoding(server, **settings):
+        response = server.request("SELECT 1", headers={"Accept-Encoding": "gzip"}, **settings)
+        return response.headers.get("Content-Encoding")
+
+    assert encoding(earlier) is encoding(current, compatibility=release) is None
+    assert encoding(earlier, enable_http_compression=1) == encoding(current) == "gzip"
+
+
 @pytest.mark.parametrize("version", ["", "26.11", "100.1"])
 def test_compatibility_does_not_select_a_later_release(earlier, version):
     assert earlier.sql("SHOW SETTING date_time_input_format", compatibility=version) == "basic"
