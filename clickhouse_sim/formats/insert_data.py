@@ -24,8 +24,8 @@ from clickhouse_sim.formats.squashing import clickhouse_blocks
 from clickhouse_sim.formats.staging import Staging
 from clickhouse_sim.formats.strict import strict_blocks
 from clickhouse_sim.formats.values import ValueRows, checked_values, split_values
-from replica.api.errors import IllegalColumn, NoSuchColumnInTable, SqlSyntaxError
-from replica.runtime.insert_memory import BLOCK_COPIES, MemoryLimitExceeded, Reservation
+from replica.api.errors import IllegalColumn, MemoryLimitExceeded, NoSuchColumnInTable, SqlSyntaxError
+from replica.runtime.insert_memory import BLOCK_COPIES, Reservation
 from replica.schema import TableSchema
 from replica.sql_engine.engine import connect
 
@@ -79,14 +79,15 @@ def read_native_blocks(
     settings: Mapping[str, str],
     memory: Reservation | None = None,
 ) -> Iterator[pa.Table]:
-    """As `read_insert_data` without `strict`, for Native blocks with rows, whose data `memory` has counted."""
+    """As `read_insert_data` without `strict`, for Native data that is already split into blocks with rows."""
     taken, size, memory = [], 0, memory or Reservation()
     for block in blocks:
         taken.append(block)
         size += len(block.encoded())
         if size > _UNCOMPRESSED_PIECES * _READ_BYTES or not is_plain(block, listed):
             source = as_file(each.encoded() for each in chain(taken, blocks))
-            return _like_clickhouse(_counted(source, Reservation()), "Native", schema, listed, settings, memory)
+            return _like_clickhouse(_counted(source, memory), "Native", schema, listed, settings, memory)
+    memory.add_data(size)
     chunks = [plain_rows(block, listed) for block in taken]
     if chunks and _is_queued(size, settings):
         return _queued(pa.Table.from_batches(chunks), memory)

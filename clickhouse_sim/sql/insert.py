@@ -34,10 +34,10 @@ THROW_IF_ASYNC_VIEW_DEDUPLICATION = "throw_if_deduplication_in_dependent_materia
 class ClientBlocks:
     """The rows of a client that must first learn the columns. They are Native, whichever format the INSERT names.
 
-    `request` receives the inserted columns and all columns of the table.
+    `request` receives the inserted columns, all columns of the table, and the memory in which to count a packet.
     """
 
-    request: Callable[[TableSchema, TableSchema], Iterator[Block]]
+    request: Callable[[TableSchema, TableSchema, Reservation], Iterator[Block]]
 
 
 @dataclass(frozen=True)
@@ -70,8 +70,8 @@ class InsertFormat(_Insert):
         settings = engine_settings(context.effective_settings)
         source = separate_data if self.data is None else io.BytesIO(self.data.encode("utf-8", "surrogateescape"))
         if isinstance(source, ClientBlocks):
-            columns = listed_columns(schema, listed, settings)
-            return read_native_blocks(source.request(columns, schema), schema, columns, settings, memory)
+            columns, memory = listed_columns(schema, listed, settings), memory or Reservation()
+            return read_native_blocks(source.request(columns, schema, memory), schema, columns, settings, memory)
         return read_insert_data(
             source,
             self.format,

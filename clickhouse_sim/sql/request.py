@@ -81,7 +81,7 @@ def run_request(
         return _run(request, sql, Dispatcher(servers, session, data, cancellation or Cancellation()))
     except ClickHouseError as error:
         if sql[:6].upper() == "INSERT":
-            request.on_failed_insert(error)
+            request.on_failed_insert(type(error)(error.message))  # a traceback would keep the data in memory
         raise
 
 

@@ -348,6 +348,10 @@ class Aborted(ClickHouseError):
     code, name = 236, "ABORTED"
 
 
+class MemoryLimitExceeded(ClickHouseError):
+    code, name = 241, "MEMORY_LIMIT_EXCEEDED"
+
+
 class TableIsReadOnly(ClickHouseError):
     code, name = 242, "TABLE_IS_READ_ONLY"
 

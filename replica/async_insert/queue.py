@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -24,12 +25,14 @@ from replica.async_insert.busy_timeout import require_usable
 from replica.dedup.mode import Deduplication
 from replica.dedup.tokens import SourceToken
 from replica.runtime.environment import Clock
+from replica.runtime.insert_memory import BLOCK_COPIES, require_server_memory
 from replica.schema import TableSchema
 
 MOST_FLUSHED = 1000
 """How many inserts the log keeps."""
 
 _STOP_SECONDS = 30.0
+_NO_ROWS = pa.Table.from_batches([], pa.schema([]))
 
 AsCurrent = Callable[[tuple[str, str], TableSchema, pa.Table], Awaitable[pa.Table]]
 
@@ -44,7 +47,7 @@ class InsertTogether(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class FlushedInsert:
-    """A row of system.asynchronous_insert_log; `flushed` is in seconds since 1970."""
+    """A row of system.asynchronous_insert_log. `insert` has no block, and `flushed` is in seconds since 1970."""
 
     shape: Shape
     insert: QueuedInsert
@@ -52,12 +55,22 @@ class FlushedInsert:
     flush_query_id: str
     flushed: float
     exception: str
+    rows: int
+    bytes: int
 
 
 class AsyncInserts:
     """The asynchronous inserts of one server: those that wait, and a `log` of the last ones that were flushed."""
 
-    def __init__(self, clock: Clock, insert_together: InsertTogether, as_current: AsCurrent | None = None) -> None:
+    def __init__(
+        self,
+        clock: Clock,
+        insert_together: InsertTogether,
+        as_current: AsCurrent | None = None,
+        memory_mib: float = math.inf,
+    ) -> None:
+        self._memory_mib = memory_mib
+        self._unflushed_bytes = 0
         self._as_current = as_current
         self._clock = clock
         self._insert_together = insert_together
@@ -110,8 +123,9 @@ class AsyncInserts:
         once.
 
         `block` has the types of its table, and `deduplication` is the table's current decision, for a response before
-        the flush. Raises InvalidSettingValue as `require_usable`, Aborted while the server starts or stops, and what
-        the insert raises; UnknownStatusOfInsert when its flush is cut off. A cancelled insert is still flushed.
+        the flush. Raises InvalidSettingValue as `require_usable`, Aborted while the server starts or stops,
+        MemoryLimitExceeded if too much waits, and what the insert raises; UnknownStatusOfInsert when its flush is cut
+        off. A cancelled insert is still flushed.
         """
         require_usable(options)
         insert = self._add(database, table, options, block, schema)
@@ -141,6 +155,9 @@ class AsyncInserts:
     ) -> QueuedInsert:
         if not self._is_open:
             raise Aborted("This server is starting or stopping and does not accept asynchronous inserts: try again")
+        unflushed = self._unflushed_bytes + block.nbytes
+        require_server_memory(BLOCK_COPIES * unflushed, self._memory_mib)
+        self._unflushed_bytes = unflushed
         self._came += 1
         shape = Shape(
             database, table, tuple(block.column_names), replace(options, insert_deduplication_token=""), schema
@@ -175,8 +192,13 @@ class AsyncInserts:
             self._buffers.flushed(buffer.shape, flush.get_loop().time())
         for number, insert in enumerate(buffer.inserts):
             end = _answer(outcome, number) if isinstance(outcome, BlockOutcome) else outcome
-            told = FlushedInsert(buffer.shape, insert, buffer.timeout_ms, flush_query_id, now, _exception(end))
-            self.log.append(told)
+            rows, size, emptied = insert.block.num_rows, insert.block.nbytes, replace(insert, block=_NO_ROWS)
+            self.log.append(
+                FlushedInsert(
+                    buffer.shape, emptied, buffer.timeout_ms, flush_query_id, now, _exception(end), rows, size
+                )
+            )
+            self._unflushed_bytes -= size
             answer = self._answers.pop(insert)
             if isinstance(end, ClickHouseError):
                 answer.set_exception(end)

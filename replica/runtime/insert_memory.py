@@ -12,10 +12,8 @@ from contextlib import contextmanager
 
 import pyarrow as pa
 
-from replica.api.errors import error_class
+from replica.api.errors import MemoryLimitExceeded
 from replica.metadata.settings import ServerSettings
-
-MemoryLimitExceeded = error_class(241, "MEMORY_LIMIT_EXCEEDED")
 
 BLOCK_COPIES = 5
 """Converting, hashing, sorting and encoding a block takes about this many times its size."""

@@ -109,7 +109,12 @@ class Server:
         self._views = self._registry.views
         self._reads = Reads(self._views, environment.workers)
         self._writes = Writes(self._views, environment.workers)
-        self._async_inserts = AsyncInserts(environment.clock, self.insert_together, self._writes.as_current)
+        self._async_inserts = AsyncInserts(
+            environment.clock,
+            self.insert_together,
+            self._writes.as_current,
+            config.settings.max_server_insert_memory_mib,
+        )
         self._share: ServerShare | None = None
         self.started = asyncio.Event()
 

@@ -35,7 +35,7 @@ def decoded(chunks: Iterable[bytes], encoding: str) -> Iterator[bytes]:
         yield from chunks
         return
     if encoding not in ENCODINGS:
-        raise NotImplementedInModel(f"Unknown Content-Encoding {encoding!r}: use one of {', '.join(ENCODINGS)}")
+        raise NotImplementedInModel(f"Unknown Content-Encoding: use one of {', '.join(ENCODINGS)}")
     try:
         if encoding == "xz":
             yield from _from_xz(chunks)

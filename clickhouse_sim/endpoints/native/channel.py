@@ -79,6 +79,7 @@ class Channel:
 
     def close(self) -> None:
         self._socket.close()
+        self.reader = Reader(())  # the old one is in a reference cycle, and may hold a large packet
 
     def _receive(self) -> bytes:
         while self._wait(select.POLLIN, self.timeout):

@@ -11,6 +11,7 @@ from clickhouse_sim.endpoints.native.settings import read_parameters, read_setti
 from clickhouse_sim.formats.native.binary import IncorrectData, Reader
 from clickhouse_sim.formats.native.block import Block, read_block
 from clickhouse_sim.formats.native.revisions import Since
+from replica.runtime.insert_memory import Reservation
 
 _TCP_INTERFACE, _HTTP_INTERFACE = 1, 2
 _NO_QUERY, _SECONDARY_QUERY = 0, 2
@@ -58,13 +59,13 @@ def read_query(reader: Reader, revision: int) -> Query:
     return Query(query_id, settings, is_partial, bool(compression), text, parameters, is_forwarded, shares_reading)
 
 
-def read_data(reader: Reader, revision: int, *, is_compressed: bool) -> Block:
+def read_data(reader: Reader, revision: int, memory: Reservation, *, is_compressed: bool) -> Block:
     reader.string()  # the name of an external table or scalar
-    if not is_compressed:
-        return read_block(reader, revision)
-    block = read_block(decompressed := Reader(decompress_blocks(reader)), revision)
-    if decompressed.available:
-        raise IncorrectData(f"The compressed data has {decompressed.available:,} bytes after the end of its block")
+    source = Reader(decompress_blocks(reader)) if is_compressed else reader
+    source.reserve = memory.hold_block
+    block = read_block(source, revision)
+    if is_compressed and source.available:
+        raise IncorrectData(f"The compressed data has {source.available:,} bytes after the end of its block")
     return block
 
 

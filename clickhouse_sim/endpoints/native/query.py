@@ -7,6 +7,7 @@ import time
 import uuid
 from collections.abc import Iterator
 from contextlib import closing
+from functools import partial
 
 from clickhouse_sim.endpoints.native import forwarded, server_packets
 from clickhouse_sim.endpoints.native.channel import Channel
@@ -23,6 +24,7 @@ from clickhouse_sim.sql.script import next_statement
 from clickhouse_sim.sql.session import Session
 from replica.api.errors import ClickHouseError, IncompatibleColumns, NotImplementedInModel, QueryWasCancelled
 from replica.api.fault_points import ConnectionDropped
+from replica.runtime.insert_memory import INSERT_MEMORY, Reservation
 from replica.schema import TableSchema
 
 _CANCEL = bytes([ClientPacket.CANCEL])
@@ -71,8 +73,9 @@ class NativeQuery:
 
     def _execute(self) -> bytes:
         """Return the packets that precede EndOfStream."""
-        if sum(1 for _ in self._received_blocks()):
-            raise NotImplementedInModel("External data is not supported: insert it into a Memory table")
+        with INSERT_MEMORY.reservation() as memory:
+            if sum(1 for _ in self._received_blocks(memory)):
+                raise NotImplementedInModel("External data is not supported: insert it into a Memory table")
         forwarded.require_complete(self._query)
         if self._query.is_forwarded:
             forwarded.require_independent(next_statement(self._query.text.decode(errors="surrogateescape"))[0])
@@ -103,11 +106,11 @@ class NativeQuery:
             client_blocks=ClientBlocks(self._request_blocks),
         )
 
-    def _request_blocks(self, listed: TableSchema, table: TableSchema) -> Iterator[Block]:
+    def _request_blocks(self, listed: TableSchema, table: TableSchema, memory: Reservation) -> Iterator[Block]:
         self._takes_blocks = self._expects_data = True
         header = insert_header(listed)
         self._channel.send(server_packets.table_columns(table, self._revision), self._data(header))
-        for block in self._received_blocks():
+        for block in self._received_blocks(memory):
             if sorted(column.name for column in block.columns) != sorted(listed.names):
                 raise IncompatibleColumns(
                     f"Each block must have the columns of the INSERT: {', '.join(listed.names)}"
@@ -116,17 +119,20 @@ class NativeQuery:
             if block.rows:
                 yield block
 
-    def _received_blocks(self) -> Iterator[Block]:
+    def _received_blocks(self, memory: Reservation) -> Iterator[Block]:
         """Yield blocks up to the one without columns. Raises QueryWasCancelled and the errors of bad packets."""
+        read = partial(
+            read_data, self._channel.reader, self._revision, memory, is_compressed=self._query.is_compressed
+        )
         while self._expects_data:
             match self._channel.next_packet():
                 case ClientPacket.DATA:
-                    block = read_data(self._channel.reader, self._revision, is_compressed=self._query.is_compressed)
+                    block = read()
                     self._expects_data = bool(block.columns)
                     if block.columns:
                         yield block
                 case ClientPacket.SCALAR if self._query.is_forwarded:  # `require_independent` refuses their use
-                    read_data(self._channel.reader, self._revision, is_compressed=self._query.is_compressed)
+                    read()
                 case ClientPacket.PING:
                     self._channel.send(server_packets.PONG)
                 case ClientPacket.CANCEL:

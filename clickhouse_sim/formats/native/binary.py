@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from itertools import repeat
 
@@ -34,7 +34,8 @@ class Reader:
     """Reads messages from chunks, and takes a chunk only when the message needs more bytes.
 
     Methods raise CannotReadAllData at the end of the chunks and LimitExceeded if the message exceeds its limit.
-    Memory is allocated for bytes that have arrived, never for a declared size.
+    Memory is allocated for bytes that have arrived, never for a declared size. If `reserve` is set, it receives the
+    size that the current message is about to reach, and may raise.
     """
 
     def __init__(self, chunks: Iterable[bytes], limit: int = MAX_MESSAGE_BYTES) -> None:
@@ -42,11 +43,12 @@ class Reader:
         self._data = bytearray()
         self._limit = limit
         self.position = 0
+        self.reserve: Callable[[int], None] | None = None
 
     def start_message(self, limit: int = MAX_MESSAGE_BYTES) -> None:
         """Release the bytes that were read, and count from here."""
         del self._data[: self.position]
-        self.position, self._limit = 0, limit
+        self.position, self._limit, self.reserve = 0, limit, None
 
     @property
     def available(self) -> int:
@@ -60,6 +62,8 @@ class Reader:
 
     def require(self, size: int) -> None:
         """Wait until `size` bytes are available."""
+        if self.reserve and len(self._data) < self.position + size:
+            self.reserve(self.position + size)
         if self.position + size > self._limit:
             raise LimitExceeded(f"A packet or block exceeds {self._limit:,} bytes: send smaller ones")
         while len(self._data) < self.position + size:

@@ -20,7 +20,14 @@ from replica.api.commands import (
     RowSource,
     ViewOutcome,
 )
-from replica.api.errors import Aborted, ClickHouseError, InvalidSettingValue, UnknownStatusOfInsert, UnknownTable
+from replica.api.errors import (
+    Aborted,
+    ClickHouseError,
+    InvalidSettingValue,
+    MemoryLimitExceeded,
+    UnknownStatusOfInsert,
+    UnknownTable,
+)
 from replica.async_insert.queue import MOST_FLUSHED, AsyncInserts, _exception
 from replica.dedup.mode import Deduplication
 from replica.metadata.table_structure import TableStructure
@@ -120,6 +127,19 @@ async def test_what_comes_before_the_server_has_started_is_refused(cluster: Clus
     fresh = AsyncInserts(r1.server._environment.clock, r1.server.insert_together)
     with pytest.raises(Aborted, match="try again"):
         await fresh.insert("default", "t", InsertOptions(async_insert=True), rows(2), Deduplication(True, "default"))
+
+
+async def test_waiting_inserts_count_toward_the_servers_memory_until_their_flush(cluster: Cluster) -> None:
+    cluster.settings = replace(cluster.settings, max_server_insert_memory_mib=2)
+    r1 = await started(cluster)
+    keys = [range(start, start + 30_000, 2) for start in (0, 30_000)]
+    await sent(r1, *keys[0], wait_for_async_insert=False)
+    with pytest.raises(MemoryLimitExceeded, match="max_server_insert_memory_mib"):
+        await sent(r1, *keys[1], wait_for_async_insert=False)
+    await r1.server.execute(FlushAsyncInserts())
+    assert await r1.count() == 15_000
+    assert statuses(await flushed(r1, sent(r1, *keys[1]))) == [InsertStatus.STORED]
+    assert [(each.rows, each.insert.block.nbytes) for each in r1.server._async_inserts.log] == [(15_000, 0)] * 2
 
 
 async def test_inserts_and_flushes_have_names_of_their_own(cluster: Cluster) -> None:

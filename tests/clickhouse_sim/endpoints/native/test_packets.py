@@ -10,6 +10,7 @@ from clickhouse_sim.endpoints.native.client_packets import read_data, read_hello
 from clickhouse_sim.formats.native.binary import Reader, strings, varints
 from clickhouse_sim.formats.native.block import Block
 from replica.api.errors import ClickHouseError
+from replica.runtime.insert_memory import Reservation
 from tests.support.fuzzing import RUNS, mutations
 from tests.support.http_cluster import HttpReplica, wait_until
 from tests.support.native import (
@@ -144,10 +145,15 @@ def test_http_on_the_native_port_is_explained(cluster):
 def test_a_compressed_block_may_span_frames_and_detects_any_changed_byte(codec):
     data = text_block("a", "b").encoded(REVISION)
     packet = strings("") + b"".join(compress_blocks([data[:12], data[12:]], codec))
-    assert read_data(Reader([packet]), REVISION, is_compressed=True) == text_block("a", "b")
+    assert read_data(Reader([packet]), REVISION, Reservation(), is_compressed=True) == text_block("a", "b")
     for at, byte in enumerate(packet):
         with pytest.raises(ClickHouseError):
-            read_data(Reader([packet[:at], bytes([byte ^ 1]), packet[at + 1 :]]), REVISION, is_compressed=True)
+            read_data(
+                Reader([packet[:at], bytes([byte ^ 1]), packet[at + 1 :]]),
+                REVISION,
+                Reservation(),
+                is_compressed=True,
+            )
 
 
 @pytest.mark.parametrize(("seed", "count"), RUNS)
