@@ -15,9 +15,10 @@ from benchmarks.clickhouse_server import HttpConnection
 from benchmarks.our_pair import OurPair
 from benchmarks.processes import NotMeasured
 from benchmarks.report import Row, compared, in_turns
-from clickhouse_sim.endpoints.native.protocol import REVISION, ClientPacket
+from clickhouse_sim.endpoints.native.protocol import ClientPacket
 from clickhouse_sim.formats.native.binary import strings, varints
 from clickhouse_sim.formats.native.block import Block, EncodedColumn
+from clickhouse_sim.formats.native.revisions import REVISION
 
 _SETTINGS = {"async_insert": 0}
 _INSERT = "INSERT INTO default.t FORMAT"
