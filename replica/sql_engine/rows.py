@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator, Mapping
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from replica.protocol.quoting import backquote, string_literal
 from replica.schema import DataType, Kind, TableSchema, conform
@@ -18,6 +19,7 @@ _ANY_TYPE = (
     "allow_suspicious_low_cardinality_types = 1, allow_suspicious_variant_types = 1, "
     "allow_suspicious_fixed_string_types = 1, enable_time_time64_type = 1, enable_nullable_tuple_type = 1"
 )
+_CALENDAR = range(-719_528, 2_932_897)
 # A client's session may have changed any of these.
 _INPUT = (
     "input_format_column_name_matching_mode = 'match_case', input_format_arrow_case_insensitive_column_matching = 0, "
@@ -56,19 +58,26 @@ def insert_rows(connection: Connection, table: str, rows: pa.Table, schema: Tabl
     if not rows.num_rows:
         return
     insert = f"INSERT INTO {backquote(table)} ({', '.join(map(backquote, rows.column_names))}) SETTINGS {_INPUT}"
-    if all(loads_from_arrow(schema.column(name).type) for name in rows.column_names):
+    types = {name: schema.column(name).type for name in rows.column_names}
+    if all(loads_from_arrow(each) and _has_only_calendar_days(rows[name], each) for name, each in types.items()):
         connection.load(insert, "ArrowStream", [arrow_stream(rows)])
     elif encoded := row_binary(connection, rows, schema):
         connection.load(insert, "RowBinary", [encoded])
     else:  # rows of empty tuples take no bytes
-        types = (string_literal(schema.column(name).type.text) for name in rows.column_names)
-        values = ", ".join(f"defaultValueOfTypeName({each})" for each in types)
+        values = ", ".join(f"defaultValueOfTypeName({string_literal(each.text)})" for each in types.values())
         connection.query(f"{insert} SELECT {values} FROM numbers({rows.num_rows})")
 
 
 def loads_from_arrow(data_type: DataType) -> bool:
     """Return whether the engine reads our Arrow layout of the type unchanged."""
     return survives_arrow(data_type) and all(each.kind is not Kind.EMPTY_TUPLE for each in data_type.walk())
+
+
+def _has_only_calendar_days(values: pa.ChunkedArray, data_type: DataType) -> bool:
+    """A Date32 can hold any 32-bit number, but the engine's Arrow reader refuses days outside years 0 to 9999."""
+    if data_type.value_type.kind is not Kind.DATE32:
+        return all(each.kind is not Kind.DATE32 for each in data_type.walk())
+    return all(day is None or day in _CALENDAR for day in pc.min_max(values.cast(pa.int32())).as_py().values())
 
 
 def arrow_stream(rows: pa.Table) -> memoryview:

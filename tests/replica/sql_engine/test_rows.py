@@ -90,3 +90,14 @@ def test_row_order_is_kept(name: str) -> None:
         create_table(connection, "t", column_list(schema))
         insert_rows(connection, "t", pa.Table.from_batches(rows.to_batches(7000)), schema)
         assert select_rows(connection, "SELECT * FROM t SETTINGS max_threads = 1", schema) == rows
+
+
+@pytest.mark.parametrize("name", ["Date32", "Nullable(Date32)", "LowCardinality(Date32)", "Array(Date32)"])
+@pytest.mark.parametrize("day", [2_932_896, 1_700_000_000, -1_000_000])
+def test_a_date_outside_the_calendar_is_kept(name: str, day: int) -> None:
+    schema, value = schema_of({"d": name}), f"toDate32('1970-01-01') + {day}"
+    with connect() as connection:
+        create_table(connection, "t", column_list(schema))
+        select = f"SELECT CAST({f'[{value}]' if 'Array' in name else value} AS {name}) AS d"
+        insert_rows(connection, "t", select_rows(connection, select, schema), schema)
+        assert connection.query("SELECT d FROM t", "RowBinary").data.endswith(day.to_bytes(4, "little", signed=True))
