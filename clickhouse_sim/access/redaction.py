@@ -12,11 +12,9 @@ import shlex
 from collections.abc import Sequence
 from urllib.parse import quote_plus
 
-from clickhouse_sim.access.secret import SECRET_VARIABLE
-
 HIDDEN = "[HIDDEN]"
 
-_VARIABLES = (SECRET_VARIABLE, "CHSIM_CLICKHOUSE_PASSWORD", "CHSIM_ZOOKEEPER_DIGEST", "PGPASSWORD")
+_DIGEST_VARIABLE = "CHSIM_ZOOKEEPER_DIGEST"
 _SHORTEST_SOUGHT = 8  # a shorter value also occurs in ordinary words, and is hidden only where its name shows it
 _NAME = r"(?:password|passwd|secret|secret[-_](?:access[-_])?key)"
 _QUOTED = r"""'(?:[^'\\\n]|\\.)*'|"(?:[^"\\\n]|\\.)*\""""
@@ -30,16 +28,17 @@ _FORMS = [
         (rf"[?&]\w*{_NAME}=", r"[^\s&]*[^\s&'\"]"),
         (rf"(?<!\?)(?<!&)\b\w*{_NAME}=|--(?:\w+-)*{_NAME} +(?!-)", rf"{_QUOTED}|{_BARE}"),
         (rf"""{_NAME}['"]? *[:= ] *|\bIDENTIFIED(?: +WITH +\w+)? +BY +""", _QUOTED),
+        (rf"(?m:^) *\w*{_NAME}: +|(?<!\S)(?:-u|--user) +['\"]?[a-z_][\w.-]*:", _BARE),  # YAML, and curl
         (r"""Authorization['"]?: *['"]?(?:Basic|Bearer) +|X-ClickHouse-Key['"]?: *['"]?""", _BARE),
     )
 ]
-_OPTION = re.compile(rf"-*(?:\w+[-_.])*\w*{_NAME}", re.IGNORECASE)
+_OPTION = re.compile(rf"[\w.-]*{_NAME}", re.IGNORECASE)
 
 
 def redacted(text: str) -> str:
-    """Replace the configured credentials, and anything that is written like one, with `HIDDEN`."""
-    for value in (os.environ.get(name, "") for name in _VARIABLES):
-        if len(value) >= _SHORTEST_SOUGHT:
+    """Replace the credentials in the environment, and anything that is written like one, with `HIDDEN`."""
+    for name, value in os.environ.items():
+        if len(value) >= _SHORTEST_SOUGHT and (name == _DIGEST_VARIABLE or _OPTION.fullmatch(name)):
             text = text.replace(value, HIDDEN).replace(quote_plus(os.fsencode(value)), HIDDEN)
     for form in _FORMS:
         text = form.sub(_hidden, text)
@@ -53,6 +52,8 @@ def redacted_command(words: Sequence[str]) -> str:
         name, equals, _ = word.partition("=")
         if previous.startswith("-") and _OPTION.fullmatch(previous) and not word.startswith("--"):
             shown.append(HIDDEN)
+        elif previous in ("-u", "--user") and re.match(r"\D[\w.-]*:", word):
+            shown.append(f"{word.partition(':')[0]}:{HIDDEN}")
         else:
             shown.append(f"{name}={HIDDEN}" if equals and _OPTION.fullmatch(name) else redacted(word))
     return shlex.join(shown)

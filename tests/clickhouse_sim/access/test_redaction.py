@@ -38,6 +38,8 @@ from clickhouse_sim.testing import ThrowawayCluster
         "Authorization: Basic {}",
         "{{'Authorization': 'Bearer {}'}}",
         "X-ClickHouse-Key: {}",
+        "db:\n  password: {}\n",
+        "+ curl -u default:{} -d x",
     ],
 )
 def test_a_credential_is_hidden_and_the_rest_is_kept(text):
@@ -51,7 +53,7 @@ def test_a_credential_is_hidden_and_the_rest_is_kept(text):
         "HTTP on 0.0.0.0 needs a password: set CHSIM_SECRET, or use 127.0.0.1",
         "--digest must have the form USER:PASSWORD.",
         "http://127.0.0.1:8123/?query=SELECT+'a@b'",
-        "docker run loader:1.2@sha256:abc",
+        "docker run -u 1000:1000 loader:1.2@sha256:abc",
         "insert_deduplication_token=batch-1 at 12:30:01 from ann@example.com",
     ],
 )
@@ -60,14 +62,16 @@ def test_other_text_is_unchanged(text):
 
 
 def test_a_command_keeps_its_other_words():
+    assert redacted_command(["curl", "-u", "ann:a b"]) == "curl -u 'ann:[HIDDEN]'"
     words = ["env", "DB_PASSWORD=a b", "load", "--password", "-c'd", "--password", "--url", "tcp://u:e@h", "x y"]
     assert redacted_command(words) == (
         "env 'DB_PASSWORD=[HIDDEN]' load --password '[HIDDEN]' --password --url 'tcp://u:[HIDDEN]@h' 'x y'"
     )
 
 
-def test_the_configured_secret_is_hidden_anywhere_in_a_log(monkeypatch):
-    monkeypatch.setenv("CHSIM_SECRET", "made/up/secret")
+@pytest.mark.parametrize("variable", ["CHSIM_SECRET", "CLICKHOUSE_PASSWORD", "PGPASSWORD", "AWS_SECRET_ACCESS_KEY"])
+def test_a_credential_in_the_environment_is_hidden_anywhere_in_a_log(monkeypatch, variable):
+    monkeypatch.setenv(variable, "made/up/secret")
     problem = ValueError("made%2Fup%2Fsecret")
     record = logging.makeLogRecord({"msg": "table xmade/up/secretx", "exc_info": (ValueError, problem, None)})
     assert _SafeFormatter().format(record) == "table x[HIDDEN]x\nValueError: [HIDDEN]"
