@@ -24,7 +24,7 @@ from clickhouse_sim.formats.squashing import clickhouse_blocks
 from clickhouse_sim.formats.staging import Staging
 from clickhouse_sim.formats.strict import strict_blocks
 from clickhouse_sim.formats.values import ValueRows, checked_values, split_values
-from replica.api.errors import IllegalColumn, MemoryLimitExceeded, NoSuchColumnInTable, SqlSyntaxError
+from replica.api.errors import IllegalColumn, NoSuchColumnInTable, SqlSyntaxError
 from replica.runtime.insert_memory import BLOCK_COPIES, Reservation
 from replica.schema import TableSchema
 from replica.sql_engine.engine import connect
@@ -142,11 +142,7 @@ def _like_clickhouse(
     with connect() as connection:
         connection.set({**settings, **engine_memory(settings, memory)})
         staging = Staging(connection, compress=len(head) == _UNCOMPRESSED_PIECES)
-        try:
-            staging.load(data, format, listed, schema)
-        except MemoryLimitExceeded as error:
-            advice = "Insert fewer rows at a time, or raise max_insert_memory_mib and sql_engine_max_memory_mib"
-            raise MemoryLimitExceeded(f"{error.message}. {advice}") from None
+        staging.load(data, format, listed, schema)
         if size * BLOCK_COPIES > memory.left:  # exporting a chunk only to refuse it is costly
             memory.hold_block(staging.largest_chunk_bytes(listed))
         if not _is_queued(size, settings):

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 import pyarrow as pa
 
+from replica.api.errors import MemoryLimitExceeded
 from replica.protocol.quoting import backquote, string_literal
+from replica.runtime.insert_memory import advice
 from replica.schema import Column, TableSchema
 from replica.schema.types.strings import EnumType
 from replica.sql_engine.port import Connection
@@ -63,15 +66,17 @@ class Staging:
         """Replace `TABLE` with the data. `settings` apply to this call only."""
         self._create(listed, table)
         changed = assignments({**(settings or {}), **_UNJOINED})
-        self.connection.load(f"INSERT INTO {TABLE} ({_names(listed)}) SETTINGS {changed}", format, data)
+        with _advising():
+            self.connection.load(f"INSERT INTO {TABLE} ({_names(listed)}) SETTINGS {changed}", format, data)
 
     def select(self, select: str, listed: TableSchema, table: TableSchema | None = None) -> None:
         """Replace `TABLE` with the result of a SELECT, cast by position as an INSERT casts it."""
         # A DateTime column keeps the time zone that was in effect at its creation, and casts use that zone.
         self._create(listed, table, ", session_timezone = ''")
-        self.connection.query(
-            f"INSERT INTO {TABLE} ({_names(listed)}) SETTINGS max_insert_threads = 1, async_insert = 0 {select}"
-        )
+        with _advising():
+            self.connection.query(
+                f"INSERT INTO {TABLE} ({_names(listed)}) SETTINGS max_insert_threads = 1, async_insert = 0 {select}"
+            )
 
     def _create(self, listed: TableSchema, table: TableSchema | None, settings: str = "") -> None:
         """Omitted values get their defaults, which may read other columns of `table`."""
@@ -90,17 +95,30 @@ class Staging:
 
     def rows(self, listed: TableSchema) -> pa.Table:
         """Return the content of `TABLE`, conformed."""
-        return select_rows(self.connection, _select(listed), listed)
+        with _advising():
+            return select_rows(self.connection, _select(listed), listed)
 
     def largest_chunk_bytes(self, listed: TableSchema) -> int:
         """Return the size in the Native format of the largest of `chunks`."""
         sql = f"SELECT max(blockSerializedSize({_names(listed)})) FROM {TABLE} SETTINGS {assignments(WHOLE_RESULT)}"
-        return int.from_bytes(self.connection.query(sql, "RowBinary").data, "little")
+        with _advising():
+            return int.from_bytes(self.connection.query(sql, "RowBinary").data, "little")
 
     def chunks(self, listed: TableSchema) -> Iterator[pa.RecordBatch]:
         """Yield the same rows in the chunks in which they were inserted."""
-        for rows in stream_rows(self.connection, _select(listed), listed):
-            yield from rows.to_batches()
+        with _advising():
+            for rows in stream_rows(self.connection, _select(listed), listed):
+                yield from rows.to_batches()
+
+
+@contextmanager
+def _advising() -> Iterator[None]:
+    """Add the remedy to the engine's own memory error."""
+    try:
+        yield
+    except MemoryLimitExceeded as error:
+        remedy = advice("settings max_insert_memory_mib and sql_engine_max_memory_mib")
+        raise MemoryLimitExceeded(f"{error.message}. {remedy}") from None
 
 
 def _select(listed: TableSchema) -> str:

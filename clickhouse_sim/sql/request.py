@@ -24,7 +24,7 @@ from clickhouse_sim.sql.script import StatementText, next_statement, tokens
 from clickhouse_sim.sql.servers import BlockSink, Servers
 from clickhouse_sim.sql.session import ContextChange, Session
 from clickhouse_sim.sql.statements import parse_statement
-from replica.api.errors import ClickHouseError, Readonly, SqlSyntaxError, TimeoutExceeded
+from replica.api.errors import ClickHouseError, MemoryLimitExceeded, Readonly, SqlSyntaxError, TimeoutExceeded
 
 _LARGEST_QUERY_BYTES = 2**26
 _HOST_COLUMNS = (
@@ -97,7 +97,7 @@ def _run(request: Request, sql: str, dispatcher: Dispatcher) -> Response:
     with closing(dispatcher.execute(parsed)) as results:
         for result in results:
             if isinstance(result, PendingInsert):
-                result.run(partial(_send, summary, dispatcher.cancellation))
+                _insert(result, summary, dispatcher.cancellation)
             elif isinstance(result, ExecutedOnCluster):
                 rows = _host_statuses(result, dispatcher.servers, parsed.context)
             elif isinstance(result, QueryResult):
@@ -144,6 +144,15 @@ class _Joined(io.RawIOBase):
         data = self._first.read(len(buffer)) or self._second.read(len(buffer))
         buffer[: len(data)] = data
         return len(data)
+
+
+def _insert(insert: PendingInsert, summary: Summary, cancellation: Cancellation) -> None:
+    try:
+        insert.run(partial(_send, summary, cancellation))
+    except MemoryLimitExceeded as error:
+        if not summary.written_rows:
+            raise
+        raise MemoryLimitExceeded(f"{error.message}. The first {summary.written_rows:,} rows are stored") from None
 
 
 def _send(summary: Summary, cancellation: Cancellation, sink: BlockSink, block: pa.Table) -> None:

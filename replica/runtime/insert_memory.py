@@ -21,12 +21,20 @@ BLOCK_COPIES = 5
 _MIB = 2**20
 
 
+def advice(settings: str) -> str:
+    """Return the remedy for an insert that is too large. Smaller blocks have other ids and are not deduplicated."""
+    return (
+        f"Raise the server {settings} and repeat the same insert, or send smaller ones. Smaller inserts must omit "
+        "the rows that are already stored, or these will be duplicated"
+    )
+
+
 def require_memory(size: int, limit_mib: float) -> None:
     """Raise MemoryLimitExceeded if one insert may not use `size` bytes."""
     if size > limit_mib * _MIB:
         raise MemoryLimitExceeded(
             f"Insert memory limit exceeded: would use {math.ceil(size / _MIB):,} MiB, maximum: {limit_mib:,} MiB. "
-            "Insert fewer rows at a time, or raise the server setting max_insert_memory_mib"
+            + advice("setting max_insert_memory_mib")
         )
 
 

@@ -26,6 +26,11 @@ _READABLE = (
     *("/sys/devices/system/cpu", "/sys/fs/cgroup", "/dev/urandom", "/dev/null", "/etc/ld.so.cache"),
 )
 _STACK_BYTES = 16 * 2**20
+_INTERNAL_ERROR = re.compile(r"\D*Code: (49|1001|1002)\.")
+
+
+class _RowsDropped(RuntimeError):
+    """chdb has not stored all rows of an INSERT, and gave no reason."""
 
 
 def main(standard_path: list[str], control: int, seconds: int, memory_bytes: int) -> None:
@@ -96,12 +101,24 @@ def _serve(channel: Channel, connect: Callable[[], Any], tag: str) -> None:
 
 
 def _answer(channel: Channel, connection: Any, request: dict[str, Any], sql: bytes) -> None:
+    started = int(time.time())
     try:
         _CALLS[request["call"]](channel, connection, sql, request["format"], request["params"])
     except RuntimeError as problem:
-        channel.send({"error": str(problem)})
+        may_hide_cause = isinstance(problem, _RowsDropped) or _INTERNAL_ERROR.match(str(problem))
+        channel.send({"error": (may_hide_cause and _memory_error(connection, started)) or str(problem)})
     except UnicodeDecodeError as problem:  # the engine's message quotes binary data
         channel.send({"error": problem.object.decode("utf-8", "backslashreplace")})
+
+
+def _memory_error(connection: Any, since: int) -> str:
+    """Return the engine's last memory error, if it is recent. Some of its code turns one into another failure."""
+    recent = f"SELECT last_error_message FROM system.errors WHERE code = 241 AND last_error_time >= {since}"
+    with suppress(RuntimeError):
+        if reason := connection.query(f"{recent} SETTINGS max_memory_usage = 0", "RawBLOB").bytes():
+            message = re.sub(r"^Code: 241\. DB::Exception: |\. \(MEMORY_.*", "", reason.decode(errors="replace"))
+            return f"Code: 241. DB::Exception: {message}. (MEMORY_LIMIT_EXCEEDED)"
+    return ""
 
 
 def _query(channel: Channel, connection: Any, sql: bytes, format: str, params: dict[str, str]) -> None:
@@ -121,7 +138,7 @@ def _stream(channel: Channel, connection: Any, sql: bytes, format: str, params: 
 
 def _load(channel: Channel, connection: Any, sql: bytes, format: str, _: dict[str, str]) -> None:
     """chdb reports parsing errors, but drops the rows silently if writing fails. So count what has arrived."""
-    before, started = _count_target(connection, sql), int(time.time())
+    before = _count_target(connection, sql)
     sink = _checked(connection.send_insert(sql, format))
     try:
         channel.send({})
@@ -133,10 +150,7 @@ def _load(channel: Channel, connection: Any, sql: bytes, format: str, _: dict[st
         raise
     rows = _checked(connection.insert_done(sink)).rows_written()
     if (stored := _count_target(connection, sql) - before) != rows:
-        recent = f"SELECT last_error_message FROM system.errors WHERE code = 241 AND last_error_time >= {started}"
-        if reason := connection.query(recent, "RawBLOB").bytes().decode(errors="replace"):
-            raise RuntimeError(f"Code: 241. DB::Exception: {reason}. (MEMORY_LIMIT_EXCEEDED)")
-        raise RuntimeError(
+        raise _RowsDropped(
             f"Code: 117. DB::Exception: The SQL engine accepted only {stored} of {rows} rows. Check that the table's "
             "DEFAULT expressions work for them, and that the engine has disk space. (INCORRECT_DATA)"
         )

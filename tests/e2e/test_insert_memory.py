@@ -90,6 +90,20 @@ def test_a_body_below_the_limit_is_stored(http):
     assert http.sql(f"SELECT sum(length(s)) FROM {name}") == str(30 * MIB)
 
 
+def test_the_error_says_which_rows_are_stored(http):
+    name = http.create("k UInt64, s String DEFAULT repeat('x', k)")
+    small = {"max_insert_block_size": 60, "min_insert_block_size_rows": 60, "async_insert": 0}
+    error = http.request("1\n" * 120 + "1000000\n" * 60, query=f"INSERT INTO {name} (k) FORMAT CSV", **small).data
+    assert b"or these will be duplicated. The first 120 rows are stored. (MEMORY_LIMIT_EXCEEDED)" in error
+    assert http.sql(f"SELECT count() FROM {name}") == "120"
+
+
+def test_a_dictionary_that_expands_in_the_engines_output(http):
+    name = http.create("k UInt64, s LowCardinality(String)")
+    select = "SELECT number, toLowCardinality(materialize('{}')) FROM numbers(300000)"
+    assert http.outcome(f"INSERT INTO {name} {select.format('x' * 3000)}") == REFUSED
+
+
 def test_data_that_expands_as_it_is_parsed(http, table):
     pq.write_table(repeated(8000), file := io.BytesIO(), compression="zstd")
     assert http.outcome(file.getvalue(), query=f"INSERT INTO {table} FORMAT Parquet") == REFUSED
