@@ -180,6 +180,11 @@ def _deduplication_off(seen: Observation, target: Attempt, retry: Attempt, table
                 remedy = f"Set {reason.partition(' = ')[0]} above 0."
             elif retry.options.row_source is RowSource.UNSTABLE_SELECT and not retry.token:
                 remedy = "Add ORDER BY ALL or an insert_deduplication_token to the INSERT … SELECT."
+            elif reason.startswith("deduplicate_insert = disable"):
+                remedy = (
+                    "Enable deduplicate_insert. A server that forwards INSERT … SELECT to remote() or a Distributed "
+                    "table disables it, unless the SELECT has ORDER BY ALL."
+                )
             elif reason.startswith("deduplicate_blocks_in_dependent") and retry.options.async_insert:
                 remedy = f"Enable {reason.partition(' = ')[0]}. In 24.8 and 25.8, that needs async_insert = 0."
             else:

@@ -138,6 +138,14 @@ def test_a_key_does_not_hide_doubled_totals_in_a_view(verify):
     assert (difference["table"], difference["extra_sample"]) == ("default.totals", ["1\t42"])
 
 
+def test_the_remedy_for_a_view_behind_asynchronous_inserts_works_on_an_earlier_release(verify):
+    options = "--faults lost-response --clickhouse-version 25.8 --key totals=k --replicas 1"
+    result = verify(options, "retry(EVENTS, async_insert=1, async_insert_deduplicate=1)", TABLE + TOTALS)
+    assert "that needs async_insert = 0" in result.stdout
+    fixed = "retry(EVENTS, async_insert=0, deduplicate_blocks_in_dependent_materialized_views=1)"
+    assert finding(verify(options, fixed, TABLE + TOTALS)) == PASSED
+
+
 def test_final_absorbs_duplicates_in_a_table_that_the_program_creates_on_one_server(verify):
     program = "sql('CREATE TABLE events (id UInt64) ENGINE = ReplacingMergeTree ORDER BY id'); retry(EVENTS)"
     assert finding(verify("--faults kill-after-commit", program, schema="")) == PASSED
