@@ -98,10 +98,12 @@ def test_the_error_says_which_rows_are_stored(http):
     assert http.sql(f"SELECT count() FROM {name}") == "120"
 
 
-def test_a_dictionary_that_expands_in_the_engines_output(http):
-    name = http.create("k UInt64, s LowCardinality(String)")
-    select = "SELECT number, toLowCardinality(materialize('{}')) FROM numbers(300000)"
-    assert http.outcome(f"INSERT INTO {name} {select.format('x' * 3000)}") == REFUSED
+def test_a_dictionary_that_expands_in_the_engines_output(replica, http):
+    name, (host, port) = http.create("k UInt64, s LowCardinality(String)"), replica["native"].rsplit(":", 1)
+    with clickhouse_driver.Client(host, int(port)) as client:
+        with pytest.raises(clickhouse_driver.errors.ServerException, match="max_insert_memory_mib") as refusal:
+            client.execute(f"INSERT INTO {name} VALUES", [(1, "x" * 1000)] * 300_000)
+        assert refusal.value.code == 241
 
 
 def test_data_that_expands_as_it_is_parsed(http, table):
