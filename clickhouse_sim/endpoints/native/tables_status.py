@@ -1,4 +1,4 @@
-"""Tell another server which tables exist here, so that it can choose a replica (`TablesStatus.cpp`)."""
+"""Report to another server which tables exist here, so that it can choose a replica (`TablesStatus.cpp`)."""
 
 from __future__ import annotations
 
