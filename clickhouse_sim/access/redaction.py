@@ -38,7 +38,9 @@ _OPTION = re.compile(rf"[\w.-]*{_NAME}", re.IGNORECASE)
 def redacted(text: str) -> str:
     """Replace the credentials in the environment, and anything that is written like one, with `HIDDEN`."""
     for name, value in os.environ.items():
-        if len(value) >= _SHORTEST_SOUGHT and (name == _DIGEST_VARIABLE or _OPTION.fullmatch(name)):
+        is_credential = name == _DIGEST_VARIABLE or _OPTION.fullmatch(name)
+        # Hiding the word `password` would keep the forms below from finding what follows it.
+        if is_credential and len(value) >= _SHORTEST_SOUGHT and not re.fullmatch(_NAME, value, re.IGNORECASE):
             text = text.replace(value, HIDDEN).replace(quote_plus(os.fsencode(value)), HIDDEN)
     for form in _FORMS:
         text = form.sub(_hidden, text)

@@ -61,6 +61,11 @@ def test_other_text_is_unchanged(text):
     assert redacted(text) == text
 
 
+def test_a_placeholder_in_the_environment_does_not_expose_another_password(monkeypatch):
+    monkeypatch.setenv("POSTGRES_PASSWORD", "password")
+    assert redacted("GET /?password=hunter2") == "GET /?password=[HIDDEN]"
+
+
 def test_a_command_keeps_its_other_words():
     assert redacted_command(["curl", "-u", "ann:a b"]) == "curl -u 'ann:[HIDDEN]'"
     words = ["env", "DB_PASSWORD=a b", "load", "--password", "-c'd", "--password", "--url", "tcp://u:e@h", "x y"]
