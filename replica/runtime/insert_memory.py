@@ -24,8 +24,8 @@ _MIB = 2**20
 def advice(settings: str) -> str:
     """Return the remedy for an insert that is too large. Smaller blocks have other ids and are not deduplicated."""
     return (
-        f"Raise the server {settings} and repeat the same insert, or send smaller ones. Smaller inserts must omit "
-        "the rows that are already stored, or these will be duplicated"
+        f"Raise the server {settings}, or send smaller inserts. Unless you repeat the same insert with "
+        "deduplication, omit the rows that are already stored, or these will be duplicated"
     )
 
 
