@@ -16,6 +16,8 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from replica.hashing.siphash import compile_kernel
+
 pytest_plugins = [
     "tests.support.cluster_fixtures",
     "tests.support.coordinators",
@@ -58,6 +60,16 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 def _ctrl_c_as_in_the_foreground() -> None:
     """A shell lets what it starts in the background ignore it, and that is inherited."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _compiled_hash() -> None:
+    """Compile the hash before the first test.
+
+    Otherwise a process compiles it after a fixed number of inputs, in whichever test is running. That blocks the
+    event loop for up to a second and reads the real clock.
+    """
+    compile_kernel()
 
 
 @pytest.fixture(scope="module", autouse=True)

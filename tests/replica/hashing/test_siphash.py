@@ -176,6 +176,20 @@ print("numba" in sys.modules)
     assert run_python(code, ROOT) == "False\n"
 
 
+def test_hashes_are_equal_before_and_after_the_switch_to_the_compiled_kernel() -> None:
+    code = """
+import sys
+from replica.hashing import siphash
+inputs = [bytes(range(size)) for size in range(100)]
+print([siphash.siphash128(data) for data in inputs], "numba" in sys.modules)
+for _ in range(siphash._MANY_INPUTS):
+    siphash.siphash128(bytes(8))
+print([siphash.siphash128(data) for data in inputs], "numba" in sys.modules)
+"""
+    expected = [siphash128(bytes(range(size))) for size in range(100)]
+    assert run_python(code, ROOT).splitlines() == [f"{expected} False", f"{expected} True"]
+
+
 @pytest.fixture
 def sealed_package(tmp_path: Path) -> Path:
     """A copy of the package where no machine code can be kept beside the source, not even by root."""
