@@ -67,7 +67,7 @@ def _compiled_hash() -> None:
     """Compile the hash before the first test.
 
     Otherwise a process compiles it after a fixed number of inputs, in whichever test is running. That blocks the
-    event loop for up to a second and reads the real clock.
+    event loop for about a second and reads the real clock.
     """
     compile_kernel()
 

@@ -58,7 +58,7 @@ class _Backlog:
 
 
 @dataclass(frozen=True, slots=True)
-class _Told:
+class _ZnodeSummary:
     """What the znodes of all tables tell."""
 
     backlogs: list[_Backlog]
@@ -78,11 +78,11 @@ def status_listing(folder: Path) -> Listing:
     with ThreadPoolExecutor(len(members)) as threads:
         read = threads.submit(_read_znodes, cluster)
         asked = {each.name: threads.submit(_tables_of, each) for each in members if each.name in replicas}
-        told = {name: answer.result() for name, answer in asked.items()}
+        reports = {name: answer.result() for name, answer in asked.items()}
         known = read.result()
     backlogs = None if known is None else known.backlogs
     rows = [
-        _replica_row(each, told[each.name], backlogs)
+        _replica_row(each, reports[each.name], backlogs)
         if each.name in replicas
         else _coordinator_row(each, answered=known is not None and _has_quorum(each))
         for each in members
@@ -93,7 +93,7 @@ def status_listing(folder: Path) -> Listing:
     slow = [
         f"{name} responds but did not report its tables in time, so some may be read-only. It is busy, starting or "
         f"waiting for the coordinator: see chsim logs {name}."
-        for name, tables in told.items()
+        for name, tables in reports.items()
         if isinstance(tables, SlowReport)
     ]
     notes = [*cuts, *slow, *waiting, *_what_grows(backlogs or [])]
@@ -135,16 +135,16 @@ def _tables_of(member: MemberState) -> list[dict[str, Any]] | SlowReport | None:
         return None
 
 
-def _read_znodes(cluster: Cluster) -> _Told | None:
+def _read_znodes(cluster: Cluster) -> _ZnodeSummary | None:
     """Read the backlogs and quorums of all tables. Return None if the coordinator does not respond."""
 
-    async def read(session: Session) -> _Told:
-        async def of_table(path: str) -> _Told:
+    async def read(session: Session) -> _ZnodeSummary:
+        async def of_table(path: str) -> _ZnodeSummary:
             backlogs = [await _backlog(session, path, name) for name in await znodes.replicas(session, path)]
-            return _Told(backlogs, await pending_quorums(session, path))
+            return _ZnodeSummary(backlogs, await pending_quorums(session, path))
 
         tables = await concurrently(of_table, await znodes.tables(session), _TABLES_AT_ONCE)
-        return _Told(
+        return _ZnodeSummary(
             [each for table in tables for each in table.backlogs],
             [each for table in tables for each in table.quorums],
         )
