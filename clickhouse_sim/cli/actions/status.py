@@ -59,7 +59,7 @@ class _Backlog:
 
 @dataclass(frozen=True, slots=True)
 class _ZnodeSummary:
-    """What the znodes of all tables tell."""
+    """The backlogs and pending quorums of all tables."""
 
     backlogs: list[_Backlog]
     quorums: list[PendingQuorum]
