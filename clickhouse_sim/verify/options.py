@@ -9,7 +9,7 @@ from pathlib import Path
 
 from clickhouse_sim.access.redaction import redacted_command
 
-_SELECTS_RUNS = ("faults", "positions", "max_positions", "seed")
+_SELECTS_RUNS = ("faults", "positions", "max_positions", "seed", "statements", "schedule", "explore")
 
 
 class BadOptions(Exception):
@@ -33,16 +33,30 @@ class Options:
     clickhouse_version: str = "current"
     timeout: float = 120.0
     delay: float = 5.0
+    statements: tuple[int, ...] = ()
+    schedule: str = ""
+    explore: int = 0
+    routing: str = "failover"
+    outage_attempts: int = 10
+    outage_seconds: float = 10.0
+    restart: bool = False
+    until_idle: float | None = None
+    until: str = ""
+    setup: str = ""
+    expect: Mapping[str, Path] = field(default_factory=dict)
+    assertions: tuple[str, ...] = ()
+    tables: tuple[str, ...] = ()
 
-    def repeat_command(self, fault: str, position: int) -> str:
+    def repeat_command(self, fault: str, position: int, statement: int = 0, schedule: str = "") -> str:
         words = ["chsim", "verify"]
         for each in fields(self):
             if (
-                each.name not in ("command", "keys", *_SELECTS_RUNS)
+                each.name not in ("command", "keys", "expect", *_SELECTS_RUNS)
                 and (value := getattr(self, each.name)) != each.default
             ):
                 words += [f"--{each.name.replace('_', '-')}", str(value)]
         for table, columns in self.keys.items():
             words += ["--key", f"{table}={','.join(columns)}"]
         words += ["--faults", fault] * bool(fault) + ["--position", str(position)] * bool(position)
+        words += ["--statement", str(statement)] * bool(statement) + ["--schedule", schedule] * bool(schedule)
         return f"{shlex.join(words)} -- {redacted_command(self.command)}"

@@ -15,13 +15,14 @@ class Verdict(StrEnum):
 
     LOST = "lost"
     DUPLICATED = "duplicated"
+    WRONG = "wrong rows"  # by --expect or --assert
     GAVE_UP = "gave up"
     INCONCLUSIVE = "inconclusive"
     EXACTLY_ONCE = "exactly once"
 
     @property
     def exit_code(self) -> int:
-        return {Verdict.LOST: 1, Verdict.DUPLICATED: 1, Verdict.EXACTLY_ONCE: 0}.get(self, 3)
+        return {Verdict.LOST: 1, Verdict.DUPLICATED: 1, Verdict.WRONG: 1, Verdict.EXACTLY_ONCE: 0}.get(self, 3)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,18 +71,45 @@ class Difference:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A message between the program, a replica and the coordinator. `kind` is request, response or fault."""
+    """A message between the program, a replica and the coordinator. `kind` is request, response or fault.
+
+    `insert` is 0 unless it concerns one block of an INSERT.
+    """
 
     source: str
     target: str
     text: str
     kind: str
     insert: int
+    statement: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class StatementSummary:
+    """One statement of a run. `sql` is redacted and has no data, and `inserts` are the numbers of its blocks.
+
+    `outcome` is what the program got, such as `OK`, `OK, deduplicated`, `a closed connection` or an error's name.
+    `error` is the message if the server refused it without a fault. `fault` names the fault that hit it, and
+    `stale` the tables that it read on a replica that was behind.
+    """
+
+    number: int
+    replica: str
+    sql: str
+    outcome: str
+    error: str = ""
+    fault: str = ""
+    stale: tuple[str, ...] = ()
+    inserts: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """One run. Without a fault, `fault` is empty and `position` is 0. `exit_status` is None after a timeout."""
+    """One run. Without a fault, `fault` is empty and `position` is 0. `exit_status` is None after a timeout.
+
+    A fault is at the insert `position`, at `statement`, or in the whole run. With several faults, `fault` is
+    `several faults` and `schedule` lists them as `--schedule` does. `statements` and `steps` are empty after a pass.
+    """
 
     fault: str
     position: int
@@ -93,15 +121,26 @@ class Run:
     program_seconds: float = 0.0
     output: str = ""
     steps: tuple[Step, ...] = ()
+    statement: int = 0
+    schedule: str = ""
+    statements: tuple[StatementSummary, ...] = ()
+    restarts: int = 0
 
     @property
     def name(self) -> str:
-        return (self.fault or "no fault") + f" at insert {self.position}" * bool(self.position)
+        if self.schedule:
+            return self.schedule.replace(",", ", ").replace("@", " at ").replace(":", " ")
+        place = f" at insert {self.position}" if self.position else f" at statement {self.statement}"
+        return (self.fault or "no fault") + place * bool(self.position or self.statement)
 
 
 @dataclass(slots=True)
 class Report:
-    """`inserts` and `rows` describe the run without faults. `notes` say what was not checked."""
+    """`inserts`, `rows`, `statements` and `refused` describe the run without faults.
+
+    `assumed` and `untested` are short phrases that limit a pass, and `notes` are sentences. `unjudged` has the runs
+    in which the program did not finish under a fault that only gives a note; they do not affect the verdict.
+    """
 
     command: str
     clickhouse_version: str
@@ -110,6 +149,11 @@ class Report:
     rows: dict[str, int] = field(default_factory=dict)
     runs: list[Run] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+    statements: int = 0
+    refused: list[StatementSummary] = field(default_factory=list)
+    unjudged: list[Run] = field(default_factory=list)
+    assumed: list[str] = field(default_factory=list)
+    untested: list[str] = field(default_factory=list)
 
     @property
     def verdict(self) -> Verdict:
