@@ -5,11 +5,14 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
+from itertools import pairwise
 from pathlib import Path
 
-from clickhouse_sim.access.redaction import redacted_command
+from clickhouse_sim.access.redaction import redacted, redacted_command
 
 _SELECTS_RUNS = ("faults", "positions", "max_positions", "seed", "statements", "schedule", "explore")
+_REPEATABLE = ("keys", "expect", "assertions", "tables")
+_FREE_TEXT = ("--setup", "--until", "--assert")
 
 
 class BadOptions(Exception):
@@ -48,15 +51,24 @@ class Options:
     tables: tuple[str, ...] = ()
 
     def repeat_command(self, fault: str, position: int, statement: int = 0, schedule: str = "") -> str:
+        """Return the command line for one run, without credentials."""
         words = ["chsim", "verify"]
         for each in fields(self):
-            if (
-                each.name not in ("command", "keys", "expect", *_SELECTS_RUNS)
-                and (value := getattr(self, each.name)) != each.default
-            ):
-                words += [f"--{each.name.replace('_', '-')}", str(value)]
-        for table, columns in self.keys.items():
-            words += ["--key", f"{table}={','.join(columns)}"]
-        words += ["--faults", fault] * bool(fault) + ["--position", str(position)] * bool(position)
-        words += ["--statement", str(statement)] * bool(statement) + ["--schedule", schedule] * bool(schedule)
+            if each.name in ("command", *_REPEATABLE, *_SELECTS_RUNS):
+                continue
+            if (value := getattr(self, each.name)) != each.default:
+                words += [f"--{each.name.replace('_', '-')}", *([] if value is True else [str(value)])]
+        repeated = {
+            "--key": [f"{table}={','.join(columns)}" for table, columns in self.keys.items()],
+            "--expect": [f"{table}={path}" for table, path in self.expect.items()],
+            "--assert": list(self.assertions),
+            "--tables": [",".join(self.tables)] * bool(self.tables),
+        }
+        words += [word for flag, values in repeated.items() for value in values for word in (flag, value)]
+        # Only SQL and shell text hold credentials. Elsewhere, `--key password=id` would be mistaken for one.
+        words = [redacted(word) if flag in _FREE_TEXT else word for flag, word in pairwise(["", *words])]
+        words += ["--faults", fault] * bool(fault and not schedule) + ["--schedule", schedule] * bool(schedule)
+        if not schedule:
+            words += ["--position", str(position)] * bool(position)
+            words += ["--statement", str(statement)] * bool(statement and not position)
         return f"{shlex.join(words)} -- {redacted_command(self.command)}"

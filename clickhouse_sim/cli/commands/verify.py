@@ -18,6 +18,7 @@ from clickhouse_sim.cli.commands.options import (
 if TYPE_CHECKING:
     from clickhouse_sim.cli.output.render import Renderer
 
+_INPUT_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _OUTPUT_FILE = click.Path(dir_okay=False, writable=True, path_type=Path)
 _delay = click.option(
     "--delay", type=FiniteRange(0, 3000), default=5.0, show_default=True, help="Seconds that slow-response waits."
@@ -46,11 +47,30 @@ def _keys(context: click.Context, option: click.Parameter, values: tuple[str, ..
     return keys
 
 
+def _expected_files(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> dict[str, Path]:
+    files = {}
+    for value in values:
+        table, _, path = value.partition("=")
+        if not (table := table.strip()) or not path:
+            raise click.BadParameter(f"{value!r} is not TABLE=FILE.")
+        if table in files:
+            raise click.BadParameter(f"{table} is named twice. Put its rows into one file.")
+        files[table] = _INPUT_FILE(path, option, context)
+    return files
+
+
+def _table_names(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
+    names = tuple(dict.fromkeys(name.strip() for value in values for name in value.split(",")))
+    if "" in names:
+        raise click.BadParameter("a table name is empty.")
+    return names
+
+
 @click.command(context_settings={"allow_interspersed_args": False})
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...")
 @click.option(
     "--schema",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    type=_INPUT_FILE,
     help="SQL to run before each run. Omit it if the program creates its tables.",
 )
 @click.option(
@@ -60,6 +80,43 @@ def _keys(context: click.Context, option: click.Parameter, values: tuple[str, ..
     callback=_keys,
     metavar="TABLE=COLUMN,...",
     help="Compare only these columns of a table. Repeatable.",
+)
+@click.option(
+    "--tables",
+    multiple=True,
+    callback=_table_names,
+    metavar="TABLE,...",
+    help="Compare only these tables. Repeatable.",
+)
+@click.option(
+    "--expect",
+    multiple=True,
+    callback=_expected_files,
+    metavar="TABLE=FILE",
+    help="The table must end with exactly the rows of this file. Repeatable.",
+)
+@click.option(
+    "--assert",
+    "assertions",
+    multiple=True,
+    metavar="SQL",
+    help="A query that must be true after each run. Repeatable.",
+)
+@click.option("--setup", default="", metavar="COMMAND", help="Shell command that refills the source before each run.")
+@click.option("--restart", is_flag=True, help="Run the program again if it exits with an error, as a scheduler does.")
+@click.option(
+    "--until-idle",
+    type=FiniteRange(0.1, 86_400),
+    metavar="SECONDS",
+    help="Stop a daemon with SIGTERM once it has written nothing for this long.",
+)
+@click.option("--until", default="", metavar="SQL", help="Stop a daemon with SIGTERM once this query is true.")
+@click.option(
+    "--routing",
+    type=click.Choice(["sticky", "failover", "round-robin"]),
+    default="failover",
+    show_default=True,
+    help="When the load balancer changes replicas: never, after an error, or for each statement.",
 )
 @click.option(
     "--faults",
@@ -76,13 +133,33 @@ def _keys(context: click.Context, option: click.Parameter, values: tuple[str, ..
     help="Inject only at the insert with this number. Repeatable.",
 )
 @click.option(
+    "--statement",
+    "statements",
+    multiple=True,
+    type=click.IntRange(1),
+    help="Inject only at the statement with this number. Repeatable.",
+)
+@click.option(
+    "--schedule",
+    default="",
+    metavar="FAULT@PLACE,...",
+    help="Run only this combination of faults, such as lost-response@insert:2,outage@statement:5,lag.",
+)
+@click.option(
+    "--explore",
+    type=click.IntRange(0),
+    default=0,
+    metavar="N",
+    help="Also run N random schedules with several faults each.",
+)
+@click.option(
     "--max-positions",
     type=click.IntRange(1),
     default=10,
     show_default=True,
-    help="Sample this many inserts for each fault.",
+    help="Sample this many inserts or statements for each fault.",
 )
-@click.option("--seed", type=int, default=0, show_default=True, help="Seed of that sample.")
+@click.option("--seed", type=int, default=0, show_default=True, help="Seed of that sample and of --explore.")
 @click.option("--replicas", type=click.IntRange(1, 32), default=3, show_default=True, help="Number of replicas.")
 @click.option("--port", type=click.IntRange(0, 65535), default=0, help="Port of CLICKHOUSE_URL. Default: a free one.")
 @click.option(
@@ -101,6 +178,20 @@ def _keys(context: click.Context, option: click.Parameter, values: tuple[str, ..
 )
 @_delay
 @click.option(
+    "--outage-attempts",
+    type=click.IntRange(1),
+    default=10,
+    show_default=True,
+    help="An outage ends after this many failed statements.",
+)
+@click.option(
+    "--outage-seconds",
+    type=FiniteRange(0.1, 86_400),
+    default=10.0,
+    show_default=True,
+    help="An outage ends after this many seconds at the latest.",
+)
+@click.option(
     "--format",
     "output",
     type=click.Choice(["pretty", "json"]),
@@ -116,13 +207,15 @@ def verify(output: str, junit: Path | None, html: Path | None, **options: Any) -
     \b
     chsim verify --schema schema.sql -- python loader.py
     chsim verify --key events=id --faults lost-response -- node loader.mjs
+    chsim verify --schema schema.sql --until-idle 2 -- ./consumer
 
     The program runs many times, each time against an empty throwaway cluster: twice without faults, then once for
-    each fault and insert. It finds the cluster in CLICKHOUSE_URL, or in CLICKHOUSE_HOST and CLICKHOUSE_PORT
-    (HTTP) or CLICKHOUSE_NATIVE_PORT.
-    CLICKHOUSE_URLS lists the replicas, and CHSIM_STATE_DIR is an empty folder for its checkpoints.
+    each fault and each insert or statement. It finds the cluster in CLICKHOUSE_URL, or in CLICKHOUSE_HOST and
+    CLICKHOUSE_PORT (HTTP) or CLICKHOUSE_NATIVE_PORT. CLICKHOUSE_URLS lists the replicas, and CHSIM_STATE_DIR is an
+    empty folder for its checkpoints.
 
-    Exit codes: 0 exactly once, 1 rows lost or duplicated, 2 usage error, 3 inconclusive or the program gave up.
+    Exit codes: 0 exactly once, 1 rows lost, duplicated or wrong, 2 usage error, 3 inconclusive or the program
+    gave up.
     """
     from replica.sql_engine.engine import ENGINE
 
