@@ -49,6 +49,8 @@ class Options:
     expect: Mapping[str, Path] = field(default_factory=dict)
     assertions: tuple[str, ...] = ()
     tables: tuple[str, ...] = ()
+    workdir: Path | None = None
+    no_config: bool = False  # a configuration file exists, and the repeat command must not apply it
 
     def repeat_command(self, fault: str, position: int, statement: int = 0, schedule: str = "") -> str:
         """Return the command line for one run, without credentials."""

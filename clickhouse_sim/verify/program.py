@@ -3,110 +3,197 @@
 from __future__ import annotations
 
 import os
+import signal
 import subprocess
 import threading
 import time
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from dataclasses import dataclass
-from typing import IO
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import IO, Protocol
 
 import psutil
 
+from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.verify.options import BadOptions
 from clickhouse_sim.verify.processes import STATE_VARIABLE, ProcessFinder
 from clickhouse_sim.verify.watchdog import Watchdog, watchdog
 
-_OUTPUT_BYTES = 2000
+_OUTPUT_BYTES = 16_000  # a Java exception's message precedes a long stack trace
+_SETUP_LINES = 20
 _POLL_SECONDS = 0.02
+_TERMINATED = (0, -signal.SIGTERM, 128 + signal.SIGTERM)
+
+
+class StopCondition(Protocol):
+    """Decides when a daemon has finished. With `has_goal`, a daemon is also stopped and judged at the timeout."""
+
+    has_goal: bool
+
+    def __call__(self, started: float, /) -> bool:
+        """`started` is the time.monotonic() of the daemon's latest start."""
 
 
 @dataclass(frozen=True, slots=True)
 class Exit:
     """`status` is None after a timeout. `output` is the end of stdout and stderr.
 
-    `left_running` names the processes that outlived the first one until the timeout.
+    `left_running` names the processes that outlived the first one until the timeout. `restarts` includes those after
+    a kill. A daemon that got SIGTERM `was_stopped`; with `never_reached`, only because its time was up.
     """
 
     status: int | None
-    seconds: float
-    output: str
+    seconds: float = 0.0
+    output: str = ""
     left_running: tuple[str, ...] = ()
+    restarts: int = 0
+    was_stopped: bool = False
+    never_reached: bool = False
 
 
 class Program:
-    """One run of a command, which may include a restart. On success, it waits for its background processes."""
+    """One run of a command, which may include restarts. On success, it waits for its background processes.
 
-    def __init__(self, command: Sequence[str], environment: Mapping[str, str], timeout: float) -> None:
+    `timeout` applies separately to the setup, each start, and a daemon's shutdown. With `restart`, up to
+    `max_restarts` exits with an error are followed by another start. `folder` is the working directory.
+    """
+
+    def __init__(
+        self,
+        command: Sequence[str],
+        environment: Mapping[str, str],
+        timeout: float,
+        *,
+        restart: bool = False,
+        max_restarts: int = 15,
+        setup: str = "",
+        should_stop: StopCondition | None = None,
+        folder: Path | None = None,
+    ) -> None:
         self._command = command
         self._environment = environment
         self._timeout = timeout
-        self._process: subprocess.Popen[bytes] | None = None
-        self._finder: ProcessFinder | None = None
-        self._left_running: tuple[str, ...] = ()
-        self._restarts = False
-        self._killing = threading.Lock()
+        self._max_restarts = max_restarts if restart else 0
+        self._setup = setup
+        self._should_stop = should_stop
+        self._folder = folder
+        self._current: _Start | None = None
+        self._was_killed = False
+        self._killing = threading.Lock()  # a restarted program must not be found by the search for the killed one
 
-    def run(self) -> Exit:
-        """Raises BadOptions if the command cannot start."""
-        started = time.monotonic()
-        with watchdog() as watcher, open(watcher.output, "w+b", opener=owner_only) as output:
-            self._finder = ProcessFinder(watcher.state, watcher.output, psutil.pids())
-            status = self._run_once(watcher, output)
-            with self._killing:  # the restarted program must not be found by the search for the killed one
-                restarts = self._restarts
-            if restarts:
-                status = self._run_once(watcher, output)
-            output.seek(max(0, output.seek(0, os.SEEK_END) - _OUTPUT_BYTES))
-            text = output.read().decode(errors="replace").strip()
-            return Exit(status, time.monotonic() - started, text, self._left_running)
+    def run(self, on_start: Callable[[], None] = lambda: None) -> Exit:
+        """Run the setup, `on_start` and the program. Raises BadOptions if the setup or the start fails."""
+        with watchdog() as watcher, open(watcher.output, "a+b", opener=owner_only) as output:
+            finder = ProcessFinder(watcher.state, watcher.output, psutil.pids())
+            if self._setup:
+                with self._started(["/bin/sh", "-c", self._setup], watcher, finder, output) as start:
+                    exit = start.wait()
+                self._check_setup(exit, _tail(output))
+                output.truncate(0)
+            on_start()
+            started, restarts, failures = time.monotonic(), 0, 0
+            while True:
+                with self._started(self._command, watcher, finder, output) as start:
+                    exit = start.wait() if self._should_stop is None else start.stop_when(self._should_stop)
+                if not self._was_killed:
+                    if not exit.status or failures == self._max_restarts:
+                        break
+                    failures += 1
+                restarts += 1
+            return replace(exit, seconds=time.monotonic() - started, output=_tail(output), restarts=restarts)
 
     def kill_and_restart(self) -> None:
-        """Call from another thread while `run` waits."""
+        """Call from another thread while `run` waits. Does nothing if the program is not running."""
         with self._killing:
-            self._restarts = True
-            self._kill()
+            if self._current is not None:
+                self._was_killed = True
+                self._current.kill()
 
-    def _run_once(self, watcher: Watchdog, output: IO[bytes]) -> int | None:
+    @contextmanager
+    def _started(
+        self, command: Sequence[str], watcher: Watchdog, finder: ProcessFinder, output: IO[bytes]
+    ) -> Iterator[_Start]:
+        with self._killing:
+            try:
+                process = subprocess.Popen(
+                    command,
+                    stdin=subprocess.DEVNULL,
+                    stdout=output,
+                    stderr=output,
+                    cwd=self._folder,
+                    env={**os.environ, **self._environment, STATE_VARIABLE: str(watcher.state)},
+                    start_new_session=True,
+                )
+            except OSError as problem:
+                raise BadOptions(f"Cannot run {command[0]}: {problem.strerror}. Check the command after --") from None
+            start = self._current = _Start(process, finder, self._timeout)
+            self._was_killed = False
         try:
-            self._process = subprocess.Popen(
-                self._command,
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-                env={**os.environ, **self._environment, STATE_VARIABLE: str(watcher.state)},
-                start_new_session=True,
-            )
-            watcher.follow(self._process.pid)
-            deadline = time.monotonic() + self._timeout
-            status = self._process.wait(self._timeout)
-            while status == 0 and (running := self._running()):
-                if time.monotonic() > deadline:
-                    self._left_running = _names(running)
-                    return None
-                time.sleep(_POLL_SECONDS)
-            return status
-        except OSError as problem:
-            raise BadOptions(
-                f"Cannot run {self._command[0]}: {problem.strerror}. Check the command after --"
-            ) from None
-        except subprocess.TimeoutExpired:
-            return None
+            watcher.follow(process.pid)
+            yield start
         finally:
-            if self._process is not None:
-                self._kill()
-                self._process.wait()
+            with self._killing:
+                self._current = None
+                start.kill()
+            process.wait()
 
-    def _running(self) -> list[psutil.Process]:
-        assert self._process is not None
-        assert self._finder is not None
-        return self._finder.running(self._process.pid)
+    def _check_setup(self, exit: Exit, output: str) -> None:
+        if exit.status == 0:
+            return
+        problem = f"--setup exited with status {exit.status}."
+        if exit.status is None:
+            problem = (
+                f"--setup or a process that it started was still running after {self._timeout:g} s. "
+                "Start servers before chsim verify, or raise --timeout."
+            )
+        lines = redacted(output).splitlines()[-_SETUP_LINES:]
+        raise BadOptions("\n".join([problem + " Its output ends with:" * bool(lines), *lines]))
 
-    def _kill(self) -> None:
-        assert self._process is not None
-        assert self._finder is not None
-        self._finder.kill(self._process.pid)
+
+@dataclass(frozen=True, slots=True)
+class _Start:
+    """One start of a command: its first process and all that it starts."""
+
+    process: subprocess.Popen[bytes]
+    finder: ProcessFinder
+    timeout: float
+
+    def wait(self, successes: Collection[int] = (0,)) -> Exit:
+        deadline = time.monotonic() + self.timeout
+        try:
+            status = self.process.wait(self.timeout)
+        except subprocess.TimeoutExpired:
+            return Exit(None)
+        if status not in successes:
+            return Exit(status)
+        while running := self.finder.running(self.process.pid):
+            if time.monotonic() > deadline:
+                return Exit(None, left_running=_names(running))
+            time.sleep(_POLL_SECONDS)
+        return Exit(0)
+
+    def stop_when(self, should_stop: StopCondition) -> Exit:
+        started = time.monotonic()
+        while (status := self.process.poll()) is None or (status == 0 and self.finder.running(self.process.pid)):
+            is_met = should_stop(started)
+            if is_met or time.monotonic() > started + self.timeout:
+                if not is_met and not should_stop.has_goal:
+                    return Exit(None)
+                self.finder.terminate(self.process.pid)
+                return replace(self.wait(_TERMINATED), was_stopped=True, never_reached=not is_met)
+            time.sleep(_POLL_SECONDS)
+        return Exit(status)
+
+    def kill(self) -> None:
+        self.finder.kill(self.process.pid)
+
+
+def _tail(output: IO[bytes]) -> str:
+    start = output.seek(max(0, output.seek(0, os.SEEK_END) - _OUTPUT_BYTES))
+    text = output.read().decode(errors="replace").strip()
+    return text.split("\n", 1)[-1] if start else text  # a credential in a cut line would not be recognized
 
 
 def _names(processes: Sequence[psutil.Process]) -> tuple[str, ...]:

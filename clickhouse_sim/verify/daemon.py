@@ -1,0 +1,136 @@
+"""Decide when a program that never exits has done its work: `--until-idle` and `--until`.
+
+Stopping early hides a retry that would duplicate rows, or reports a loss that a retry would have repaired. So neither
+condition holds while the daemon may be backing off, waiting for a response or starting up.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Sequence
+from numbers import Number
+from typing import TYPE_CHECKING
+
+from clickhouse_sim.access.redaction import redacted
+from clickhouse_sim.sql.select import Query
+from clickhouse_sim.sql.statements import parse_statements
+from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.program import StopCondition
+from replica.api import errors
+
+if TYPE_CHECKING:
+    from clickhouse_sim.verify.history import Statement
+
+_BACKOFF_SECONDS = 10.0
+_QUIET_SECONDS = 1.0
+_QUERY_SECONDS = 0.2
+_NOT_READY = (
+    errors.UnknownTable,
+    errors.UnknownDatabase,
+    errors.TableIsDropped,
+    errors.TableIsReadOnly,
+    errors.TableIsBeingRestarted,
+    errors.ReplicaIsNotInQuorum,
+    errors.NetworkError,
+    errors.KeeperException,
+    errors.Aborted,
+)
+
+
+def stop_condition(
+    options: Options, cluster: ThrowawayCluster, statements: Sequence[Statement], catch_up: Callable[[], None]
+) -> StopCondition | None:
+    """Return the condition for one run, or None unless the program is a daemon. It and this raise BadOptions.
+
+    `statements` is the run's live list. `catch_up` lets all replicas execute what is held.
+    """
+    if options.until_idle is None and not options.until:
+        return None
+    goal = _Goal(options.until, cluster, catch_up) if options.until else None
+    return _Finished(options.until_idle, goal, statements)
+
+
+class _Goal:
+    """The query of `--until`."""
+
+    def __init__(self, sql: str, cluster: ThrowawayCluster, catch_up: Callable[[], None]) -> None:
+        try:
+            steps = parse_statements(sql)
+        except errors.ClickHouseError as error:
+            raise _invalid(error) from None
+        if len(steps) != 1 or not isinstance(steps[0], Query):
+            raise BadOptions("--until needs one SELECT query, such as SELECT uniqExact(id) >= 100 FROM events")
+        self._sql = sql
+        self._cluster = cluster
+        self._catch_up = catch_up
+        self._queried = self._caught_up_with = -math.inf
+        self.holds_since = math.inf
+
+    def check(self, now: float, last_write: float) -> None:
+        if now < self._queried + _QUERY_SECONDS:
+            return
+        holds = any(map(self._holds_on, list(self._cluster.replicas.running)))
+        self._queried = time.monotonic()
+        self.holds_since = min(self.holds_since, now) if holds else math.inf
+        if not holds and self._caught_up_with < last_write <= now - _QUIET_SECONDS:
+            self._caught_up_with = last_write
+            self._catch_up()
+
+    def _holds_on(self, replica: str) -> bool:
+        try:
+            rows = self._cluster.sql(self._sql, replica)
+        except errors.ClickHouseError as error:
+            if error.code in (each.code for each in _NOT_READY):
+                return False
+            raise _invalid(error) from None
+        values = [value for row in rows for value in row]
+        if not all(value is None or isinstance(value, Number) for value in values):
+            raise BadOptions("--until must return a condition, such as SELECT uniqExact(id) >= 100 FROM events")
+        return bool(values) and all(values)
+
+
+class _Finished:
+    def __init__(self, idle_seconds: float | None, goal: _Goal | None, statements: Sequence[Statement]) -> None:
+        self.has_goal = goal is not None
+        self._idle_seconds = idle_seconds
+        self._goal = goal
+        self._statements = statements
+        self._first_start = math.inf
+
+    def __call__(self, started: float, /) -> bool:
+        now, statements = time.monotonic(), list(self._statements)
+        self._first_start = min(self._first_start, started)
+        writes = [each for each in statements if not each.is_read]
+        if not writes or now < max(_retry_deadline(statements[-2:]), _retry_deadline(writes)):
+            return False
+        last_write = max(now if each.ended is None else each.ended for each in writes)
+        if writes[-1].started < started:  # restarted: allow twice the time that the first start took
+            last_write = max(last_write, started + 2 * (writes[0].started - self._first_start))
+            if now < last_write + _QUIET_SECONDS:
+                return False
+        if self._idle_seconds is not None and now >= last_write + self._idle_seconds:
+            return True
+        if self._goal is None:
+            return False
+        self._goal.check(now, last_write)
+        since = self._goal.holds_since
+        # A write may have begun or failed during the query. Writes that always overlap must not prevent the stop.
+        now, writes = time.monotonic(), [each for each in self._statements if not each.is_read]
+        is_waiting = any(each.ended is None and each.started < since + _BACKOFF_SECONDS for each in writes)
+        return since <= now and not is_waiting and now >= _retry_deadline(writes)
+
+
+def _retry_deadline(statements: Sequence[Statement]) -> float:
+    """Return the time until which the latest failure may be retried, unless a statement begun after it succeeded."""
+    ends = sorted(each.ended for each in statements if each.error and each.ended is not None)
+    succeeded = max((each.started for each in statements if each.ended is not None and not each.error), default=0.0)
+    if not (ends := [each for each in ends if each > succeeded]):
+        return -math.inf
+    last_backoff = ends[-1] - ends[-2:][0]
+    return ends[-1] + max(_BACKOFF_SECONDS, 2 * last_backoff + _QUIET_SECONDS)
+
+
+def _invalid(error: errors.ClickHouseError) -> BadOptions:
+    return BadOptions(f"Cannot run the query of --until: {redacted(error.message)} ({error.name})")
