@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from decimal import Decimal
 from itertools import islice
 
-from clickhouse_sim.sql.table_name import parse_table_name
 from clickhouse_sim.verify.contents import Contents, Rows, Tables
 from clickhouse_sim.verify.options import BadOptions
 from clickhouse_sim.verify.report import Difference
+from clickhouse_sim.verify.table_choice import resolved_name
 from replica.protocol.quoting import abbreviated, did_you_mean
 
 Keys = Mapping[str, tuple[str, ...]]
@@ -21,21 +21,20 @@ SAMPLE_ROWS = 3
 _NUMBER = re.compile(r"\d+(?:\.\d+)?")
 
 
+class GeneratedId(str):
+    """A column of a key whose values are new in every run. Only which rows share a value is compared."""
+
+
 def resolved_keys(keys: Keys, tables: Tables) -> dict[str, tuple[str, ...]]:
     """Return the keys by full table name. The database may be omitted if the name is unique. Raises BadOptions."""
     resolved = {}
     for given, columns in keys.items():
-        name = ".".join(parse_table_name(given))
-        matches = (
-            [name] if name in tables.contents else [each for each in tables.contents if each.endswith(f".{given}")]
-        )
-        if len(matches) != 1:
-            raise BadOptions(f"--key {given} must name one of the tables {', '.join(tables.contents)}")
-        known = tables.contents[matches[0]].columns
+        table = resolved_name("--key", given, tables.contents)
+        known = tables.contents[table].columns
         for column in columns:
             if column not in known:
                 raise BadOptions(f"--key {given}: there is no column {column!r}.{did_you_mean(column, known)}")
-        resolved[matches[0]] = columns
+        resolved[table] = columns
     return resolved
 
 
@@ -73,12 +72,32 @@ def differences(expected: Tables, found: Tables, keys: Keys) -> Iterator[Differe
         )
         if table in keys:
             wanted, actual = wanted.projected(keys[table]), actual.projected(keys[table])
+            for column in keys[table]:
+                if isinstance(column, GeneratedId) and wanted.columns == actual.columns:
+                    actual = _with_ids_of(wanted, actual, column)
         yield from _compare(table, wanted, actual)
 
 
 def diverged(tables: Tables, keys: Keys) -> Iterator[Difference]:
     """Yield the differences between the first replica of each table and the others."""
-    return differences(tables, tables, keys)
+    return differences(tables, tables, {table: tuple(map(str, key)) for table, key in keys.items()})
+
+
+def _with_ids_of(wanted: Contents, actual: Contents, column: str) -> Contents:
+    """Among rows that are otherwise equal, replace each generated id with one of the expected ids."""
+    place = wanted.columns.index(column)
+
+    def renamed(rows: Rows) -> Rows:
+        unused = defaultdict(list)
+        for row in reversed(wanted.rows):
+            unused[row[:place] + row[place + 1 :]].append(row)
+        result: Rows = Counter()
+        for row, count in rows.items():
+            equal = unused[row[:place] + row[place + 1 :]]
+            result[equal.pop() if equal else row] += count
+        return result
+
+    return replace(actual, copies={replica: renamed(rows) for replica, rows in actual.copies.items()})
 
 
 def _compare(table: str, wanted: Contents, actual: Contents) -> Iterator[Difference]:

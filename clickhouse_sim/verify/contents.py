@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.query.sources import ClusterSource
+from clickhouse_sim.sql.query.sources import ClusterSource, Source
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.column_roles import Roles, column_roles, mentions
@@ -89,9 +89,9 @@ def read_tables(cluster: ThrowawayCluster) -> Tables:
             table = contents.setdefault(shown, Contents(schema.names, {}, roles, unmerged))
             partition_columns[shown] = tuple(each for each in table.columns if mentions(partition_key, each))
             copy = replica if engine.startswith("Replicated") else ""
-            table.copies.setdefault(copy, Counter()).update(_read(source, name, schema, roles, final=final))
+            table.copies.setdefault(copy, Counter()).update(read_rows(source, name, schema, roles, final=final))
             if table.unmerged:
-                rows = _read(source, name, schema, roles, final=False)
+                rows = read_rows(source, name, schema, roles, final=False)
                 table.unmerged.copies.setdefault(copy, Counter()).update(rows)
     return Tables(contents, views, tuple(sorted(distributed)), partition_columns)
 
@@ -106,15 +106,21 @@ def _tables(source: ClusterSource) -> Iterator[tuple[TableName, str, str, str]]:
             yield TableName(each["database"], each["name"]), shown, each["engine"], each["partition_key"]
 
 
-def _read(source: ClusterSource, name: TableName, schema: TableSchema, roles: Roles, *, final: bool) -> Rows:
+def select_values(name: TableName, schema: TableSchema) -> str:
+    """Return a query for the schema's columns, with the result of each aggregate state."""
     values = (
         f"finalizeAggregation({backquote(each.name)})"
         if each.type.text.startswith("Aggregate")
         else backquote(each.name)
         for each in schema.columns
     )
-    sql = f"SELECT {', '.join(values)} FROM {backquote(name.database)}.{backquote(name.table)}{' FINAL' * final}"
-    data = b"".join(output.data for output in QueryResult(sql, Context(), source).formatted("TSV"))
+    return f"SELECT {', '.join(values)} FROM {backquote(name.database)}.{backquote(name.table)}"
+
+
+def read_rows(source: Source, name: TableName, schema: TableSchema, roles: Roles, *, final: bool) -> Rows:
+    """Read the schema's columns as TabSeparated text. `final` also reaches the tables behind a view."""
+    result = QueryResult(select_values(name, schema), Context(settings={"final": "1"} if final else {}), source)
+    data = b"".join(output.data for output in result.formatted("TSV"))
     text = data.decode(errors="backslashreplace")
     if roles.sums:  # the last digits of a floating-point sum depend on the order of merges
         text = _FRACTION.sub(lambda number: f"{float(number[0]):.12g}", text)

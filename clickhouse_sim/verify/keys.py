@@ -1,17 +1,98 @@
-"""Choose the columns to compare in a table that has a `--key`.
+"""Choose the columns to compare in a table that has a `--key`, or whose rows differ between runs.
 
 A merging engine keeps one row for each key, so lost and duplicated rows show only in its other columns.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.causes import cause_of_loss
-from clickhouse_sim.verify.comparison import Keys, varying_columns
+from clickhouse_sim.verify.comparison import GeneratedId, Keys, differences, varying_columns
 from clickhouse_sim.verify.contents import Contents, Tables
 from clickhouse_sim.verify.observation import Observation
+
+_DEFAULT_VALUE = re.compile(r"(?:1970-01-01)?[0 .:-]*|false|\\N|\[\]|\{\}")
+
+
+def automatic_keys(given: Keys, first: Tables, second: Tables) -> tuple[Keys, list[str]]:
+    """Return keys for the tables outside `given` whose rows differ between two runs without faults, and notes.
+
+    A key leaves out the columns that differ. The others must identify each row, or a duplicate could hide a loss.
+    They may do so with the help of a generated id, such as that of a load or a parent row, if it refers to rows that
+    are already identified. A table that does not qualify gets no key.
+    """
+    varying = {
+        table: columns
+        for table, contents in first.contents.items()
+        if table not in given and table in second.contents and contents.columns == second.contents[table].columns
+        if (columns := varying_columns(table, first, second))
+    }
+    rests = {
+        table: tuple(name for name in first.contents[table].columns if name not in columns)
+        for table, columns in varying.items()
+    }
+    unequal = {each.table for each in differences(first, second, rests)}
+    obstacles = {
+        table: _obstacle(first.contents[table], second.contents[table], rest)
+        for table, rest in rests.items()
+        if table not in unequal
+    }
+    keys = {table: rests[table] for table, obstacle in obstacles.items() if not obstacle}
+    while found := _with_ids({t: rests[t] for t in obstacles if t not in keys}, {*given, *keys}, first, second):
+        keys |= found
+    notes = []
+    if keys:
+        places = "; ".join(f"{_listed(varying[table])} of {table}" for table in keys)
+        notes.append(
+            f"These columns differ between runs without faults, so their values were not compared: {places}."
+        )
+    notes += [
+        f"{table} cannot be compared without {_listed(varying[table])}, which differ between runs: {obstacle}."
+        for table, obstacle in obstacles.items()
+        if table not in keys
+    ]
+    return keys, notes
+
+
+def _obstacle(one: Contents, other: Contents, key: tuple[str, ...]) -> str:
+    """Return why a comparison of these columns could miss a lost or duplicated row, or an empty string."""
+    if any(name and name not in key for name in (*one.roles.totals, one.roles.sign)):
+        return "a lost or duplicated row may change only that total"
+    for each in (one.projected(key), other.projected(key)):
+        # A lost update leaves an older version, so versions must differ too. Totals already account for theirs.
+        rows = (each.unmerged if each.unmerged and not each.roles.sums else each).rows
+        if rows.total() > len(rows) or all(_DEFAULT_VALUE.fullmatch(value) for row in rows for value in row):
+            return "the other columns do not identify its rows"
+    return ""
+
+
+def _with_ids(rests: Keys, identified: set[str], first: Tables, second: Tables) -> dict[str, tuple[str, ...]]:
+    """Return the keys that become sufficient with a column that refers to one of the identified tables."""
+    keys = {}
+    for table, rest in rests.items():
+        one, other = first.contents[table], second.contents[table]
+        for column in () if one.unmerged else one.columns:
+            if (
+                one.distinct(column).isdisjoint(other.distinct(column))
+                and not _obstacle(one, other, (*rest, column))
+                and all(_occurs_in(identified, run, run.contents[table].distinct(column)) for run in (first, second))
+            ):
+                keys[table] = tuple(
+                    GeneratedId(name) if name == column else name for name in one.columns if name in (*rest, column)
+                )
+                break
+    return keys
+
+
+def _occurs_in(tables: set[str], run: Tables, values: set[str]) -> bool:
+    return any(not values.isdisjoint(row) for name in tables & run.contents.keys() for row in run.contents[name].rows)
+
+
+def _listed(columns: list[str]) -> str:
+    return ", ".join(f"`{name}`" for name in columns)
 
 
 def with_repeatable_columns(keys: Keys, first: Tables, second: Tables) -> Keys:
