@@ -12,13 +12,16 @@ import re
 import signal
 import sys
 from collections import Counter
+from collections.abc import Sequence
 from multiprocessing.connection import Connection
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 import pytest
 
 from tests.mutants.mutant import IngestMutant, InvalidMutant, Mutant, Patcher, ProtocolMutant, lint
 from tests.support.paths import ROOT
+
+T = TypeVar("T")
 
 DETECTED, SURVIVED, ERROR, TIMEOUT = "detected", "survived", "error", "timeout"
 
@@ -60,11 +63,25 @@ def _work(mutant: Mutant, seeds: range, results: Connection) -> None:
 
 def _simulate(mutant: ProtocolMutant, seeds: range) -> Result:
     from clickhouse_sim.simulation.properties.no_unhandled_exception import NAME as PROGRAMMING_ERROR
-    from clickhouse_sim.simulation.reports.batch import judge_seeds
-    from clickhouse_sim.simulation.reports.verdict import Ending
+    from clickhouse_sim.simulation.reports.batch import prepare
+    from clickhouse_sim.simulation.reports.verdict import Ending, judge
+    from clickhouse_sim.simulation.runners.registry import ALL_PLANS
+    from clickhouse_sim.simulation.world.tape import Tape
 
+    fixed = dict(choice.split(" = ") for choice in mutant.choices.split(", ") if choice)
+
+    class SteeredTape(Tape):
+        """Fixes some choices among the plan's own options, so each run is still one that the plan can produce."""
+
+        def choose(self, label: str, options: Sequence[T]) -> T:
+            if label in fixed:
+                options = [each for each in options if str(getattr(each, "name", each)) == fixed[label]]
+            return super().choose(label, options)
+
+    prepare()
     others: Counter[str] = Counter()
-    for seed, verdict in judge_seeds(seeds, mutant.plan, jobs=1):
+    for seed in seeds:
+        verdict = judge(seed, ALL_PLANS[mutant.plan], tape=SteeredTape(seed) if fixed else None)
         found = verdict.property or str(verdict.ending)
         where = f"plan {mutant.plan}, seed {seed}: {found}: {verdict.message[:200]}"
         if found == PROGRAMMING_ERROR or verdict.ending is Ending.UNDECIDED:

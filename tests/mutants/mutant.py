@@ -41,6 +41,7 @@ class ProtocolMutant:
     plan: str = "standard"
     evidence: str = ""
     frequency: str = "common"
+    choices: str = ""
 
     @classmethod
     def read(cls, path: Path) -> ProtocolMutant:
