@@ -1,17 +1,59 @@
-"""A throwaway cluster for tests. pytest imports this package in every run, so its contents load on first use."""
+"""A throwaway cluster and `chsim verify` for tests. pytest imports this in every run, so they load on first use."""
 
 from __future__ import annotations
 
 from importlib import import_module
-from typing import TYPE_CHECKING
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from clickhouse_sim.testing.cluster import ThrowawayCluster
+    from collections.abc import Sequence
+    from os import PathLike
 
-__all__ = ["ThrowawayCluster"]
+    from clickhouse_sim.testing.cluster import ThrowawayCluster
+    from clickhouse_sim.verify.options import BadOptions
+    from clickhouse_sim.verify.report import Report, Verdict
+
+__all__ = ["BadOptions", "Report", "ThrowawayCluster", "Verdict", "verify"]
+
+_MODULE_OF = {
+    "BadOptions": "verify.options",
+    "Report": "verify.report",
+    "ThrowawayCluster": "testing.cluster",
+    "Verdict": "verify.report",
+}
+
+
+def verify(
+    command: str | Sequence[str | PathLike[str]], schema: str | PathLike[str] | None = None, **options: Any
+) -> Report:
+    """Run `chsim verify` and return its report. The text report goes to stdout, which pytest shows on failure.
+
+    `command` is a list of arguments, or a string for the shell. `options` are the flags, written as in a
+    configuration file but with underscores; None keeps the default. No such file is read. Raises BadOptions.
+    """
+    import click
+
+    from clickhouse_sim.cli.actions.verify import report_of, report_text, write_reports
+    from clickhouse_sim.cli.commands import verify as commands
+    from clickhouse_sim.cli.commands.verify_config import defaults_of
+    from clickhouse_sim.verify.options import BadOptions
+
+    given = {"command": command, "schema": schema, **options}
+    parameters = [each for each in commands.verify.params if each.name != "output"]
+    try:
+        defaults = defaults_of({key: value for key, value in given.items() if value is not None}, parameters, Path())
+        with commands.verify.make_context("verify", ["--no-config"], default_map=defaults) as context:
+            parsed, junit, html = commands.options_of(context), context.params["junit"], context.params["html"]
+        report = report_of(parsed, junit, html)
+        print(report_text(report), end="")
+        write_reports(report, junit, html)
+    except click.UsageError as problem:
+        raise BadOptions(problem.format_message()) from None
+    return report
 
 
 def __getattr__(name: str) -> object:
-    if name not in __all__:
+    if name not in _MODULE_OF:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(f"{__name__}.cluster"), name)
+    return getattr(import_module(f"clickhouse_sim.{_MODULE_OF[name]}"), name)

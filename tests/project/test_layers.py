@@ -18,8 +18,8 @@ PACKAGES = {
         access client formats sql ingest cluster inspector faults endpoints daemons
         simulation.__init__ simulation.world simulation.model simulation.harness simulation.faults
         simulation.properties simulation.workloads simulation.ingest simulation.scenarios simulation.runners
-        simulation.reports testing verify
-        cli.__init__ cli.output cli.actions cli.commands cli.main cli.entry __main__
+        simulation.reports testing.replica_host testing.replica_set testing.cluster verify
+        cli.__init__ cli.output cli.actions cli.commands cli.main cli.entry testing __main__
     """,
 }
 LAYERS = [f"{package}.{layer}" for package, layers in PACKAGES.items() for layer in layers.split()]

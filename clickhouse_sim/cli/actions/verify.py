@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import click
@@ -18,31 +20,55 @@ from clickhouse_sim.terminal.interrupts import interrupted_once
 from clickhouse_sim.verify.html_report import html_page
 from clickhouse_sim.verify.junit_report import junit_xml
 from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.report import Report
 from clickhouse_sim.verify.text_report import report_lines
-from clickhouse_sim.verify.verification import verify
+from clickhouse_sim.verify.verification import Progress, verify
 from replica.api.errors import ClickHouseError
+
+_NO_OUTPUT = logging.NullHandler()
 
 
 def run_verify(options: Options, junit: Path | None, html: Path | None, *, as_json: bool) -> int:
     """Print the report and return the exit code. Raises UsageError, since exit code 1 means wrong rows."""
+    with _usage_errors():
+        with interrupted_once(), progress_bar("starting") as progress:
+            report = report_of(options, junit, html, progress)
+        write(f"{json.dumps(report.record())}\n" if as_json else report_text(report))
+    write_reports(report, junit, html)
+    return report.verdict.exit_code
+
+
+def report_of(
+    options: Options, junit: Path | None, html: Path | None, progress: Progress = lambda name, done, total: None
+) -> Report:
+    """Check that the report files have a folder, then verify. Raises UsageError."""
     for package in ("replica", "clickhouse_sim.faults"):  # their warnings about injected faults are expected
-        logging.getLogger(package).addHandler(logging.NullHandler())
-    try:
+        logging.getLogger(package).addHandler(_NO_OUTPUT)
+    with _usage_errors():
         for path in (junit, html):
             if path is not None and not path.parent.is_dir():
                 raise BadOptions(f"Cannot write {path}: create its folder first")
-        schema = _schema_text(options.schema)
-        with interrupted_once(), progress_bar("starting") as progress:
-            report = verify(options, schema, progress)
-        lines = [json.dumps(report.record())] if as_json else map(printable, report_lines(report))
-        write("".join(f"{line}\n" for line in lines))
-        for path, render in ((junit, junit_xml), (html, html_page)):
-            if path is not None:
-                with open(path, "w", encoding="utf-8", errors="replace", opener=owner_only) as file:
-                    file.write(render(report))
+        return verify(options, _schema_text(options.schema), progress)
+
+
+def report_text(report: Report) -> str:
+    return "".join(f"{printable(line)}\n" for line in report_lines(report))
+
+
+def write_reports(report: Report, junit: Path | None, html: Path | None) -> None:
+    """Raises UsageError."""
+    for path, render in ((junit, junit_xml), (html, html_page)):
+        if path is not None:
+            with _usage_errors(), open(path, "w", encoding="utf-8", errors="replace", opener=owner_only) as file:
+                file.write(render(report))
+
+
+@contextmanager
+def _usage_errors() -> Iterator[None]:
+    try:
+        yield
     except (BadOptions, ClusterError, ClickHouseError, OSError) as problem:
-        raise click.UsageError(str(problem)) from None
-    return report.verdict.exit_code
+        raise click.UsageError(printable(str(problem))) from None
 
 
 def _schema_text(path: Path | None) -> str:

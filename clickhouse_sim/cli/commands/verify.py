@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
 from clickhouse_sim.cli.commands.options import (
     FiniteRange,
@@ -17,6 +19,7 @@ from clickhouse_sim.cli.commands.options import (
 
 if TYPE_CHECKING:
     from clickhouse_sim.cli.output.render import Renderer
+    from clickhouse_sim.verify.options import Options
 
 _INPUT_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _OUTPUT_FILE = click.Path(dir_okay=False, writable=True, path_type=Path)
@@ -66,6 +69,51 @@ def _table_names(context: click.Context, option: click.Parameter, values: tuple[
     return names
 
 
+def _load_config(context: click.Context, option: click.Parameter, path: Path | None) -> Path | None:
+    """Runs after --no-config, unless both are given, and before the other options."""
+    from clickhouse_sim.cli.commands.verify_config import check_owner, find_config, read_config
+    from clickhouse_sim.terminal.escaping import printable
+
+    if context.resilient_parsing or (path is None and context.params["no_config"]):
+        return path
+    if path is None:
+        if (path := find_config()) is None:
+            return None
+        check_owner(path)
+    context.default_map = read_config(path, context.command.params)
+    click.echo(printable(f"Using options from {path}"), err=True)
+    return path
+
+
+def options_of(context: click.Context) -> Options:
+    """Return the options of a parsed `verify` command. Raises UsageError."""
+    from clickhouse_sim.cli.commands.verify_config import find_config
+    from clickhouse_sim.verify.options import Options
+
+    values = {name: value for name, value in context.params.items() if name not in ("output", "junit", "html")}
+    if (config := values.pop("config")) is not None:
+        if values["no_config"]:
+            raise click.UsageError("Give only one of --config and --no-config.")
+        stored = {name for name in values if context.get_parameter_source(name) is ParameterSource.DEFAULT_MAP}
+        _apply_stored(values, stored, config.parent)
+    values["no_config"] = find_config() is not None
+    return Options(**values)
+
+
+def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> None:
+    """Run stored commands in the file's folder, and drop a stored choice of runs that the command line replaces."""
+    if "command" in stored and folder != Path() and values["workdir"] is None:
+        values["workdir"] = folder
+    if "setup" in stored and values["setup"] and "workdir" not in stored and (values["workdir"] or Path()) != folder:
+        values["setup"] = f"cd {shlex.quote(str(folder.absolute()))} || exit; {values['setup']}"
+    plan = {"faults", "positions", "statements", "explore"}
+    for given, replaced in (({"schedule"}, plan), (plan, {"schedule"})):
+        if any(values[name] for name in given - stored):
+            for name in replaced & stored:
+                del values[name]
+            return
+
+
 @click.command(context_settings={"allow_interspersed_args": False})
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...")
 @click.option(
@@ -103,7 +151,12 @@ def _table_names(context: click.Context, option: click.Parameter, values: tuple[
     help="A query that must be true after each run. Repeatable.",
 )
 @click.option("--setup", default="", metavar="COMMAND", help="Shell command that refills the source before each run.")
-@click.option("--restart", is_flag=True, help="Run the program again if it exits with an error, as a scheduler does.")
+@click.option(
+    "--workdir",
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="Folder in which the program and --setup run.",
+)
+@click.option("--restart/--no-restart", help="Run the program again if it exits with an error, as a scheduler does.")
 @click.option(
     "--until-idle",
     type=FiniteRange(0.1, 86_400),
@@ -201,7 +254,16 @@ def _table_names(context: click.Context, option: click.Parameter, values: tuple[
 )
 @click.option("--junit", type=_OUTPUT_FILE, help="Also write a JUnit XML report.")
 @click.option("--html", type=_OUTPUT_FILE, help="Also write an HTML report.")
-def verify(output: str, junit: Path | None, html: Path | None, **options: Any) -> None:
+@click.option("--no-config", is_flag=True, is_eager=True, help="Do not read options from a file.")
+@click.option(
+    "--config",
+    type=_INPUT_FILE,
+    is_eager=True,
+    callback=_load_config,
+    help="TOML file with options. Default: the nearest chsim.toml or pyproject.toml.",
+)
+@click.pass_context
+def verify(context: click.Context, /, output: str, junit: Path | None, html: Path | None, **_: Any) -> None:
     """Check whether a program loses or duplicates rows.
 
     \b
@@ -214,6 +276,9 @@ def verify(output: str, junit: Path | None, html: Path | None, **options: Any) -
     CLICKHOUSE_PORT (HTTP) or CLICKHOUSE_NATIVE_PORT. CLICKHOUSE_URLS lists the replicas, and CHSIM_STATE_DIR is an
     empty folder for its checkpoints.
 
+    Options and the command can be stored under [verify] in chsim.toml, or under [tool.chsim.verify] in
+    pyproject.toml. The command line wins.
+
     Exit codes: 0 exactly once, 1 rows lost, duplicated or wrong, 2 usage error, 3 inconclusive or the program
     gave up.
     """
@@ -221,9 +286,8 @@ def verify(output: str, junit: Path | None, html: Path | None, **options: Any) -
 
     ENGINE.start()  # it loads while the modules below are imported
     from clickhouse_sim.cli.actions.verify import run_verify
-    from clickhouse_sim.verify.options import Options
 
-    raise click.exceptions.Exit(run_verify(Options(**options), junit, html, as_json=output == "json"))
+    raise click.exceptions.Exit(run_verify(options_of(context), junit, html, as_json=output == "json"))
 
 
 @click.command()

@@ -1,0 +1,209 @@
+"""The text, HTML and JUnit forms of a report."""
+
+import re
+from dataclasses import replace
+from xml.etree import ElementTree
+
+import pytest
+
+from clickhouse_sim.cli.actions.verify import report_text
+from clickhouse_sim.verify.html_report import html_page
+from clickhouse_sim.verify.junit_report import junit_xml
+from clickhouse_sim.verify.report import Cause, Report, Run, StatementSummary, Step, Verdict
+from clickhouse_sim.verify.tracebacks import error_lines
+
+PASS = Run("", 0, Verdict.EXACTLY_ONCE, "again")
+CLOSED = "a closed connection"
+
+
+def statement(sql, outcome="OK", replica="r1", **fields):
+    return StatementSummary(0, replica, sql, outcome, **fields)
+
+
+def reads(count):
+    return [statement(f"SELECT {number}") for number in range(count)]
+
+
+def failure(*statements, verdict=Verdict.LOST, **fields):
+    numbered = tuple(replace(each, number=number) for number, each in enumerate(statements, start=1))
+    steps = [
+        step
+        for each in numbered
+        for step in (
+            Step("program", each.replica, each.sql, "request", 0, each.number),
+            Step(each.replica, "program", each.outcome, "response", 0, each.number),
+        )
+    ]
+    cause = Cause("kind", "Why.", "Fix.")
+    return Run("outage", 0, verdict, "again", cause, steps=tuple(steps), statements=numbered, **fields)
+
+
+def report(*runs, **fields):
+    return Report("load", "26.11", 0, runs=[PASS, *runs], **fields)
+
+
+def listed(run):
+    return report_text(report(run)).partition("  Statements:\n")[2].partition("  Repeat:")[0].splitlines()
+
+
+def diagram(run):
+    return re.findall("<p>(.*?)</p></li>", html_page(report(run)))
+
+
+def test_a_short_run_is_shown_whole_with_repeats_collapsed():
+    attempts = [statement("INSERT INTO t", CLOSED, f"r{1 + n % 2}", fault="outage") for n in range(10)]
+    run = failure(
+        statement("SELECT max(id)\n  FROM t", stale=("t",)),
+        *attempts,
+        statement("INSERT INTO t", "OK, deduplicated", inserts=(2, 3)),
+        statement("GRANT", "NOT_IMPLEMENTED", error="GRANT is not supported"),
+    )
+    assert listed(run) == [
+        "       1  r1     SELECT max(id) FROM t -> OK [stale: t]",
+        "    2-11  r1,r2  INSERT INTO t -> a closed connection [10 times; fault: outage]",
+        "      12  r1     INSERT INTO t -> OK, deduplicated [inserts 2-3]",
+        "      13  r1     GRANT -> NOT_IMPLEMENTED",
+        "                 Refused: GRANT is not supported",
+    ]
+    assert diagram(run)[1:6] == [
+        "Statement 1. r1 to program: OK [stale: t]",
+        "Statement 2. program to r1: INSERT INTO t",
+        "Statement 2. r1 to program: a closed connection",
+        "… The same statement and outcome, 8 more times",
+        "Statement 11. program to r2: INSERT INTO t",
+    ]
+
+
+@pytest.mark.parametrize(
+    "notable",
+    [
+        statement("/* job 1 */ -- merge\ndelete FROM t WHERE a = '--'"),
+        statement("ALTER TABLE t REPLACE PARTITION 1 FROM s"),
+        statement("EXCHANGE TABLES a AND t"),
+        statement("INSERT INTO t SELECT * FROM s"),
+        statement("INSERT INTO t", "OK, deduplicated"),
+        statement("SELECT * FROM t", stale=("t",)),
+    ],
+    ids=lambda each: each.sql[:20],
+)
+def test_a_long_run_keeps_what_explains_a_loss(notable):
+    run = failure(*reads(20), notable, *reads(60), statement("SELECT", CLOSED, fault="outage"), *reads(20))
+    assert [line.split()[0] for line in listed(run)] == ["…", "21", "…", "80", "81", "82", "83", "84", "…"]
+    assert listed(run)[2] == "     …  58 statements not shown"
+    assert [text.split(".")[0] for text in diagram(run)[:3]] == ["… 20 statements not shown", *["Statement 21"] * 2]
+
+
+def test_the_list_is_bounded_and_counts_the_removals_that_it_hides():
+    drops = [statement(f"DROP TABLE t{number}") for number in range(500)]
+    lines = listed(failure(*drops, statement("SELECT", CLOSED, fault="outage")))
+    assert (len(lines), lines[0].strip()) == (25, "…  477 statements not shown, 477 of which can remove rows")
+
+
+def test_a_loop_does_not_crowd_out_other_statements():
+    loop = [statement("SELECT 1"), statement("INSERT INTO t", CLOSED, fault="outage")] * 30
+    assert "DELETE FROM t" in listed(failure(statement("DELETE FROM t"), *loop))[0]
+
+
+def test_the_users_text_is_escaped_everywhere():
+    text = "<img>\x1b[2J\nPASSED"
+    bad = statement(f"SELECT '{text}'", "BAD", error=text, stale=("<img>",))
+    run = failure(bad, verdict=Verdict.GAVE_UP, output=text, schedule="<img>")
+    whole = report(run, refused=[bad])
+    assert not re.search("\x1b|^PASSED", report_text(whole), re.MULTILINE)
+    assert not re.search("\x1b|<img>", html_page(whole))
+    assert "SELECT '<img>" in ElementTree.fromstring(junit_xml(whole)).find(".//error").text
+
+
+def test_a_pass_names_refusals_unjudged_runs_and_its_limits():
+    refused = replace(statement("SYSTEM X", "SYNTAX_ERROR", error="Bad"), number=2)
+    whole = report(
+        replace(PASS, fault="lost-request", statement=3),
+        replace(PASS, fault="several faults", schedule="outage@insert:2,lag"),
+        refused=[refused, replace(refused, number=5)],
+        unjudged=[failure(verdict=Verdict.GAVE_UP, statement=4)],
+        assumed=["failover routing", "no restart"],
+        untested=["shards"],
+    )
+    assert report_text(whole).splitlines()[-5:] == [
+        "  outage                       1 not judged",
+        "",
+        "Refused without a fault: statement 2, SYSTEM X -> Bad (SYNTAX_ERROR)",
+        "Assumed: failover routing; no restart. Not tested: shards.",
+        "PASSED: every row was stored exactly once in all 3 runs.",
+    ]
+    assert re.findall('class="badge.*?>(.*?)<', html_page(whole))[1:] == [
+        "statement 3: exactly once",
+        "outage at insert 2, lag: exactly once",
+        "statement 4: not judged",
+    ]
+    suite = ElementTree.fromstring(junit_xml(whole))[0]
+    assert [suite.get(name) for name in ("tests", "errors", "skipped")] == ["4", "0", "1"]
+    assert suite.find("testcase[skipped]").get("name") == "outage at statement 4"
+
+
+PYTHON = """Traceback (most recent call last):
+  File "a.py", line 1, in <module>
+    send()
+OSError: reset
+
+The above exception was the direct cause of the following exception:
+
+Traceback (most recent call last):
+  File "a.py", line 3, in <module>
+    load()
+    ^^^^^^
+LoadError: no connection"""
+GROUP = """  + Exception Group Traceback (most recent call last):
+  |   File "a.py", line 1, in <module>
+  | ExceptionGroup: tasks (1 sub-exception)
+  +-+---------------- 1 ----------------
+    | Traceback (most recent call last):
+    |   File "a.py", line 2, in send
+    |     post()
+    | OSError: reset
+    +------------------------------------"""
+NODE = """TypeError: fetch failed
+    at async file:///a.mjs:1:1 {
+  [cause]: SocketError: other side closed
+      at Socket.onEnd (node:internal/x:1:2)
+      at Socket.emit (node:events:3:4) {
+    code: 'UND_ERR_SOCKET'
+  }
+}
+
+Node.js v20.1.0"""
+JAVA = """Exception in thread "main" java.lang.RuntimeException: load failed
+\tat Main.main(Main.java:5)
+Caused by: java.io.IOException: reset
+by the peer
+\tat java.base/sun.nio.ch.Net.poll(Native Method)
+\tat Main.send(Main.java:9) ~[main.jar:1]
+\t... 1 more"""
+GO = """panic: write: EOF
+
+goroutine 1 [running]:
+main.main()
+\t/src/main.go:9 +0x1d
+exit status 2"""
+OUTPUTS = {
+    "python": (PYTHON, ["LoadError: no connection"]),
+    "python, long message": (PYTHON + "\n\ndetail\nCode: 242", ["LoadError: no connection", "Code: 242"]),
+    "python group": (GROUP, ["OSError: reset"]),
+    "node": (NODE, ["[cause]: SocketError: other side closed"]),
+    "java": (JAVA, ["Caused by: java.io.IOException: reset"]),
+    "go": (GO, ["panic: write: EOF"]),
+    "plain": ("\n".join("abcdefg"), list("cdefg")),
+    "none": ("", []),
+}
+
+
+@pytest.mark.parametrize(("output", "expected"), OUTPUTS.values(), ids=OUTPUTS)
+def test_a_stack_trace_is_folded(output, expected):
+    assert error_lines(output) == expected
+
+
+def test_only_the_files_keep_the_frames():
+    whole = report(failure(verdict=Verdict.GAVE_UP, output=PYTHON))
+    assert re.findall("Output: .*", report_text(whole)) == ["Output: LoadError: no connection"]
+    assert "<samp>LoadError: no connection</samp></summary><pre>Traceback" in html_page(whole)
+    assert "line 3, in" in junit_xml(whole)

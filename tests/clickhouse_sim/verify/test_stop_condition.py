@@ -1,0 +1,131 @@
+"""When `--until-idle` and `--until` stop a daemon, on a virtual clock."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from clickhouse_sim.testing import ThrowawayCluster
+from clickhouse_sim.verify import daemon
+from clickhouse_sim.verify.options import BadOptions, Options
+
+
+def write(started, ended=None, error="", is_read=False):
+    return SimpleNamespace(started=started, ended=ended or started, error=error, is_read=is_read)
+
+
+def read(at, error=""):
+    return write(at, error=error, is_read=True)
+
+
+def failed(at):
+    return write(at, error="a closed connection")
+
+
+@pytest.fixture
+def stops_at(monkeypatch):
+    """Return the first whole second at which the daemon is stopped, and the times of the catch-ups."""
+
+    def stops_at(history, *, true_from=None, restart=None, cluster=None, **options):
+        clock, statements, catch_ups = SimpleNamespace(now=0), [], []
+        monkeypatch.setattr(daemon, "time", SimpleNamespace(monotonic=lambda: clock.now))
+        if true_from is not None:
+            options["until"] = "SELECT 1"
+            cluster = SimpleNamespace(
+                replicas=SimpleNamespace(running=["r1", "r2"]),
+                sql=lambda text, replica: [(replica == "r2" and clock.now >= true_from,)],
+            )
+        options = Options(("daemon",), **options)
+        should_stop = daemon.stop_condition(options, cluster, statements, lambda: catch_ups.append(clock.now))
+        for clock.now in range(60):
+            statements[:] = [
+                each if each.ended <= clock.now else SimpleNamespace(**vars(each) | {"ended": None, "error": ""})
+                for each in history
+                if each.started <= clock.now
+            ]
+            if should_stop(restart if restart and clock.now >= restart else 0):
+                return clock.now, catch_ups
+        return None, catch_ups
+
+    return stops_at
+
+
+IDLE = {
+    "slow start": ([read(1), write(20)], 22),
+    "no write": ([read(1)], None),
+    "polling reads": ([write(1), *map(read, range(2, 50))], 3),
+    "slow write": ([write(1, 30), write(2)], 32),
+    "backoff": ([failed(1), read(2)], 11),
+    "retry": ([failed(1), write(8)], 10),
+    "failed read": ([write(1), read(2, "error")], 12),
+    "another thread's earlier write": ([write(1, 3), failed(2)], 12),
+    "growing backoff": ([*map(failed, (1, 2, 4, 8, 16)), write(32)], 34),
+}
+
+
+@pytest.mark.parametrize(("history", "expected"), IDLE.values(), ids=IDLE)
+def test_idle(stops_at, history, expected):
+    assert stops_at(history, until_idle=2) == (expected, [])
+
+
+UNTIL = {
+    "true on one replica": ([write(1)], 1, (1, [])),
+    "a lost response is retried first": ([failed(1), write(6)], 1, (6, [])),
+    "a slow response is awaited": ([write(1, 6)], 1, (6, [])),
+    "writes always overlap": ([write(at, at + 2) for at in range(1, 60)], 5, (16, [])),
+    "one catch-up for each quiet period": ([write(1), write(5)], 9, (9, [2, 6])),
+    "no catch-up during a backoff": ([failed(1), write(6)], 9, (9, [7])),
+}
+
+
+@pytest.mark.parametrize(("history", "true_from", "expected"), UNTIL.values(), ids=UNTIL)
+def test_until(stops_at, history, true_from, expected):
+    assert stops_at(history, true_from=true_from) == expected
+
+
+@pytest.mark.parametrize(("true_from", "expected"), [(2, 2), (50, 6)])
+def test_the_first_of_both_conditions_stops_it(stops_at, true_from, expected):
+    assert stops_at([write(1)], true_from=true_from, until_idle=5)[0] == expected
+
+
+@pytest.mark.parametrize(("options", "expected"), [({"until_idle": 2}, 19), ({"true_from": 7}, 18)])
+def test_a_restarted_daemon_gets_time_to_start(stops_at, options, expected):
+    assert stops_at([write(5), write(6)], restart=7, **options)[0] == expected
+
+
+def test_an_ordinary_program_has_no_condition():
+    assert daemon.stop_condition(Options(("load",)), None, [], pytest.fail) is None
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with ThrowawayCluster(2) as cluster:
+        cluster.sql("CREATE TABLE t (id UInt8) ENGINE = MergeTree ORDER BY id; INSERT INTO t VALUES (1)", "r2")
+        yield cluster
+
+
+@pytest.mark.parametrize(
+    ("query", "expected"),
+    [
+        ("SELECT count() = 1 FROM t", 58),
+        ("SELECT count() = 2 FROM t", None),
+        ("SELECT 1 FROM t WHERE id = 2", None),
+        ("SELECT NULL", None),
+        ("SELECT 1 FROM later.t", None),
+    ],
+)
+def test_queries(stops_at, cluster, query, expected):
+    assert stops_at([write(58)], cluster=cluster, until=query)[0] == expected
+
+
+@pytest.mark.parametrize(
+    ("query", "message"),
+    [
+        ("SELEC 1", "SYNTAX_ERROR"),
+        ("SELECT idd FROM t", "UNKNOWN_IDENTIFIER"),
+        ("TRUNCATE TABLE t", "one SELECT"),
+        ("SELECT 'false'", "must return a condition"),
+    ],
+)
+def test_an_invalid_query_is_a_usage_error(stops_at, cluster, query, message):
+    with pytest.raises(BadOptions, match=message):
+        stops_at([write(1)], cluster=cluster, until=query)
