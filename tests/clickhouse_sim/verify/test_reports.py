@@ -105,7 +105,7 @@ def test_a_loop_does_not_crowd_out_other_statements():
 
 
 def test_the_users_text_is_escaped_everywhere():
-    text = "<img>\x1b[2J\nPASSED"
+    text = "<img>\x1b[2J\nPASSED <img>"
     bad = statement(f"SELECT '{text}'", "BAD", error=text, stale=("<img>",))
     run = failure(bad, verdict=Verdict.GAVE_UP, output=text, schedule="<img>")
     whole = report(run, refused=[bad])

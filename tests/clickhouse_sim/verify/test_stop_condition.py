@@ -1,5 +1,6 @@
 """When `--until-idle` and `--until` stop a daemon, on a virtual clock."""
 
+import time
 from types import SimpleNamespace
 
 import pytest
@@ -90,6 +91,18 @@ def test_the_first_of_both_conditions_stops_it(stops_at, true_from, expected):
 @pytest.mark.parametrize(("options", "expected"), [({"until_idle": 2}, 19), ({"true_from": 7}, 18)])
 def test_a_restarted_daemon_gets_time_to_start(stops_at, options, expected):
     assert stops_at([write(5), write(6)], restart=7, **options)[0] == expected
+
+
+def test_a_write_that_fails_during_the_query_is_retried_first():
+    statements = [write(time.monotonic())]
+
+    def sql(text, replica):
+        statements.append(failed(time.monotonic()))
+        return [(1,)]
+
+    cluster = SimpleNamespace(replicas=SimpleNamespace(running=["r1"]), sql=sql)
+    should_stop = daemon.stop_condition(Options(("daemon",), until="SELECT 1"), cluster, statements, pytest.fail)
+    assert (should_stop(0), len(statements)) == (False, 2)
 
 
 def test_an_ordinary_program_has_no_condition():
