@@ -115,7 +115,7 @@ class _Settled:
     def describe(self, name: TableName) -> Storage:
         replica, storage = next(self.holders(name))
         if name.database != SYSTEM and not storage.clauses["select"]:
-            views = self.cluster.replicas.host(replica).server._views
+            views = self.cluster.replicas.host(replica).server.views
             self.read.add(".".join(views.chain((name.database, name.table))[-1]))
         return storage
 
@@ -172,17 +172,17 @@ def _read_file(
 
 
 def _file_schema(source: _Settled, name: TableName) -> TableSchema:
-    """Return the columns that a file may have. An aggregate state is stated by its result."""
+    """Return the table's columns, with the type of its result in place of each aggregate state."""
     replica, storage = next(source.holders(name))
     stored, servers = storage.schema.stored, source.cluster.servers(replica)
     with servers.connect(servers.local()) as server:
         results = select_columns(select_values(name, stored), Context(), server)
-    return TableSchema(
-        tuple(
-            column if result.name == column.name else Column(column.name, parse_type(result.type))
-            for column, result in zip(stored.columns, results, strict=True)
-        )
-    )
+    states = {
+        name: Column(name, parse_type(result.type))
+        for name, result in zip(stored.names, results, strict=True)
+        if result.name != name
+    }
+    return TableSchema(tuple(states.get(each.name, each) for each in storage.schema.columns))
 
 
 def _contents(sources: Mapping[str, _Settled], name: TableName, wanted: Contents, tables: Tables) -> Contents:

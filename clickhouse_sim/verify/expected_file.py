@@ -33,8 +33,10 @@ class _ExactTarget(Target):
         return _NoKnownColumn(super().no_match(names).message)
 
     def report_skipped(self, names: Sequence[str]) -> None:
-        if names:
-            raise NoSuchColumnInTable(f"The table lacks the columns {self._listed(names)} Rename or remove them")
+        if names := [each for each in names if each.strip()]:  # a trailing delimiter gives an empty name
+            raise NoSuchColumnInTable(
+                f"The table does not store the columns {self._listed(names)} Rename or remove them"
+            )
 
 
 def file_format(path: Path) -> str:
@@ -45,33 +47,33 @@ def file_format(path: Path) -> str:
         raise BadArguments("the file name must end in .csv, .tsv, .json, .jsonl, .parquet or .arrow") from None
 
 
-def read_expected(path: Path, schema: TableSchema) -> tuple[pa.Table, TableSchema]:
+def read_expected(path: Path, table: TableSchema) -> tuple[pa.Table, TableSchema]:
     """Return the rows of a file and the columns that it has. Raises ClickHouseError and OSError.
 
-    An empty file has all columns. A CSV or TSV file without a header has those of an INSERT.
+    An empty file has all stored columns. A CSV or TSV file without a header has those of an INSERT.
     """
     format = file_format(path)
     with path.open("rb") as source:
         data = decompressed(source).read()
     if not as_utf8(io.BytesIO(data)).read().strip():
-        return schema.arrow_schema.empty_table(), schema
+        return table.stored.arrow_schema.empty_table(), table.stored
     try:
-        return _parsed(data, format, schema, _READING)
+        return _parsed(data, format, table, _READING)
     except _NoKnownColumn as unknown:
         if format not in ("csv", "tsv"):
             raise
         try:
-            return _parsed(data, format, schema.ordinary, replace(_READING, header=False))
+            return _parsed(data, format, table, replace(_READING, header=False))
         except ClickHouseError as error:
             raise type(error)(f"{unknown.message} If the file has no header: {error.message}") from None
 
 
-def _parsed(data: bytes, format: str, schema: TableSchema, reading: Reading) -> tuple[pa.Table, TableSchema]:
-    schema = TableSchema(tuple(replace(each, default_kind="DEFAULT") for each in schema.columns))
+def _parsed(data: bytes, format: str, table: TableSchema, reading: Reading) -> tuple[pa.Table, TableSchema]:
+    schema = table.stored if reading.header else table.ordinary
     missing: list[str] = []
     target = _ExactTarget(schema, lambda _: None, missing.extend)
     batches = list(file_batches(io.BytesIO(data), format, target, reading))
-    blocks = list(strict_blocks(batches, target, schema, reading.block_rows, {}))
+    blocks = list(strict_blocks(batches, target, table, reading.block_rows, {}))
     if not blocks:
         return schema.arrow_schema.empty_table(), schema
     if format == "jsonl":

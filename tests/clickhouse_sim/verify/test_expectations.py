@@ -23,7 +23,8 @@ CREATE TABLE other.latest (id UInt64, name String) ENGINE = ReplicatedReplacingM
 CREATE TABLE spread_latest AS other.latest ENGINE = Distributed(default, other, latest);
 CREATE TABLE local (id UInt64) ENGINE = MergeTree ORDER BY id;
 CREATE TABLE apart (id UInt64) ENGINE = ReplicatedMergeTree('/{replica}/apart', 'a') ORDER BY id;
-CREATE TABLE nested (id UInt64, n Nested(a UInt8)) ENGINE = ReplicatedMergeTree ORDER BY id;
+CREATE TABLE nested (id UInt64, n Nested(a UInt8), raw UInt8 EPHEMERAL, parsed UInt8 MATERIALIZED raw)
+ENGINE = ReplicatedMergeTree ORDER BY id;
 SYSTEM STOP MERGES other.latest;
 INSERT INTO events VALUES (1, 'a', 1.5);
 INSERT INTO events VALUES (2, 'none', 2);
@@ -75,7 +76,7 @@ def test_nothing_is_stated_by_default(cluster, tables):
     ("table", "name", "data", "expected"),
     [
         ("events", "typed.csv", "price,id\n2.0,2\n1.50,01\n", []),
-        ("events", "excel.csv", "\ufeffID;Name\r\n1;a\r\n2;none\r\n", []),
+        ("events", "excel.csv", "\ufeffID;Name;\r\n1;a;\r\n2;none;\r\n", []),
         ("events", "packed.tsv.gz", gzip.compress(b"id\n1\n2\n"), []),
         ("events", "default.jsonl", '{"id": 2}\n{"id": 1, "name": "a"}', []),
         ("events", "columns.parquet", parquet(id=[1, 2]), []),
