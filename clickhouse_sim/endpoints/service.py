@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 
 from clickhouse_sim.access.credentials import Credentials
 from clickhouse_sim.endpoints.running_queries import RunningQueries
 from clickhouse_sim.endpoints.servers import OnLoop
 from clickhouse_sim.sql.profiles import CLICKHOUSE, Profile
+from clickhouse_sim.sql.request import StatementObserver
 from clickhouse_sim.sql.servers import Servers
 from replica.api.errors import ClickHouseError
 
@@ -22,3 +24,5 @@ class Service:
     profile: Profile = CLICKHOUSE
     on_failed_insert: Callable[[ClickHouseError], None] = lambda error: None
     on_abandoned_insert: Callable[[], None] = lambda: None
+    observer: Callable[[], AbstractContextManager[StatementObserver]] = lambda: nullcontext(StatementObserver())
+    """Entered for each statement, until its last row has been produced."""

@@ -23,13 +23,27 @@ from clickhouse_sim.sql.results import ExecutedOnCluster, PendingInsert
 from clickhouse_sim.sql.script import StatementText, next_statement, tokens
 from clickhouse_sim.sql.servers import BlockSink, Servers
 from clickhouse_sim.sql.session import ContextChange, Session
-from clickhouse_sim.sql.statements import parse_statement
+from clickhouse_sim.sql.statements import Parsed, parse_statement
 from replica.api.errors import ClickHouseError, MemoryLimitExceeded, Readonly, SqlSyntaxError, TimeoutExceeded
 
 _LARGEST_QUERY_BYTES = 2**26
 _HOST_COLUMNS = (
     "host String, port UInt16, status Int64, error String, num_hosts_remaining UInt64, num_hosts_active UInt64"
 )
+
+
+class StatementObserver:
+    """The fault points of one statement. These methods do nothing; an adapter may wait or raise ClickHouseError."""
+
+    def received(self, sql: str) -> None:
+        """`sql` has no data."""
+
+    def parsed(self, statement: Parsed, servers: Servers) -> Servers:
+        """Return the servers that execute the statement."""
+        return servers
+
+    def executed(self) -> None:
+        """The rows of a query have not been computed yet."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +60,7 @@ class Request:
     user: str = "default"
     on_failed_insert: Callable[[ClickHouseError], None] = lambda error: None
     client_blocks: ClientBlocks | None = None  # supplies the rows of an INSERT that has none in `source`
+    observer: StatementObserver = field(default_factory=StatementObserver)
 
 
 @dataclass(slots=True)
@@ -77,6 +92,7 @@ def run_request(
     """Run a statement to its end, or prepare a query. Raises ClickHouseError."""
     sql, rest = _read_statement(request.source, {**session.context.settings, **request.settings})
     data = request.client_blocks if request.client_blocks and _is_blank(rest) else rest
+    request.observer.received(sql)
     try:
         return _run(request, sql, Dispatcher(servers, session, data, cancellation or Cancellation()))
     except ClickHouseError as error:
@@ -92,6 +108,7 @@ def _run(request: Request, sql: str, dispatcher: Dispatcher) -> Response:
     if (request.readonly or context.is_on("readonly")) and not is_read_only(parsed):
         advice = ". For queries over HTTP, method GET implies readonly: use POST" * request.readonly
         raise Readonly(f"Cannot execute query in readonly mode{advice}")
+    dispatcher = replace(dispatcher, servers=request.observer.parsed(parsed, dispatcher.servers))
     dispatcher.require_database(request.database or "default")
     summary, rows = Summary(), None
     with closing(dispatcher.execute(parsed)) as results:
@@ -102,6 +119,7 @@ def _run(request: Request, sql: str, dispatcher: Dispatcher) -> Response:
                 rows = _host_statuses(result, dispatcher.servers, parsed.context)
             elif isinstance(result, QueryResult):
                 rows = result
+    request.observer.executed()
     settings = (rows or parsed).context.settings
     name = (parsed.format or settings.get("default_format") or request.default_format) if rows else ""
     timezone = settings.get("session_timezone") or "UTC"

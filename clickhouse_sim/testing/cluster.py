@@ -28,6 +28,7 @@ from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.sql.dispatch import Dispatcher
 from clickhouse_sim.sql.profiles import CLI, network_profile
 from clickhouse_sim.sql.query.result import QueryResult
+from clickhouse_sim.sql.request import StatementObserver
 from clickhouse_sim.sql.results import ExecutedOnCluster, PendingInsert
 from clickhouse_sim.sql.servers import BlockSink, Member, Replica
 from clickhouse_sim.sql.session import Session
@@ -68,6 +69,8 @@ class ThrowawayCluster:
         """The errors that INSERT statements have returned to clients."""
         self.has_abandoned_insert = False
         """Whether a client has disconnected or cancelled before the response to an INSERT."""
+        self.observer: Callable[[ReplicaHost], AbstractContextManager[StatementObserver]] = _no_observer
+        """Observes each statement of a network client, until `reset`."""
         with ExitStack() as stack:
             balancer = stack.enter_context(listen(LOOPBACK, port))
             native_balancer = stack.enter_context(listen(LOOPBACK, native_port))
@@ -159,6 +162,7 @@ class ThrowawayCluster:
         """Discard all tables, znodes and faults, and start all replicas. The ports stay the same."""
         self.call(self.replicas.close())
         self._services, self.failed_inserts, self.has_abandoned_insert = {}, [], False
+        self.observer = _no_observer
         self.replicas = self._new_replicas(make_server)
         self.call(self.replicas.heal())
 
@@ -218,6 +222,7 @@ class ThrowawayCluster:
                 network_profile(self._settings.clickhouse_version),
                 self.failed_inserts.append,
                 self._note_abandoned_insert,
+                lambda: self.observer(host),
             )
         return self._services[host]
 
@@ -265,6 +270,10 @@ class _Servers:
 class _AnyCredentials(Credentials):
     def require(self, given: Credentials) -> None:
         """The program under test may be configured with a user of its own."""
+
+
+def _no_observer(host: ReplicaHost) -> AbstractContextManager[StatementObserver]:
+    return nullcontext(StatementObserver())
 
 
 def _url(listener: socket.socket) -> str:

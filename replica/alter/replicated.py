@@ -136,6 +136,7 @@ async def _wait_for_peers(state: TableState, version: int) -> None:
         async with asyncio.timeout(_PEER_SECONDS):
             session, table = await state.server.sessions.live(), state.znodes.table
             for replica in map(table.replica, await session.children(table.replicas)):
+                await state.reach_wait(replica)
                 while await session.exists(replica.is_active):
                     if int((await session.get(replica.metadata_version))[0]) >= version:
                         break

@@ -8,7 +8,7 @@ from replica.api.errors import NetworkError
 
 
 class Point(StrEnum):
-    """In the order of an insert. Those of a commit recur for each partition, and for each target of a view."""
+    """First in the order of an insert: those of a commit recur for each partition, and for each target of a view."""
 
     INSERT_RECEIVED = "insert-received"
     BEFORE_ASYNC_FLUSH = "before-async-flush"
@@ -21,6 +21,9 @@ class Point(StrEnum):
     BETWEEN_TABLE_AND_VIEW = "between-table-and-view"
     BEFORE_RESPONSE = "before-response"
     BEFORE_SENDING_PART = "before-sending-part"
+    BEFORE_READ = "before-read"
+    BEFORE_QUEUE = "before-queue"  # a table selects its next queue entries or, without a queue, merges and mutations
+    BEFORE_WAIT = "before-wait"  # a statement waits for a replica's queue or mutations
 
 
 class ConnectionDropped(NetworkError):

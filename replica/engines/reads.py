@@ -9,6 +9,7 @@ import pyarrow as pa
 
 from replica.api.commands import CreatePlainView
 from replica.api.errors import TooDeepRecursion
+from replica.api.fault_points import Point
 from replica.engines.views import Name, Views
 from replica.expression.defaults import with_columns
 from replica.runtime.environment import OtherTables, Workers
@@ -68,6 +69,7 @@ class Reads:
         elif isinstance(table := self._views.storage(name), MemoryTable):
             rows = table.rows()
         else:
+            await table.state.reach(Point.BEFORE_READ)
             return await table.scan(columns, sequential_consistency=sequential, enough_rows=enough_rows)
         return rows.select([schema.column(each).name for each in columns])
 

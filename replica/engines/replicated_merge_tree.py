@@ -231,6 +231,7 @@ class ReplicatedTable:
 
     async def _wait_for(self, parts: list[PartName]) -> None:
         queue = self.state.queue
+        await self.state.reach_wait()
         try:
             async with asyncio.timeout(_OPTIMIZE_SECONDS):
                 await self.state.wait_for_progress(lambda: not queue.still_to_make(parts))

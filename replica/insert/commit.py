@@ -108,7 +108,7 @@ class PartCommit(PieceCommit):
         if isinstance(taken, Conflict):
             return await self._resolve(session)
         state.server.metrics.allocated(taken.number)
-        await self._reach(Point.BLOCK_NUMBER_ALLOCATED)
+        await self._state.reach(Point.BLOCK_NUMBER_ALLOCATED)
         try:
             name = PartName.inserted(piece.partition_id, taken.number, piece.level)
             part = await state.store.publish(self._temporary, name, state.now())
@@ -117,9 +117,9 @@ class PartCommit(PieceCommit):
             raise
         quorum = self._quorum_operations(part.name)
         try:
-            await self._reach(Point.BEFORE_COMMIT)
+            await self._state.reach(Point.BEFORE_COMMIT)
             await session.multi_checked(self._commit_operations(part, taken, quorum))
-            await self._reach(Point.AFTER_COMMIT)
+            await self._state.reach(Point.AFTER_COMMIT)
         except CoordinatorOutage:
             await session.close()
             return self._unknown(part)
@@ -133,10 +133,6 @@ class PartCommit(PieceCommit):
         except SessionLost:
             return await self._find_out(part, taken)
         return await self._stored(part, taken)
-
-    async def _reach(self, point: Point) -> None:
-        state = self._state
-        await state.environment.fault_points.reach(point, state.full_name, state.znodes.table.root)
 
     def _quorum_operations(self, name: PartName) -> list[Operation]:
         if self._quorum is None or self._terms is None:
@@ -288,7 +284,7 @@ class PartCommit(PieceCommit):
         if self._quorum is not None and self._terms is not None:
             try:
                 for name in filter(None, map(PartName.try_parse, names)):
-                    await self._reach(Point.BEFORE_QUORUM)
+                    await self._state.reach(Point.BEFORE_QUORUM)
                     await self._quorum.wait(self._terms, name, repeated=repeated)
             except UnknownStatusOfInsert as unknown:
                 return str(unknown)

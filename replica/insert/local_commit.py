@@ -41,9 +41,9 @@ class LocalCommit(PieceCommit):
             name = PartName.inserted(piece.partition_id, state.next_block_number(), piece.level)
             known = state.known_blocks.known(piece.block_ids)
             if not known:
-                await state.environment.fault_points.reach(Point.BEFORE_COMMIT, state.full_name)
+                await state.reach(Point.BEFORE_COMMIT)
                 outcome = await self._store(name)
-                await state.environment.fault_points.reach(Point.AFTER_COMMIT, state.full_name)
+                await state.reach(Point.AFTER_COMMIT)
                 return outcome
             await state.save_log()  # report a duplicate only if its id is durable
         return await self._without(

@@ -12,6 +12,7 @@ from functools import partial
 
 from replica.api.commands import Action
 from replica.api.errors import Aborted, ClickHouseError
+from replica.api.fault_points import Point
 from replica.merges.candidates import Choice, choices, pace_selection, parts_to_mutate
 from replica.merges.predicate import LocalMergePredicate
 from replica.merges.ttl_selector import background_choices, record_assignment
@@ -51,6 +52,7 @@ class PlainMerges:
         with pool.waking_when_free(state.parts_changed):
             async with asyncio.TaskGroup() as merges:
                 while True:
+                    await state.reach(Point.BEFORE_QUEUE)
                     state.parts_changed.clear()
                     while (found := self._worth_it(pool)) and pool.try_start():
                         self._begin(merges, pool, *found)

@@ -44,6 +44,7 @@ async def wait_for_mutation(table: StoredTable, mutation_id: str, sync: int) -> 
 
 
 async def _wait_locally(table: StoredTable, mutation_id: str) -> None:
+    await table.reach_wait()
     mutation = table.mutations.get(mutation_id)
     while mutation is None or not mutation.is_done:
         if mutation is None or table.mutations.get(mutation_id) is None:
@@ -61,6 +62,8 @@ async def _wait_locally(table: StoredTable, mutation_id: str) -> None:
 async def _wait_for_others(state: TableState, mutation_id: str, *, skip_inactive: bool) -> None:
     session, table = state.writable_session(), state.znodes.table
     others = [name for name in await session.children(table.replicas) if name != state.znodes.name]
+    for name in others:
+        await state.reach_wait(table.replica(name))
     inactive = [name for name in others if not await _wait_for_pointer(session, table.replica(name), mutation_id)]
     if inactive and not skip_inactive:
         raise Unfinished(

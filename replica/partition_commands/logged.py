@@ -61,6 +61,7 @@ async def wait_until_done(state: TableState, entries: Sequence[Logged], alter_sy
 
 
 async def _all_done(state: TableState, replica: ReplicaZnodes, entries: Sequence[Logged], patience: float) -> bool:
+    await state.reach_wait(replica)
     for entry in entries:
         if not await _done(state, replica, entry, patience):
             return False

@@ -13,6 +13,7 @@ from functools import partial
 from coordinator.api import CoordinationError, NoNode, SessionLost
 from replica.api.commands import Action
 from replica.api.errors import Aborted, ClickHouseError, PartIsTemporarilyLocked
+from replica.api.fault_points import Point
 from replica.keeper.session import ServerSession
 from replica.operations import execute
 from replica.operations.merge_parts import becomes_fetch
@@ -48,6 +49,7 @@ class Executor:
     async def _drain(self) -> None:
         async with asyncio.TaskGroup() as running:
             while True:
+                await self._state.reach(Point.BEFORE_QUEUE)
                 self._state.queue_changed.clear()
                 looked_at = self._state.now()
                 refused: set[str] = set()

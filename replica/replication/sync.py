@@ -30,6 +30,7 @@ async def sync_replica(state: TableState, mode: SyncMode, timeout: float = 0) ->
     await state.puller().pull()
     if mode is SyncMode.PULL:
         return
+    await state.reach_wait()
     queue, seconds = state.queue, timeout or state.server.settings.receive_timeout
     remaining = everything(queue) if mode is SyncMode.STRICT else those_of_now(queue, mode)
     try:

@@ -13,7 +13,11 @@ class FaultPoints:
     """Does nothing, and does not yield to the event loop. An adapter may wait, raise or end the process."""
 
     async def reach(self, point: Point, table: str, zookeeper_path: str = "") -> None:
-        """`table` is `db.name`. `zookeeper_path` is given at the points of a replicated commit."""
+        """`table` is `db.name`.
+
+        `zookeeper_path` is given for a replicated table at the points of a commit, at BEFORE_READ and at
+        BEFORE_QUEUE. At BEFORE_WAIT, it is the path of the awaited replica.
+        """
 
     def execute(self, command: FaultCommand) -> list[dict[str, Any]]:
         raise SupportIsDisabled("This server does not inject faults")

@@ -89,7 +89,7 @@ from replica.service.lifecycle import TableLifecycle
 from replica.service.registry import DEFAULT_DATABASE, SYSTEM_DATABASE, TableRegistry
 from replica.service.rename_journal import complete_renames
 from replica.service.table_names import TableNames
-from replica.state.stored_table import ServerShare
+from replica.state.stored_table import ServerShare, StoredTable
 from replica.system_tables import Asked, scan_system_table, system_table
 from replica.system_tables.partition_values import load_partition_values
 from replica.telemetry.zookeeper_log import ZooKeeperLog
@@ -106,9 +106,9 @@ class Server:
         self._reach = environment.fault_points.reach
         self._registry = TableRegistry(environment.query_engine)
         self._tables = self._registry.tables
-        self._views = self._registry.views
-        self._reads = Reads(self._views, environment.workers)
-        self._writes = Writes(self._views, environment.workers)
+        self.views = self._registry.views
+        self._reads = Reads(self.views, environment.workers)
+        self._writes = Writes(self.views, environment.workers)
         self._async_inserts = AsyncInserts(
             environment.clock,
             self.insert_together,
@@ -123,7 +123,7 @@ class Server:
         """True if the server has started and has a session, and none of its tables is read-only."""
         if self._share is None or self._share.sessions.current is None or not self.started.is_set():
             return False
-        if self._views.failed:
+        if self.views.failed:
             return False
         return not any(isinstance(each, ReplicatedTable) and each.state.is_readonly for each in self._tables.values())
 
@@ -147,7 +147,7 @@ class Server:
             catalog.add,
             snapshots=self._reads.snapshots,
             preserves_rows=self._config.preserves_rows,
-            failed=self._views.failed,
+            failed=self.views.failed,
         )
         self._alters = Alters(self._share, self._registry)
         interserver_address = await environment.transfer.serve(self)
@@ -193,7 +193,7 @@ class Server:
         await self._registry.names_are_stable.wait()
         if isinstance(command, RestartReplica) and not command.table:
             loaded = sorted(name for name, each in self._tables.items() if isinstance(each, ReplicatedTable))
-            for name in (*loaded, *sorted(name for name, each in self._views.failed.items() if each.znodes)):
+            for name in (*loaded, *sorted(name for name, each in self.views.failed.items() if each.znodes)):
                 await self.execute(RestartReplica(*name))
             return []
         if isinstance(command, NameCommand):
@@ -206,7 +206,7 @@ class Server:
         ):
             await self.started.wait()
             rows = await to_the_end(self._execute(command))
-            if isinstance(command, DatabaseCommand) or self._views.find((command.database, command.table)) is None:
+            if isinstance(command, DatabaseCommand) or self.views.find((command.database, command.table)) is None:
                 return rows
             table = self._tables.get(self._registry.owned(command.database, command.table))
             if isinstance(table, ReplicatedTable):
@@ -249,7 +249,7 @@ class Server:
             case DropReplica(table=""):
                 await self.started.wait()
                 assert self._share is not None
-                self._views.check_database(command.database or DEFAULT_DATABASE)
+                self.views.check_database(command.database or DEFAULT_DATABASE)
                 await drop_replicas(self._share, command)
                 return []
             case DropReplica():
@@ -263,7 +263,7 @@ class Server:
                 return []
             case FlushAsyncInserts(tables):
                 for name in tables:
-                    self._views.schema(name)
+                    self.views.schema(name)
                 await self._async_inserts.flush(lambda shape: not tables or (shape.database, shape.table) in tables)
                 return []
             case DescribeTable():
@@ -343,7 +343,7 @@ class Server:
         await self._registry.names_are_stable.wait()
         is_first_chunk = source_number == 0 and not chunk_number(block)
         if options.async_insert and options.row_source is RowSource.DATA and is_first_chunk and block.num_rows:
-            schema = self._views.schema((database, table))
+            schema = self.views.schema((database, table))
             listed = conform(block, schema)
             if listed.nbytes < options.async_insert_max_data_size:
                 decided = self._writes.async_deduplication((database, table), options)
@@ -391,10 +391,10 @@ class Server:
 
     def _asked(self, paths: Sequence[str]) -> Asked:
         assert self._share is not None
-        states = [each.state for _, each in sorted(self._tables.items())]
-        shown = [self._registry.shown((each.database, each.table)) for each in self._views]
+        states = self.stored_tables()
+        shown = [self._registry.shown((each.database, each.table)) for each in self.views]
         dependents = [
-            (each, self._views.columns((each.database, each.table))) for each in shown if isinstance(each, Dependent)
+            (each, self.views.columns((each.database, each.table))) for each in shown if isinstance(each, Dependent)
         ]
         return Asked(
             self._config.name,
@@ -411,6 +411,10 @@ class Server:
     def table(self, database: str, name: str) -> Table:
         """Return a table. Raises as `TableRegistry.table`."""
         return self._registry.table(database, name)
+
+    def stored_tables(self) -> list[StoredTable]:
+        """Return the state of each table that has parts."""
+        return [each.state for _, each in sorted(self._tables.items())]
 
     def replicated_table(self, database: str, name: str) -> ReplicatedTable:
         """Return a replicated table. Raises as `TableRegistry.replicated_table`."""

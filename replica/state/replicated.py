@@ -21,6 +21,7 @@ from replica.api.errors import (
     NotALeader,
     TableIsReadOnly,
 )
+from replica.api.fault_points import Point
 from replica.dedup.block_id import attached_part_id
 from replica.dedup.hashes import DeduplicationVersion
 from replica.dedup.mode import Deduplication, deduplication_of
@@ -109,6 +110,13 @@ class TableState(StoredTable):
         }
         parts = {*queued, *filter(mutation.is_pending_for, current)}
         return sorted(part for part in parts if not any(other != part and other.contains(part) for other in queued))
+
+    async def reach(self, point: Point) -> None:
+        await self.environment.fault_points.reach(point, self.full_name, self.znodes.table.root)
+
+    async def reach_wait(self, replica: ReplicaZnodes | None = None) -> None:
+        """Report that a statement is about to wait for a replica, by default this one."""
+        await self.environment.fault_points.reach(Point.BEFORE_WAIT, self.full_name, (replica or self.znodes).root)
 
     # --- the queue moves on ------------------------------------------------------------------------------------
 

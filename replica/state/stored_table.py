@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 
 from replica.api.commands import Action, CreateTable, InsertOptions
 from replica.api.errors import ClickHouseError
+from replica.api.fault_points import Point
 from replica.dedup.mode import Deduplication
 from replica.keeper.session import SessionKeeper
 from replica.metadata.settings import MergeTreeSettings, ServerSettings
@@ -117,6 +118,13 @@ class StoredTable(ABC):
     def parts_to_do(self, mutation: Mutation) -> list[PartName]:
         """Return the parts that the mutation has yet to be applied to."""
         return [part.name for part in self.store.active_parts() if mutation.is_pending_for(part.name)]
+
+    async def reach(self, point: Point) -> None:
+        await self.environment.fault_points.reach(point, self.full_name)
+
+    async def reach_wait(self) -> None:
+        """Report that a statement is about to wait for this table's background work."""
+        await self.reach(Point.BEFORE_WAIT)
 
     def failure_of(self, mutation: Mutation) -> Failure | None:
         """Return the mutation's latest failure, unless that part has been mutated or dropped since."""

@@ -30,7 +30,7 @@ from clickhouse_sim.formats.native.revisions import LAST_COMPATIBLE_REVISION, OL
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.query.native_blocks import native_blocks
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.request import Request, Response, Summary, run_request
+from clickhouse_sim.sql.request import Request, Response, StatementObserver, Summary, run_request
 from clickhouse_sim.sql.session import ContextChange, Session
 from replica.api.errors import ClickHouseError, InvalidSessionTimeout, LimitExceeded, NotImplementedInModel
 from replica.api.fault_points import ConnectionDropped
@@ -68,9 +68,10 @@ class HttpQuery:
             with (
                 sessions.use(given.text("session_id"), timeout, must_exist=given.flag("session_check")) as session,
                 service.queries.register(self._id, self._cancellation, replace=given.flag("replace_running_query")),
+                service.observer() as observer,
             ):
                 output = self._output(session)  # before the statement, which a bad parameter must not let run
-                result = run_request(self._request(), session, service.servers, self._cancellation)
+                result = run_request(self._request(observer), session, service.servers, self._cancellation)
                 if output.revision and result.rows and result.format.lower() == "native":
                     result = replace(result, chunks=_native_chunks(result.rows, output.revision, result.summary))
                 with closing(result.chunks):
@@ -92,7 +93,7 @@ class HttpQuery:
         elif self._has_inserted:
             self._service.on_abandoned_insert()
 
-    def _request(self) -> Request:
+    def _request(self, observer: StatementObserver) -> Request:
         given = self._parameters
         return Request(
             source=as_file(self._input()),
@@ -104,6 +105,7 @@ class HttpQuery:
             query_id=self._id,
             user=self._service.credentials.user,
             on_failed_insert=self._service.on_failed_insert,
+            observer=observer,
         )
 
     def _input(self) -> Iterator[bytes]:

@@ -19,7 +19,7 @@ from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.insert import ClientBlocks
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.request import Request, Summary, run_request
+from clickhouse_sim.sql.request import Request, StatementObserver, Summary, run_request
 from clickhouse_sim.sql.script import next_statement
 from clickhouse_sim.sql.session import Session
 from replica.api.errors import ClickHouseError, IncompatibleColumns, NotImplementedInModel, QueryWasCancelled
@@ -79,8 +79,11 @@ class NativeQuery:
         forwarded.require_complete(self._query)
         if self._query.is_forwarded:
             forwarded.require_independent(next_statement(self._query.text.decode(errors="surrogateescape"))[0])
-        with self._service.queries.register(self._id, self.cancellation, replace=self._replaces):
-            response = run_request(self._request(), self._session, self._service.servers, self.cancellation)
+        with (
+            self._service.queries.register(self._id, self.cancellation, replace=self._replaces),
+            self._service.observer() as observer,
+        ):
+            response = run_request(self._request(observer), self._session, self._service.servers, self.cancellation)
             self._is_read_only = response.is_read_only
             if response.rows is not None:
                 return self._send_rows(response.rows)
@@ -95,7 +98,7 @@ class NativeQuery:
         """Old clients and forwarding servers (`RemoteInserter.cpp`) accept neither events nor progress."""
         return b"" if self._query.is_forwarded else server_packets.insert_events(self._revision)
 
-    def _request(self) -> Request:
+    def _request(self, observer: StatementObserver) -> Request:
         return Request(
             source=io.BytesIO(self._query.text),
             settings=forwarded.own_settings(self._query) if self._query.is_forwarded else self._query.settings,
@@ -104,6 +107,7 @@ class NativeQuery:
             user=self._service.credentials.user,
             on_failed_insert=self._service.on_failed_insert,
             client_blocks=ClientBlocks(self._request_blocks),
+            observer=observer,
         )
 
     def _request_blocks(self, listed: TableSchema, table: TableSchema, memory: Reservation) -> Iterator[Block]:
