@@ -21,14 +21,29 @@ class Effect(Enum):
     EVICT_IDS = auto()
     LOSE_DISK = auto()
     KILL_PROGRAM = auto()
+    DELAY_DDL = auto()
+    LAG = auto()
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
+    """`point` is where it fires in an insert.
+
+    With `in_statements`, `chsim verify` also fires it before (INSERT_RECEIVED) or after other statements. With
+    `lasts`, it recurs for the length of an outage. With `is_advisory`, a program need not finish under it.
+    """
+
     name: str
-    point: Point
+    point: Point | None
     effect: Effect
     description: str
+    in_statements: bool = False
+    lasts: bool = False
+    is_advisory: bool = False
+
+    @property
+    def needs_verify(self) -> bool:
+        return self.lasts or self.point is None or self.effect is Effect.KILL_PROGRAM
 
     @property
     def is_default(self) -> bool:
@@ -47,11 +62,20 @@ def _kill(point: Point, when: str) -> Fault:
 FAULTS = {
     fault.name: fault
     for fault in (
+        Fault("lag", None, Effect.LAG, "Replication and mutations stand still until awaited", is_advisory=True),
         Fault(
-            "lost-request", Point.INSERT_RECEIVED, Effect.DROP_CONNECTION, "The connection closes before the insert"
+            "lost-request",
+            Point.INSERT_RECEIVED,
+            Effect.DROP_CONNECTION,
+            "The connection closes before the statement",
+            in_statements=True,
         ),
         Fault(
-            "lost-response", Point.BEFORE_RESPONSE, Effect.DROP_CONNECTION, "The connection closes after the insert"
+            "lost-response",
+            Point.BEFORE_RESPONSE,
+            Effect.DROP_CONNECTION,
+            "The connection closes after the statement",
+            in_statements=True,
         ),
         _kill(Point.BEFORE_ASYNC_FLUSH, "with the rows in its asynchronous insert queue"),
         _kill(Point.BEFORE_COMMIT, "before the first commit"),
@@ -75,6 +99,39 @@ FAULTS = {
         Fault("quorum-timeout", Point.BEFORE_QUORUM, Effect.QUORUM_TIMEOUT, "The wait for the quorum times out"),
         Fault("slow-response", Point.BEFORE_RESPONSE, Effect.DELAY, "The response is delayed after the insert"),
         Fault(
+            "kill-after-statement",
+            Point.BEFORE_RESPONSE,
+            Effect.KILL_REPLICA,
+            "The replica is killed after executing the statement",
+            in_statements=True,
+            is_advisory=True,
+        ),
+        Fault(
+            "partial-on-cluster",
+            None,
+            Effect.DELAY_DDL,
+            "ON CLUSTER times out, and the other servers execute it later",
+            in_statements=True,
+            is_advisory=True,
+        ),
+        Fault(
+            "outage",
+            Point.INSERT_RECEIVED,
+            Effect.DROP_CONNECTION,
+            "The connection closes before each statement, for several attempts",
+            in_statements=True,
+            lasts=True,
+            is_advisory=True,
+        ),
+        Fault(
+            "read-only-outage",
+            Point.BEFORE_WRITE,
+            Effect.READ_ONLY,
+            "Inserts into the table fail with TABLE_IS_READ_ONLY, for several attempts",
+            lasts=True,
+            is_advisory=True,
+        ),
+        Fault(
             "late-retry",
             Point.BEFORE_RESPONSE,
             Effect.EVICT_IDS,
@@ -97,6 +154,13 @@ FAULTS = {
             Point.BEFORE_RESPONSE,
             Effect.KILL_PROGRAM,
             "The program is killed before it gets the response, and restarted",
+        ),
+        Fault(
+            "kill-program-after-statement",
+            Point.BEFORE_RESPONSE,
+            Effect.KILL_PROGRAM,
+            "The program is killed before the response to any statement, and restarted",
+            in_statements=True,
         ),
     )
 }

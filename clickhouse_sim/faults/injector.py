@@ -55,8 +55,8 @@ class Injector(FaultPoints):
     def execute(self, command: FaultCommand) -> list[dict[str, Any]]:
         if isinstance(command, ArmFault):
             fault = fault_named(command.name)
-            if fault.effect is Effect.KILL_PROGRAM:
-                raise BadArguments(f"{fault.name} works only in `chsim verify`, which runs the program")
+            if fault.needs_verify:
+                raise BadArguments(f"{fault.name} works only in `chsim verify`, which follows the whole program")
             if command.skip < 0 or not 0 <= command.seconds < math.inf:
                 raise BadArguments("The skip and seconds of a fault must be finite and not negative")
             self._armed.append(_Armed(fault, command, command.skip))
@@ -69,7 +69,7 @@ class Injector(FaultPoints):
         ]
 
     async def reach(self, point: Point, table: str, zookeeper_path: str = "") -> None:
-        if zookeeper_path:
+        if zookeeper_path and point is Point.BLOCK_NUMBER_ALLOCATED:
             self._written_paths.add(zookeeper_path)
         if point is Point.BEFORE_SENDING_PART:
             await self.sends_allowed.wait()

@@ -31,6 +31,8 @@ class Attempt:
     table: str
     options: InsertOptions
     block: pa.Table
+    statement: int = 0  # its number, or 0 if the block is not the program's
+    last_point: Point | None = None
     points: set[tuple[Point, str]] = field(default_factory=set)
     outcome: BlockOutcome | None = None
     error: str = ""

@@ -11,16 +11,24 @@ from clickhouse_sim.verify.comparison import SAMPLE_ROWS
 from clickhouse_sim.verify.observation import Observation
 from clickhouse_sim.verify.report import Cause, Difference
 from clickhouse_sim.verify.retries import repeated_inserts, retry_of
-from replica.api.commands import InsertStatus, RowSource
+from clickhouse_sim.verify.statement_causes import RETRY_OR_EXIT
+from clickhouse_sim.verify.trial import Hit
+from replica.api.commands import DeduplicateInsert, DeduplicateInsertSelect, InsertStatus, RowSource
 from replica.api.errors import UnknownStatusOfInsert
 from replica.api.fault_points import Point
 from replica.dedup.chunk_number import chunk_number
+from replica.dedup.mode import deduplication_of
 from replica.protocol.plurals import counted
 
 _SAME_BATCH = "Retry with the same rows in the same order, and put new rows into the next batch."
 _OWN_TOKEN = (
     "Give each batch its own insert_deduplication_token, such as its source and offsets, and keep it on retries."
 )
+_TOKEN_FROM_INPUT = (
+    "Give each batch an insert_deduplication_token that a restart computes again, such as its source and offsets, "
+    "and cut the input into the same batches in every start."
+)
+_SURVIVES_RESTART = ("changed-value", "changed-token", "changed-order", "rebuilt-batch")
 
 
 def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tuple[Cause, Difference]]:
@@ -28,7 +36,7 @@ def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tu
 
     An insert that repeats both the token and the rows of an earlier one is taken to be deliberate.
     """
-    attempts = seen.trial.attempts
+    attempts = seen.attempts
     for attempt in attempts:
         parts = attempt.deduplicated()
         others = [each for each in attempts if parts and each is not attempt and each.token == attempt.token]
@@ -54,8 +62,9 @@ def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tu
         lost = sum(part.removed_rows or part.rows for name, part in parts if name == table)
         rows = sum(part.rows for name, part in attempt.parts() if name == table)
         columns, sample = tuple(attempt.block.column_names), attempt.sample(SAMPLE_ROWS)
+        remedy = _OWN_TOKEN + " If one copy is intended, state the rows with --expect." * (kind == "equal-batches")
         yield (
-            Cause(kind, f"Insert {attempt.number} was acknowledged but dropped: {why}.", _OWN_TOKEN),
+            Cause(kind, f"Insert {attempt.number} was acknowledged but dropped: {why}.", remedy),
             Difference(seen.tables.shown(table), (), columns, rows, rows - lost, lost, missing_sample=sample),
         )
 
@@ -76,10 +85,11 @@ def unconfirmed_loss(attempts: Sequence[Attempt]) -> Cause | None:
     return None
 
 
-def cause_of_loss(seen: Observation, clean: Observation, target: Attempt, effect: Effect) -> Cause | None:
-    insert = f"insert {target.number}"
-    if cause := unconfirmed_loss(seen.trial.attempts):
-        return cause
+def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | None:
+    """Explain missing rows by what became of the insert that a fault hit."""
+    target, insert, effect = hit.attempt, hit.place, hit.injection.fault.effect
+    if target is None:
+        return next((cause for cause, _ in dropped_inserts(seen, retries_expected=True)), None)
     if effect is Effect.LOSE_DISK:
         return Cause(
             "single-copy",
@@ -90,19 +100,19 @@ def cause_of_loss(seen: Observation, clean: Observation, target: Attempt, effect
         return cause
     if _rows_sent(seen, target.table) > _rows_sent(clean, target.table):
         return None
-    if any(each.table == target.table and each.has_rows_of(target) for each in seen.trial.attempts[target.number :]):
+    if any(each.table == target.table and each.has_rows_of(target) for each in seen.attempts[target.number :]):
         return Cause(
             "skipped-insert",
             f"The program repeated {insert}, but then left out other rows that it sends without the fault.",
             "Count progress by acknowledged batches, not by attempts or by the rows that a SELECT finds.",
         )
-    if effect is Effect.KILL_PROGRAM:
+    if effect is Effect.KILL_PROGRAM or seen.exit.restarts:
         return Cause(
             "early-checkpoint",
             f"After its restart, the program did not repeat {insert}, which had not been acknowledged.",
             "Record progress only after the insert has succeeded.",
         )
-    retry = "Retry the same insert until it succeeds, or exit with an error."
+    retry = f"Retry the same insert {RETRY_OR_EXIT}"
     if target.error == UnknownStatusOfInsert.name:
         why = f"The program took {target.error} for success, but {insert} was not stored completely."
         return Cause("unknown-status", why, f"{retry} A stored block is deduplicated.")
@@ -113,32 +123,22 @@ def cause_of_loss(seen: Observation, clean: Observation, target: Attempt, effect
     )
 
 
-def deleted_before_retry(seen: Observation, tables: set[str]) -> Cause | None:
-    """Find an insert that was deduplicated after a mutation. `tables` are those that lack rows."""
-    for table, inserts_before in seen.trial.mutations:
-        for each in seen.trial.attempts[inserts_before:]:
-            if seen.tables.shown(table) in tables and any(name == table for name, _ in each.deduplicated()):
-                return Cause(
-                    "deleted-before-retry",
-                    f"Insert {each.number} was deduplicated after a mutation of {seen.tables.shown(table)}. "
-                    "DELETE removes rows, but keeps their deduplication ids.",
-                    "Retry without deleting first, or use a new insert_deduplication_token after the DELETE.",
-                )
-    return None
-
-
-def cause_of_duplicates(
-    seen: Observation, clean: Observation, target: Attempt, effect: Effect, tables: set[str]
-) -> Cause | None:
+def cause_of_duplicates(seen: Observation, clean: Observation, tables: set[str]) -> Cause | None:
     """`tables` are those that have duplicates."""
-    pairs = [each for each in repeated_inserts(seen, clean, tables) if each[0] is not target]
-    if (retry := retry_of(target, seen, clean)) and tables & seen.tables_written([target, retry]):
-        was_stored = any(point in (Point.AFTER_COMMIT, Point.BEFORE_RESPONSE) for point, _ in target.points)
-        pairs.insert(0 if was_stored else len(pairs), (target, retry))
-    for original, again in pairs:
-        if cause := _cause_in_retry(seen, original, again, effect, tables):
-            first = f"After the fault, the program also repeated insert {original.number}, which had succeeded. "
-            return replace(cause, explanation=first * (original is not target) + cause.explanation)
+    for hit in seen.trial.hits:
+        target = hit.attempt
+        pairs = [each for each in repeated_inserts(seen, clean, hit.inserts, tables) if each[0] is not target]
+        retry = retry_of(target, seen, clean) if target else None
+        if target and retry and tables & seen.tables_written([target, retry]):
+            was_stored = any(point in (Point.AFTER_COMMIT, Point.BEFORE_RESPONSE) for point, _ in target.points)
+            if was_stored or hit is seen.trial.hits[-1]:
+                pairs.insert(0 if was_stored else len(pairs), (target, retry))
+        for original, again in pairs:
+            if cause := _cause_in_retry(seen, original, again, hit.injection.fault.effect, tables):
+                if seen.exit.restarts and cause.kind in _SURVIVES_RESTART:
+                    cause = replace(cause, remedy=_TOKEN_FROM_INPUT)
+                also = f"After the fault, the program also repeated insert {original.number}, which had succeeded. "
+                return replace(cause, explanation=also * (original is not target) + cause.explanation)
     return None
 
 
@@ -166,35 +166,46 @@ def _cause_in_retry(
 
 
 def _deduplication_off(seen: Observation, target: Attempt, retry: Attempt, tables: set[str]) -> Cause | None:
-    if retry.outcome is None:
+    if (outcome := retry.outcome) is None:
         return None
-    decisions = [(seen.tables.shown(view.table), view.deduplication) for view in retry.outcome.views]
-    if tables - {name for name, _ in decisions}:
-        decisions = [(retry.table, retry.outcome.deduplication)]
-    for table, decision in decisions:
-        if decision.startswith("off") and (table in tables or table == retry.table):
-            reason = decision.removeprefix("off: ")
-            if reason.startswith(("non_replicated", "ENGINE")):
-                remedy = "Use a replicated engine, or MergeTree with non_replicated_deduplication_window."
-            elif reason.startswith("replicated_deduplication_window"):
-                remedy = f"Set {reason.partition(' = ')[0]} above 0."
-            elif retry.options.row_source is RowSource.UNSTABLE_SELECT and not retry.token:
-                remedy = "Add ORDER BY ALL or an insert_deduplication_token to the INSERT … SELECT."
-            elif reason.startswith("deduplicate_insert = disable"):
-                remedy = (
-                    "Enable deduplicate_insert. A server that forwards INSERT … SELECT to remote() or a Distributed "
-                    "table disables it, unless the SELECT has ORDER BY ALL."
-                )
-            elif reason.startswith("deduplicate_blocks_in_dependent") and retry.options.async_insert:
-                remedy = f"Enable {reason.partition(' = ')[0]}. In 24.8 and 25.8, that needs async_insert = 0."
-            else:
-                remedy = f"Enable {reason.partition(' = ')[0]}."
+    written = [(seen.tables.shown(view.table), view.parts, view.deduplication) for view in outcome.views]
+    if is_own := bool(tables - {name for name, _, _ in written}):
+        written = [(retry.table, outcome.parts, outcome.deduplication)]
+    for table, parts, decision in written:
+        is_stored = any(part.status is InsertStatus.STORED for part in parts)
+        if (is_own or table in tables) and is_stored and not any(part.block_id for part in parts):
+            stored = seen.tables.contents.get(table if table in tables else min(tables))
+            remedy = _how_to_deduplicate(
+                retry, in_view=not is_own, is_replicated=bool(stored and "" not in stored.copies)
+            )
             why = (
                 f"The retry of insert {target.number} was stored again because {table} did not deduplicate it: "
-                f"{reason}."
+                f"{decision.removeprefix('off: ')}."
             )
             return Cause("deduplication-off", why, remedy)
     return None
+
+
+def _how_to_deduplicate(retry: Attempt, *, in_view: bool, is_replicated: bool) -> str:
+    options, is_async = retry.options, (Point.BEFORE_ASYNC_FLUSH, "") in retry.points
+    if deduplication_of(options, is_async=is_async).enabled:
+        if in_view and not options.deduplicate_blocks_in_dependent_materialized_views:
+            remedy = "Enable deduplicate_blocks_in_dependent_materialized_views."
+            return remedy + " In 24.8 and 25.8, that needs async_insert = 0." * options.async_insert
+        if is_replicated:
+            return "Set replicated_deduplication_window above 0" + ", also for async inserts" * is_async + "."
+        return "Use a replicated engine, or MergeTree with non_replicated_deduplication_window."
+    if options.row_source is not RowSource.DATA:
+        if options.deduplicate_insert_select is DeduplicateInsertSelect.DISABLE:
+            return "Set deduplicate_insert_select = 'enable_when_possible' and an insert_deduplication_token."
+        if options.row_source is RowSource.UNSTABLE_SELECT and not retry.token:
+            return "Add ORDER BY ALL or an insert_deduplication_token to the INSERT … SELECT."
+    if options.deduplicate_insert is DeduplicateInsert.DISABLE:
+        return (
+            "Enable deduplicate_insert. A server that forwards INSERT … SELECT to remote() or a Distributed "
+            "table disables it, unless the SELECT has ORDER BY ALL."
+        )
+    return f"Enable {'async_insert_deduplicate' if is_async else 'insert_deduplicate'}."
 
 
 def _changed_retry(target: Attempt, retry: Attempt) -> Cause | None:
@@ -233,4 +244,4 @@ def _changed_retry(target: Attempt, retry: Attempt) -> Cause | None:
 
 
 def _rows_sent(seen: Observation, table: str) -> int:
-    return sum(each.block.num_rows for each in seen.trial.attempts if each.table == table)
+    return sum(each.block.num_rows for each in seen.attempts if each.table == table)

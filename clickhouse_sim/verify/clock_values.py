@@ -106,7 +106,7 @@ def _hashed_values(seen: Observation, hashes_defaults: bool) -> _Values:
     """Return the values that block ids are computed from. Tokens have an empty column name."""
     values: _Values = defaultdict(set)
     without_token = set()
-    for attempt in seen.trial.attempts:
+    for attempt in seen.attempts:
         table = seen.tables.shown(attempt.table)
         if attempt.token:
             values[table, ""].add(attempt.token)

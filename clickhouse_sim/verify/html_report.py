@@ -12,7 +12,7 @@ from clickhouse_sim.verify.excerpt import Gap, excerpt, one_line, shortened
 from clickhouse_sim.verify.report import Difference, Report, Run, StatementSummary, Step
 from clickhouse_sim.verify.text_report import NOT_JUDGED, conclusion, headline, limits, refusals, runs_by_fault
 from clickhouse_sim.verify.tracebacks import error_lines
-from clickhouse_sim.verify.trial import PROGRAM
+from clickhouse_sim.verify.history import PROGRAM
 from replica.protocol.plurals import counted
 
 _DIAGRAM_STATEMENTS = 40

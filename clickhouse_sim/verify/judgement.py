@@ -1,33 +1,26 @@
-"""Give each run its verdict. A run passes only if nothing stands in the way."""
+"""Give a run with faults its verdict. A run passes only if nothing stands in the way."""
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from clickhouse_sim.faults.catalog import Fault
-from clickhouse_sim.verify.attempts import Attempt
-from clickhouse_sim.verify.causes import (
-    cause_of_duplicates,
-    cause_of_loss,
-    deleted_before_retry,
-    dropped_inserts,
-    unconfirmed_loss,
-)
-from clickhouse_sim.verify.comparison import Keys, differences, diverged, unchecked_totals, varying_columns
+from clickhouse_sim.verify.causes import cause_of_duplicates, cause_of_loss, unconfirmed_loss
+from clickhouse_sim.verify.comparison import Keys, differences, unchecked_totals
+from clickhouse_sim.verify.contents import Tables
 from clickhouse_sim.verify.observation import Observation
 from clickhouse_sim.verify.report import Cause, Difference, Verdict
 from clickhouse_sim.verify.retries import was_stored_by_retry
 from clickhouse_sim.verify.safer_model import reliance
 from clickhouse_sim.verify.side_tables import SideWrites, side_writes
-from replica.api.errors import CannotReadAllData
+from clickhouse_sim.verify.statement_causes import abandoned_statement, deleted_before_retry, repeated_statement
 
 _UNEXPLAINED = Cause(
     "unexplained",
-    "The program sent other inserts after the fault than without it.",
-    "Compare the inserts of this run, which --html and --format json list, with the sample rows.",
+    "The program sent other statements after the fault than without it.",
+    "Compare the statements of this run with the sample rows. --html and --format json list all of them.",
 )
+_ABANDONED = ("ignored-error", "unknown-status", "dropped-in-outage", "gave-up")
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +29,20 @@ class Judgement:
     cause: Cause | None = None
     differences: Sequence[Difference] = ()
     error_logs: Sequence[str] = ()  # tables that were not compared
+    is_due_to_lag: bool = False  # the program finishes if replicas do not lag
+
+    @property
+    def kind(self) -> str:
+        return self.cause.kind if self.cause else ""
+
+    @property
+    def passed(self) -> bool:
+        return self.verdict is Verdict.EXACTLY_ONCE
+
+    @property
+    def is_unfinished(self) -> bool:
+        """True if the program did not get as far as a result that can be compared."""
+        return self.verdict is Verdict.GAVE_UP or self.kind in ("timeout", "not-fired")
 
 
 PASSED = Judgement(Verdict.EXACTLY_ONCE)
@@ -45,175 +52,95 @@ def inconclusive(kind: str, explanation: str, remedy: str, found: Sequence[Diffe
     return Judgement(Verdict.INCONCLUSIVE, Cause(kind, explanation, remedy), found)
 
 
-def judge_clean(seen: Observation) -> Judgement:
-    """Judge a run without faults by itself."""
-    if unfinished := _unfinished(seen):
-        return unfinished
-    errors = [f" An INSERT failed: {each.message} ({each.name})." for each in seen.failed_inserts[:1]]
-    if seen.exit.status:
-        why = f"The program exited with status {seen.exit.status} although there was no fault.{''.join(errors)}"
-        return inconclusive("program-failed", why, "See its output. If it needs tables, pass them with --schema.")
-    if errors:
-        why = f"The program exited with status 0, but not all of its rows may be stored.{errors[0]}"
-        remedy = "Make every insert succeed when there is no fault."
-        if isinstance(seen.failed_inserts[0], CannotReadAllData):
-            remedy += " The data also ends early if the client disconnects after a timeout or an error of its own."
-        return inconclusive("failed-insert", why, remedy)
-    if cause := unconfirmed_loss(seen.trial.attempts):
-        return Judgement(Verdict.LOST, cause)
-    if seen.has_abandoned_insert:
-        return inconclusive(
-            "client-timeout",
-            "The program stopped waiting for the response to an insert although there was no fault. "
-            "Its retries cannot be distinguished from the rows that it means to store.",
-            "Make it wait for each response: raise the client's timeout, or run on a less busy machine.",
-        )
-    if dropped := list(dropped_inserts(seen, retries_expected=False)):
-        return Judgement(
-            Verdict.LOST,
-            dropped[0][0],
-            [
-                _total(table, [each for _, each in dropped], seen)
-                for table in dict.fromkeys(each.table for _, each in dropped)
-            ],
-        )
-    if not seen.trial.attempts:
-        return inconclusive(
-            "no-inserts",
-            "The program inserted nothing.",
-            "Make it connect to $CLICKHOUSE_URL or $CLICKHOUSE_NATIVE_PORT, or use --port or --native-port, "
-            "and keep any record of its progress in "
-            "$CHSIM_STATE_DIR.",
-        )
-    if not any(each.rows for each in seen.tables.contents.values()):
-        return inconclusive(
-            "no-rows", "All tables are empty after the run.", "Do not drop or expire the inserted rows."
-        )
-    return PASSED
-
-
-def _total(table: str, dropped: Sequence[Difference], seen: Observation) -> Difference:
-    own = [each for each in dropped if each.table == table]
-    parts = (part for each in seen.trial.attempts for name, part in each.parts() if seen.tables.shown(name) == table)
-    sent, lost = sum(part.rows for part in parts), sum(each.lost for each in own)
-    return Difference(table, (), own[0].columns, sent, sent - lost, lost, missing_sample=own[0].missing_sample)
-
-
-def judge_repetition(first: Observation, again: Observation, keys: Keys) -> Judgement:
-    """Judge another run without faults, which must store the same rows as the first."""
-    if (alone := judge_clean(again)) is not PASSED:
-        return alone
-    if not (found := list(differences(first.tables, again.tables, keys))):
+def judge_stated(seen: Observation) -> Judgement:
+    """Judge the tables by `--expect` and `--assert` alone."""
+    found, failed = seen.stated.differences, seen.stated.failed
+    if not (found or failed):
         return PASSED
-    if apart := list(diverged(first.tables, keys)):
-        return inconclusive(
-            "replicas-differ",
-            f"The replicas of {apart[0].table} have different rows although there was no fault.",
-            "Give them the same ZooKeeper path: it must not contain {replica}, and with {uuid} the table must be "
-            "created ON CLUSTER. Do not stop their queues.",
-            apart,
-        )
-    places, options = [], []
-    for table, columns in {each.table: each.columns for each in found}.items():
-        varying = [name for name in varying_columns(table, first.tables, again.tables) if name in columns]
-        stable = ",".join(name for name in columns if name not in varying)
-        places.append(table + f" ({', '.join(f'`{name}`' for name in varying)})" * bool(varying))
-        options += ["--key", f"{table}={stable}"] if varying and stable else []
-    remedy = "Make the program read the same input in every run."
-    if options:
-        remedy = f"Name the columns that identify a row, for example with {shlex.join(options)}."
-    why = f"Two runs without faults left different rows in {', '.join(places)}."
-    return inconclusive("not-repeatable", why, remedy, found)
+    if not found:
+        remedy = "Follow the statements of this run to the rows that the assertion rejects."
+        return Judgement(Verdict.WRONG, Cause("assertion-failed", " ".join(failed), remedy))
+    why = " ".join([f"{found[0].table} does not have the rows of its --expect file.", *failed])
+    cause = Cause("unexpected-rows", why, "Compare the sample rows with the program's input and with the file.")
+    if any(each.lost for each in found):
+        return Judgement(Verdict.LOST, cause, found)
+    return Judgement(Verdict.DUPLICATED if any(each.duplicated for each in found) else Verdict.WRONG, cause, found)
 
 
 def judge_fault(seen: Observation, clean: Observation, keys: Keys) -> Judgement:
-    if unfinished := _unfinished(seen):
-        return unfinished
-    injection, target = seen.trial.injection, seen.trial.target
-    if injection is None or target is None or not seen.trial.fired:
-        why = "The fault did not fire, because the program's inserts differed from those of the run without faults."
+    if stuck := unfinished(seen):
+        return stuck
+    found = list(differences(clean.tables, seen.tables, keys))
+    found += [each for each in seen.stated.differences if each.table not in {other.table for other in found}]
+    if not (found or seen.trial.hits or any(each.is_lag for each in seen.trial.conditions.schedule)):
+        why = "The fault did not fire, because the program's statements differed from those without faults."
         return inconclusive(
             "not-fired", why, "Make the program send the same batches in the same order in every run."
         )
-    found = list(differences(clean.tables, seen.tables, keys))
-    side = side_writes(seen, clean, found)
+    left = list(differences(Tables({}, {}), seen.leftovers, {}))
+    side = side_writes(seen, clean, [*found, *left], keys)
     own = [each for each in found if each.table not in side.tables]
-    judgement = _judge_differences(seen, clean, keys, own, injection.fault, target)
-    if not side.tables:
-        return judgement
+    judgement = _judge_differences(seen, clean, keys, own)
     if side.is_error_log:
-        return replace(judgement, error_logs=side.tables)
-    added = [each.as_added() for each in found if each.table in side.tables]
-    judgement = _with_side_writes(judgement, side, seen, clean, target, added)
-    return replace(judgement, differences=[*own, *added])
+        judgement = replace(judgement, error_logs=side.tables)
+    else:
+        added = [each.as_added() for each in (*found, *left) if each.table in side.tables]
+        judgement = replace(_with_side_writes(judgement, side, seen, clean, added), differences=[*own, *added])
+    stated = judge_stated(seen)
+    if judgement.verdict in (Verdict.EXACTLY_ONCE, Verdict.INCONCLUSIVE) and not stated.passed:
+        return replace(stated, differences=stated.differences or judgement.differences)
+    return judgement
 
 
 def _with_side_writes(
-    judgement: Judgement,
-    side: SideWrites,
-    seen: Observation,
-    clean: Observation,
-    target: Attempt,
-    added: Sequence[Difference],
+    judgement: Judgement, side: SideWrites, seen: Observation, clean: Observation, added: Sequence[Difference]
 ) -> Judgement:
     """Revise the judgement of the other tables. Rows in a dead-letter table are not lost silently."""
-    tables, kind = ", ".join(side.tables), judgement.cause.kind if judgement.cause else ""
-    passed = judgement.verdict is Verdict.EXACTLY_ONCE
-    lost = sum(each.lost for each in judgement.differences if each.table == seen.tables.shown(target.table))
-    is_kept = side.has_batch and lost <= max(target.block.num_rows, *(each.added for each in added))
-    is_abandoned = not was_stored_by_retry(target, seen, clean)
-    if is_kept and is_abandoned and (passed or kind in ("ignored-error", "unknown-status", "gave-up")):
-        why = f"After {target.error or 'a late response'}, the program wrote insert {target.number} to {tables}."
-        if passed:
-            why += " The insert had been stored, so its rows are now in both places."
-        remedy = (
-            "Retry the same insert first, and keep dead letters for rejected data. A failed insert may have been "
-            "stored, so replay it with its original insert_deduplication_token, within the deduplication window."
-        )
-        return Judgement(Verdict.GAVE_UP, Cause("dead-letter", why, remedy))
-    if not passed:
+    tables, target = ", ".join(side.tables), side.batch
+    if target and not was_stored_by_retry(target, seen, clean):
+        lost = sum(each.lost for each in judgement.differences if each.table == seen.tables.shown(target.table))
+        is_kept = lost <= max(target.block.num_rows, *(each.added for each in added))
+        if is_kept and (judgement.passed or judgement.kind in _ABANDONED):
+            why = f"After {target.error or 'a late response'}, the program wrote insert {target.number} to {tables}."
+            if judgement.passed:
+                why += " The insert had been stored, so its rows are now in both places."
+            remedy = (
+                "Retry the same insert first, and keep dead letters for rejected data. A failed insert may have been "
+                "stored, so replay it with its original insert_deduplication_token, within the deduplication window."
+            )
+            return Judgement(Verdict.GAVE_UP, Cause("dead-letter", why, remedy))
+    if not judgement.passed:
         return judgement
-    if side.has_batch and side.unused:
+    if target and side.unused:
         why = f"The retry of insert {target.number} succeeded, but the program also left its rows in {tables}."
         return inconclusive("dead-letter", why, "Write a dead letter only after the last attempt, or remove it.")
     why = f"{tables} got more rows than without the fault, from inserts that do not repeat earlier ones."
     return inconclusive("added-rows", why, "If they record failures, write them to a table of their own.")
 
 
-def _judge_differences(
-    seen: Observation, clean: Observation, keys: Keys, found: Sequence[Difference], fault: Fault, target: Attempt
-) -> Judgement:
+def _judge_differences(seen: Observation, clean: Observation, keys: Keys, found: Sequence[Difference]) -> Judgement:
     duplicated = {each.table for each in found if each.duplicated}
-    duplication = cause_of_duplicates(seen, clean, target, fault.effect, duplicated) if duplicated else None
+    duplication = cause_of_duplicates(seen, clean, duplicated) if duplicated else None
     if seen.exit.status and not duplication:
-        why = (
-            f"The program exited with status {seen.exit.status} after {target.error or 'the fault'} at insert "
-            f"{target.number}."
-        )
-        remedy = "Retry the same insert after an error. If a supervisor restarts the program, verify that command."
-        return Judgement(Verdict.GAVE_UP, Cause("gave-up", why, remedy), found)
+        return Judgement(Verdict.GAVE_UP, _gave_up(seen), found)
+    if seen.exit.status:
+        return Judgement(Verdict.DUPLICATED, duplication, found)
     if not found:
-        for table, column in unchecked_totals(clean.tables, seen.tables, keys):
-            why = (
-                f"{table} received other rows than without the fault. Its total `{column}` may be wrong, but cannot "
-                "be compared because it differs in every run."
-            )
-            return inconclusive(
-                "unchecked-total", why, "Add a column that counts the rows, or make the total repeatable."
-            )
-        relied = reliance(seen.trial, target, fault)
-        return Judgement(Verdict.INCONCLUSIVE, relied) if relied else PASSED
-    loss = None if seen.exit.status else cause_of_loss(seen, clean, target, fault.effect)
-    own = seen.tables_written([target]) | clean.tables_written(
-        clean.trial.attempts[target.number - 1 : target.number]
-    )
-    if not any(each.table in own or each.missing_sample for each in found):
-        loss = None  # the insert was stored, although the program did not learn of it
-    if (any(each.lost for each in found) and not seen.exit.status) or (loss and not duplication):
-        loss = loss or deleted_before_retry(seen, {each.table for each in found if each.lost})
-        return Judgement(Verdict.LOST, loss or _UNEXPLAINED, found)
+        return _judge_equal_tables(seen, clean, keys)
+    lost = {each.table for each in found if each.lost}
+    repeated = repeated_statement(seen, clean, is_changed=any(each.changed for each in found))
+    loss = loss_after_faults(seen, clean, found)
+    if lost or (loss and not duplicated):
+        cause = deleted_before_retry(seen, lost) or repeated or loss or deleted_before_retry(seen)
+        return Judgement(Verdict.LOST, cause or _UNEXPLAINED, found)
     if duplicated:
-        return Judgement(Verdict.DUPLICATED, duplication or _UNEXPLAINED, found)
+        return Judgement(Verdict.DUPLICATED, repeated or duplication or loss or _UNEXPLAINED, found)
+    if repeated:
+        return Judgement(
+            Verdict.DUPLICATED if repeated.kind == "repeated-mutation" else Verdict.LOST, repeated, found
+        )
+    if deleted := deleted_before_retry(seen, {each.table for each in found}):
+        return Judgement(Verdict.LOST, deleted, found)
     why = f"{found[0].table} has the right number of rows, but some have other values than without the fault."
     remedy = "If that is intended, name the identifying columns with --key."
     if found[0].table in keys:
@@ -221,12 +148,65 @@ def _judge_differences(
     return inconclusive("changed-rows", why, remedy, found)
 
 
-def _unfinished(seen: Observation) -> Judgement | None:
+def loss_after_faults(
+    seen: Observation, clean: Observation, found: Sequence[Difference] | None = None
+) -> Cause | None:
+    """Return how a fault made the program leave something out. With `found`, it must fit these differences."""
+    if cause := unconfirmed_loss(seen.attempts):
+        return cause
+    for hit in seen.trial.hits:
+        if hit.attempt and found is not None:
+            own = seen.tables_written([hit.attempt]) | clean.tables_written(
+                clean.attempts[hit.inserts - 1 : hit.inserts]
+            )
+            if not any(each.table in own or each.missing_sample for each in found):
+                continue  # the insert was stored, although the program did not learn of it
+        if cause := abandoned_statement(seen, hit) or cause_of_loss(seen, clean, hit):
+            return cause
+    return None
+
+
+def _judge_equal_tables(seen: Observation, clean: Observation, keys: Keys) -> Judgement:
+    for table, column in unchecked_totals(clean.tables, seen.tables, keys):
+        why = (
+            f"{table} received other rows than without the fault. Its total `{column}` may be wrong, but cannot "
+            "be compared because it differs in every run."
+        )
+        return inconclusive(
+            "unchecked-total", why, "Add a column that counts the rows, or make the total repeatable."
+        )
+    relied = next(filter(None, (reliance(seen.history, hit) for hit in seen.trial.hits)), None)
+    return Judgement(Verdict.INCONCLUSIVE, relied) if relied else PASSED
+
+
+def _gave_up(seen: Observation) -> Cause:
+    why = f"The program exited with status {seen.exit.status}"
+    failed = [each for each in seen.history.statements if each.error]
+    if failed and failed[-1].refusal:
+        why += f" after the server refused {failed[-1].label}: {failed[-1].summary().error} ({failed[-1].error})"
+    elif hits := seen.trial.hits:
+        why += f" after {hits[-1].statement.error or 'the fault'} at {hits[-1].place}"
+    if seen.exit.restarts:
+        remedy = "Make each statement safe to repeat, as with IF NOT EXISTS, so that a restart can finish the work."
+        return Cause("gave-up", f"{why}, and restarts did not help.", remedy)
+    remedy = (
+        "Retry the same statement after an error. If a scheduler or supervisor runs the program again, use --restart "
+        "to judge what it leaves then."
+    )
+    return Cause("gave-up", f"{why}.", remedy)
+
+
+def unfinished(seen: Observation) -> Judgement | None:
+    """Return the judgement of a run whose tables cannot be compared."""
     if seen.exit.status is None:
         why = f"The program or a process that it started was still running after {seen.exit.seconds:.0f} s."
         if seen.exit.left_running:
             why += f" Left running: {', '.join(seen.exit.left_running)}."
-        return inconclusive("timeout", why, "Make all its processes exit when the input ends, or raise --timeout.")
+        remedy = (
+            "Make all its processes exit when the input ends, or raise --timeout. For a daemon, use --until-idle, or "
+            "--until if it never stops writing, and let it exit on SIGTERM."
+        )
+        return inconclusive("timeout", why, remedy)
     if seen.has_late_inserts:
         return inconclusive(
             "late-insert",

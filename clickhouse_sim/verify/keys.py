@@ -6,10 +6,9 @@ A merging engine keeps one row for each key, so lost and duplicated rows show on
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
 
-from clickhouse_sim.faults.catalog import Effect
-from clickhouse_sim.verify.causes import cause_of_loss
 from clickhouse_sim.verify.comparison import GeneratedId, Keys, differences, varying_columns
 from clickhouse_sim.verify.contents import Contents, Tables
 from clickhouse_sim.verify.observation import Observation
@@ -43,18 +42,20 @@ def automatic_keys(given: Keys, first: Tables, second: Tables) -> tuple[Keys, li
     keys = {table: rests[table] for table, obstacle in obstacles.items() if not obstacle}
     while found := _with_ids({t: rests[t] for t in obstacles if t not in keys}, {*given, *keys}, first, second):
         keys |= found
-    notes = []
-    if keys:
-        places = "; ".join(f"{_listed(varying[table])} of {table}" for table in keys)
-        notes.append(
-            f"These columns differ between runs without faults, so their values were not compared: {places}."
-        )
-    notes += [
-        f"{table} cannot be compared without {_listed(varying[table])}, which differ between runs: {obstacle}."
+    refusals = [
+        f"{table} differs between runs in {_listed(varying[table])}, which cannot be left out: {obstacle}."
         for table, obstacle in obstacles.items()
         if table not in keys
     ]
-    return keys, notes
+    return keys, [*_left_out({table: varying[table] for table in keys}), *refusals]
+
+
+def _left_out(varying: Mapping[str, list[str]]) -> Iterator[str]:
+    tables = defaultdict(list)
+    for table, columns in varying.items():
+        tables[_listed(columns)].append(table)
+    if places := "; ".join(f"{columns} of {', '.join(names)}" for columns, names in tables.items()):
+        yield f"These columns differ between runs without faults, so their values were not compared: {places}."
 
 
 def _obstacle(one: Contents, other: Contents, key: tuple[str, ...]) -> str:
@@ -78,7 +79,7 @@ def _with_ids(rests: Keys, identified: set[str], first: Tables, second: Tables) 
             if (
                 one.distinct(column).isdisjoint(other.distinct(column))
                 and not _obstacle(one, other, (*rest, column))
-                and all(_occurs_in(identified, run, run.contents[table].distinct(column)) for run in (first, second))
+                and all(_refers_to(identified, run, table, column) for run in (first, second))
             ):
                 keys[table] = tuple(
                     GeneratedId(name) if name == column else name for name in one.columns if name in (*rest, column)
@@ -87,8 +88,13 @@ def _with_ids(rests: Keys, identified: set[str], first: Tables, second: Tables) 
     return keys
 
 
-def _occurs_in(tables: set[str], run: Tables, values: set[str]) -> bool:
-    return any(not values.isdisjoint(row) for name in tables & run.contents.keys() for row in run.contents[name].rows)
+def _refers_to(identified: set[str], run: Tables, table: str, column: str) -> bool:
+    """A table that only lists ids may name rows that have been deleted, so the column's name suffices there."""
+    own, others = run.contents[table], [run.contents[name] for name in identified & run.contents.keys()]
+    if own.columns == (column,) and any(column in each.columns for each in others):
+        return True
+    values = own.distinct(column)
+    return any(not values.isdisjoint(row) for each in others for row in each.rows)
 
 
 def _listed(columns: list[str]) -> str:
@@ -106,12 +112,14 @@ def with_repeatable_columns(keys: Keys, first: Tables, second: Tables) -> Keys:
     return extended
 
 
-def attempt_columns(keys: Keys, compared: Keys, clean: Observation, seen: Observation) -> Iterator[tuple[str, str]]:
+def attempt_columns(
+    keys: Keys, compared: Keys, clean: Observation, seen: Observation, may_have_lost_rows: bool
+) -> Iterator[tuple[str, str]]:
     """Yield the table and name of each column that only seemed repeatable, such as an attempt number or the date.
 
     It has a value that the clean run never wrote. A lost or reordered update leaves an older value instead.
     """
-    if not keys or _may_have_lost_rows(clean, seen):
+    if may_have_lost_rows:
         return
     for table, key in keys.items():
         wanted, found = clean.tables.contents[table], seen.tables.contents.get(table)
@@ -126,16 +134,9 @@ def attempt_columns(keys: Keys, compared: Keys, clean: Observation, seen: Observ
                     yield table, name
 
 
-def _may_have_lost_rows(clean: Observation, seen: Observation) -> bool:
-    injection, target = seen.trial.injection, seen.trial.target
-    if injection is None or target is None or injection.fault.effect is Effect.DELAY:
-        return False
-    return cause_of_loss(seen, clean, target, injection.fault.effect) is not None
-
-
 def _has_new_value(wanted: Contents, found: Contents, key: tuple[str, ...], column: str) -> bool:
     return bool(found.projected((*key, column)).rows.keys() - wanted.projected((*key, column)).rows.keys())
 
 
 def _sent(seen: Observation, column: str) -> set[str]:
-    return {value for each in seen.trial.attempts for value in each.values.get(column, ())}
+    return {value for each in seen.attempts for value in each.values.get(column, ())}

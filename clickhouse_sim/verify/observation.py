@@ -4,20 +4,25 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.attempts import Attempt
 from clickhouse_sim.verify.contents import Tables, read_tables
+from clickhouse_sim.verify.daemon import stop_condition
+from clickhouse_sim.verify.expectations import Stated, check_stated
+from clickhouse_sim.verify.history import History
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.program import Exit, Program
-from clickhouse_sim.verify.recording import RecordingServer
-from clickhouse_sim.verify.trial import Injection, Trial
+from clickhouse_sim.verify.recording import RecordingServer, observed
+from clickhouse_sim.verify.table_choice import selected, without_scratch
+from clickhouse_sim.verify.trial import Conditions, Trial
 from replica.api.errors import ClickHouseError
 
 _SETTLE_SECONDS = 60.0
+_SPARE_RESTARTS = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,52 +30,95 @@ class Observation:
     """If the cluster did not recover, `problem` says why and `tables` is empty.
 
     With `has_late_inserts`, a process that could not be followed was still inserting while the tables were read.
+    `leftovers` are the scratch tables that `compared` has removed from `tables`.
     """
 
     trial: Trial
     exit: Exit
     tables: Tables
+    stated: Stated
     failed_inserts: tuple[ClickHouseError, ...]
     problem: str
     has_late_inserts: bool = False
     has_abandoned_insert: bool = False
+    leftovers: Tables = field(default_factory=lambda: Tables({}, {}))
+
+    @property
+    def history(self) -> History:
+        return self.trial.history
+
+    @property
+    def attempts(self) -> Sequence[Attempt]:
+        return self.trial.history.attempts
 
     def tables_written(self, attempts: Iterable[Attempt]) -> set[str]:
         """Return the tables that the inserts name or reach through views."""
         names = (name for each in attempts for name in (each.table, *(table for table, _ in each.parts())))
         return set(map(self.tables.shown, names))
 
+    def compared(self, first: Tables, second: Tables, names: Sequence[str], *, strict: bool = False) -> Observation:
+        """Keep the tables that exist after both runs without faults and that `--tables` names."""
+        tables, scratch = without_scratch(self.tables, first, second)
+        leftovers = Tables({name: self.tables.contents[name] for name in scratch if not names}, {})
+        return replace(self, tables=selected(tables, names, strict=strict), leftovers=leftovers)
 
-def observe(cluster: ThrowawayCluster, options: Options, schema: str, injection: Injection | None) -> Observation:
-    """Raises BadOptions if the schema cannot be applied or the command cannot start."""
-    program = Program(options.command, _environment(cluster), options.timeout)
-    trial = Trial(cluster, program, injection)
+
+def observe(
+    cluster: ThrowawayCluster, options: Options, schema: str, conditions: Conditions, first: Stated | None
+) -> Observation:
+    """`first` is as for `check_stated`. Raises BadOptions if the schema, the setup or the command cannot run."""
+    trial = Trial(options, conditions, lambda: program.kill_and_restart())
+    program: Program = Program(
+        options.command,
+        _environment(cluster),
+        options.timeout,
+        restart=options.restart,
+        max_restarts=_SPARE_RESTARTS + options.outage_attempts * len(conditions.schedule) * 2,
+        setup=options.setup,
+        should_stop=stop_condition(
+            options, cluster, trial.history.statements, lambda: cluster.call(trial.catch_up())
+        ),
+        folder=options.workdir,
+    )
     cluster.reset(partial(RecordingServer, trial))
     try:
         if options.schema is not None:
             cluster.sql(schema)
     except ClickHouseError as error:
         raise BadOptions(f"Cannot apply {options.schema}: {error.message} ({error.name})") from None
-    cluster.replicas.restarts = trial.is_recording = True
-    exit = program.run()
-    tables, problem, is_late = Tables({}, {}), "", False
+    exit = program.run(partial(_start, cluster, trial, has_data=bool(options.schema or options.setup)))
+    tables, stated, problem, is_late = Tables({}, {}), Stated(), "", False
     try:
         inserts = cluster.call(_settle(cluster, trial), _SETTLE_SECONDS)
         tables = read_tables(cluster)
-        is_late = len(trial.attempts) > inserts
+        if first or exit.status == 0:
+            stated = check_stated(cluster, options, tables, first)
+        is_late = len(trial.history.attempts) > inserts
     except ClickHouseError as error:
         problem = f"{error.message} ({error.name})"
-    return Observation(
-        trial, exit, tables, tuple(cluster.failed_inserts), problem, is_late, cluster.has_abandoned_insert
-    )
+    failed = tuple(cluster.failed_inserts)
+    return Observation(trial, exit, tables, stated, failed, problem, is_late, cluster.has_abandoned_insert)
+
+
+def _start(cluster: ThrowawayCluster, trial: Trial, *, has_data: bool) -> None:
+    """The program finds the rows of the schema and the setup on every replica."""
+    try:
+        if has_data:
+            cluster.wait_until_synced(_SETTLE_SECONDS)
+    except ClickHouseError as error:
+        raise BadOptions(f"The replicas do not finish --schema and --setup: {error.message}") from None
+    cluster.failed_inserts.clear()
+    cluster.has_abandoned_insert = False
+    cluster.call(trial.start(cluster.replicas))
+    cluster.observer = partial(observed, cluster, trial)
 
 
 async def _settle(cluster: ThrowawayCluster, trial: Trial) -> int:
     """Return the number of inserts that the tables are known to reflect."""
-    trial.move_on()
+    await trial.end()
     while cluster.running_queries:  # those that the program abandoned
         await asyncio.sleep(0.005)
-    inserts = len(trial.attempts)
+    inserts = len(trial.history.attempts)
     await cluster.replicas.flush()
     await cluster.replicas.heal()
     await cluster.replicas.drain()

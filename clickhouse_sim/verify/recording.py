@@ -1,16 +1,28 @@
-"""A server that reports each insert, and the fault points that it passes, to an observer."""
+"""Report statements, inserts and the fault points that they pass to a trial."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Coroutine, Iterator, Sequence
+from concurrent.futures import CancelledError
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from dataclasses import replace
-from typing import Any, Protocol
+from dataclasses import dataclass, replace
+from typing import Any, TypeVar
 
 import pyarrow as pa
 
+from clickhouse_sim.endpoints.servers import LocalReplica, OnLoop
+from clickhouse_sim.sql.dispatch import is_read_only
+from clickhouse_sim.sql.insert import InsertStatement
+from clickhouse_sim.sql.request import StatementObserver
+from clickhouse_sim.sql.servers import Member, Replica, Servers
+from clickhouse_sim.sql.statements import Parsed
+from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.testing.replica_host import ReplicaHost
 from clickhouse_sim.verify.attempts import Attempt
-from replica.api.commands import BlockOutcome, Command, InsertOptions, InsertStatus, Mutate
+from clickhouse_sim.verify.history import NO_RESPONSE, Statement
+from clickhouse_sim.verify.trial import Trial
+from replica.api.commands import BlockOutcome, Command, InsertOptions, InsertStatus
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ConnectionDropped, Point
 from replica.dedup.tokens import SourceToken
@@ -18,74 +30,146 @@ from replica.runtime.environment import Environment
 from replica.runtime.fault_points import FaultPoints
 from replica.service.server import Server, ServerConfig
 
-NO_RESPONSE = "a closed connection"
+T = TypeVar("T")
 
-_CURRENT: ContextVar[Sequence[Attempt]] = ContextVar("attempts", default=())
+_HOOK_SECONDS = 3600.0
+_UNREADABLE = "(not one statement)"
+_STATEMENT: ContextVar[Statement | None] = ContextVar("statement", default=None)
+_ATTEMPTS: ContextVar[Sequence[Attempt]] = ContextVar("attempts", default=())
 
 
-class Observer(Protocol):
-    async def received(self, replica: str, table: str, options: InsertOptions, block: pa.Table) -> Attempt: ...
+def _statement() -> Statement | None:
+    """A background task inherits the statement that created its table, but outlives it."""
+    statement = _STATEMENT.get()
+    return statement if statement and statement.ended is None else None
 
-    async def reached(self, attempts: Sequence[Attempt], point: Point, table: str, zookeeper_path: str) -> None:
-        """There are several attempts if they are flushed together."""
-        ...
 
-    async def sending(self, replica: str) -> None:
-        """Called before the replica sends a part to another one."""
-        ...
+@contextmanager
+def observed(cluster: ThrowawayCluster, trial: Trial, host: ReplicaHost) -> Iterator[StatementObserver]:
+    """Record the statement that a client's thread runs inside the block."""
+    observer, error = _Observer(trial, host), None
+    try:
+        yield observer
+    except ClickHouseError as raised:
+        error = type(raised)(raised.message)  # a traceback would keep the data in memory
+        raise
+    finally:
+        with suppress(ConnectionDropped, CancelledError):  # the replica or the cluster has ended
+            if error and not observer.statement:
+                observer.received(_UNREADABLE)
+            if observer.statement:
+                cluster.call(trial.ended(observer.statement, error))
 
-    def answered(self, attempt: Attempt) -> None: ...
 
-    def scanned(self, replica: str, table: str) -> None: ...
+class _Observer(StatementObserver):
+    def __init__(self, trial: Trial, host: ReplicaHost) -> None:
+        self._trial = trial
+        self._host = host
+        self.statement: Statement | None = None
 
-    def mutated(self, table: str) -> None: ...
+    def received(self, sql: str) -> None:
+        self.statement = self._host.on_loop(self._trial.received(self._host.name, sql), _HOOK_SECONDS)
+
+    def parsed(self, statement: Parsed, servers: Servers) -> Servers:
+        assert self.statement is not None
+        self._parsed = statement
+        self.statement.is_read = is_read_only(statement)
+        self.statement.is_insert = any(isinstance(step, InsertStatement) for step in statement.steps)
+        self._host.on_loop(self._trial.starting(self.statement, statement), _HOOK_SECONDS)
+        return _StatementServers(servers, self.statement)
+
+    def executed(self) -> None:
+        assert self.statement is not None
+        self._host.on_loop(self._trial.executed(self.statement, self._parsed.context), _HOOK_SECONDS)
+
+
+@dataclass(frozen=True, slots=True)
+class _StatementServers:
+    """Makes the statement known to the tasks that serve its requests. See `Servers`."""
+
+    servers: Servers
+    statement: Statement
+
+    def local(self) -> Member:
+        return self.servers.local()
+
+    def members(self) -> Sequence[Member]:
+        return self.servers.members()
+
+    @contextmanager
+    def connect(self, member: Member) -> Iterator[Replica]:
+        self.statement.servers.add(member.name)
+        with self.servers.connect(member) as replica:
+            assert isinstance(replica, LocalReplica)
+            yield replace(replica, on_loop=_OnLoopFor(self.statement, replica.on_loop))
+
+
+@dataclass(frozen=True, slots=True)
+class _OnLoopFor:
+    statement: Statement
+    on_loop: OnLoop
+
+    def __call__(self, work: Coroutine[Any, Any, T], seconds: float) -> T:
+        async def within() -> T:
+            _STATEMENT.set(self.statement)
+            return await work
+
+        try:
+            return self.on_loop(within(), seconds)
+        except ConnectionDropped:
+            if not getattr(work, "cr_suspended", False):
+                work.close()  # the replica was killed before it could start
+            raise
 
 
 class _ObservedPoints(FaultPoints):
-    def __init__(self, inner: FaultPoints, observer: Observer, replica: str) -> None:
+    def __init__(self, inner: FaultPoints, trial: Trial, replica: str) -> None:
         self._inner = inner
         self._replica = replica
-        self._observer = observer
+        self._trial = trial
 
     async def reach(self, point: Point, table: str, zookeeper_path: str = "") -> None:
         await self._inner.reach(point, table, zookeeper_path)
-        if point is Point.BEFORE_SENDING_PART:
-            await self._observer.sending(self._replica)
-        for attempt in (attempts := _CURRENT.get()):
-            attempt.points.add((point, zookeeper_path))
-        if attempts:
-            await self._observer.reached(attempts, point, table, zookeeper_path)
+        copy = (self._replica, zookeeper_path or table)
+        if point is Point.BEFORE_QUEUE:
+            await self._trial.hold(copy)
+        elif point is Point.BEFORE_READ:
+            if statement := _statement():
+                await self._trial.lag.reading(statement, copy, table)
+        elif point is Point.BEFORE_WAIT:
+            if statement := _statement():
+                await self._trial.awaiting(statement, copy)
+        elif attempts := _ATTEMPTS.get():
+            await self._trial.reached(attempts, point, table, zookeeper_path)
 
 
 class RecordingServer(Server):
-    def __init__(self, observer: Observer, environment: Environment, config: ServerConfig) -> None:
+    def __init__(self, trial: Trial, environment: Environment, config: ServerConfig) -> None:
         super().__init__(
-            replace(environment, fault_points=_ObservedPoints(environment.fault_points, observer, config.name)),
+            replace(environment, fault_points=_ObservedPoints(environment.fault_points, trial, config.name)),
             replace(config, preserves_rows=True),
         )
-        self._observer = observer
+        self._trial = trial
         self._queued: list[Attempt] = []
 
     async def insert(
         self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
     ) -> BlockOutcome:
-        attempt = await self._observer.received(self._config.name, f"{database}.{table}", options, block)
+        attempt = await self._trial.inserting(_statement(), self._config.name, f"{database}.{table}", options, block)
         attempt.error = NO_RESPONSE  # unless it gets further
-        _CURRENT.set([attempt])
+        _ATTEMPTS.set([attempt])
         try:
-            outcome = await super().insert(database, table, options, source_number, block)
+            outcome = await super().insert(database, table, attempt.options, source_number, block)
             attempt.error = failure.name if (failure := outcome.failure()) else ""
             return outcome
         except ClickHouseError as error:
             attempt.error = NO_RESPONSE if isinstance(error, ConnectionDropped) else error.name
             raise
-        finally:
-            self._observer.answered(attempt)
 
     async def _insert(
         self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
     ) -> BlockOutcome:
-        (attempt,) = _CURRENT.get()
+        (attempt,) = _ATTEMPTS.get()
         self._queued.append(attempt)
         try:
             attempt.outcome = await super()._insert(database, table, options, source_number, block)
@@ -106,7 +190,8 @@ class RecordingServer(Server):
             and (Point.BEFORE_WRITE, "") not in each.points
         ][: len(tokens)]
         self._queued = [each for each in self._queued if each not in flushed]
-        _CURRENT.set(flushed)
+        _ATTEMPTS.set(flushed)
+        _STATEMENT.set(self._trial.statement_of(flushed[0]) if flushed else None)  # for the reads of views
         error = "a crash of the replica"
         try:
             outcome = await super().insert_together(database, table, options, tokens, block)
@@ -122,10 +207,11 @@ class RecordingServer(Server):
                 attempt.flush_error = error
 
     async def execute(self, command: Command) -> list[dict[str, Any]]:
-        if isinstance(command, Mutate):
-            self._observer.mutated(f"{command.database}.{command.table}")
+        if (statement := _statement()) and not await self._trial.executing(statement, self._config.name, command):
+            return []
         return await super().execute(command)
 
     async def scan(self, database: str, table: str, *arguments: Any, **options: Any) -> pa.Table:
-        self._observer.scanned(self._config.name, f"{database}.{table}")
+        if (statement := _statement()) and database == "system":
+            await self._trial.inspecting(statement, self._config.name, table)
         return await super().scan(database, table, *arguments, **options)

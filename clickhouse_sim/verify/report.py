@@ -159,6 +159,14 @@ class Report:
     def verdict(self) -> Verdict:
         return min((run.verdict for run in self.runs), key=list(Verdict).index, default=Verdict.INCONCLUSIVE)
 
+    @property
+    def passed(self) -> bool:
+        return self.verdict is Verdict.EXACTLY_ONCE
+
+    def __bool__(self) -> bool:
+        """So that `assert verify(...)` cannot pass by mistake."""
+        return self.passed
+
     def findings(self) -> list[list[Run]]:
         """Return the runs that did not pass, grouped by verdict and cause, the worst first."""
         groups: dict[tuple[Verdict, str], list[Run]] = {}

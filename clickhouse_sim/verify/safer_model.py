@@ -5,16 +5,21 @@ No fault cuts the power, so no run depends on the model's default of `fsync_afte
 
 from __future__ import annotations
 
-from clickhouse_sim.faults.catalog import Effect, Fault
-from clickhouse_sim.verify.attempts import Attempt
+from itertools import takewhile
+
+from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.history import History
 from clickhouse_sim.verify.report import Cause
-from clickhouse_sim.verify.trial import Trial
+from clickhouse_sim.verify.trial import Hit
 from replica.api.commands import InsertStatus
 from replica.api.fault_points import Point
 
 
-def reliance(trial: Trial, target: Attempt, fault: Fault) -> Cause | None:
-    later = [(each, *part) for each in trial.attempts[target.number :] for part in each.parts()]
+def reliance(history: History, hit: Hit) -> Cause | None:
+    target, fault = hit.attempt, hit.injection.fault
+    if target is None:
+        return None
+    later = [(each, *part) for each in history.attempts[target.number :] for part in each.parts()]
     stored_again = {(table, part.block_id) for _, table, part in later if part.status is InsertStatus.STORED}
     is_replicated = any(path for _, path in target.points)
     was_repeated = any(part.block_id and (table, part.block_id) in stored_again for table, part in target.parts())
@@ -34,7 +39,8 @@ def reliance(trial: Trial, target: Attempt, fault: Fault) -> Cause | None:
             "Set insert_quorum on the first attempt too.",
         )
     was_not_applied = (fault.effect, fault.point) == (Effect.LOSE_SESSION, Point.BEFORE_COMMIT)
-    if was_not_applied and target.replica in trial.reads:
+    following = takewhile(lambda each: not each.attempts, history.statements[hit.statement.number :])
+    if was_not_applied and any(each.replica == target.replica and target.table in each.reads for each in following):
         return _cause(
             "hides a part whose commit is uncertain. ClickHouse would show its rows to the SELECT and "
             "remove them later",

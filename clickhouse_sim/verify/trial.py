@@ -1,162 +1,375 @@
-"""One run of the program: record its inserts, and fire one fault at one of them.
+"""One run of the program: record its history, route its statements, and fire the faults of a schedule.
 
-Around the fault, timing is made repeatable and unfavourable. The other replicas lag behind the faulty insert until
-the program inserts again, and the load balancer moves on to one of them.
+The methods run on the cluster's event loop; `recording` calls them.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Callable, Sequence, Set
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 
 import pyarrow as pa
 
 from clickhouse_sim.faults.catalog import Effect, Fault
 from clickhouse_sim.faults.injector import can_fire
-from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.query_settings import amount
+from clickhouse_sim.sql.statements import Parsed
+from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.attempts import Attempt
-from clickhouse_sim.verify.program import Program
+from clickhouse_sim.verify.effects import REPLICATION_TABLES, effects_of
+from clickhouse_sim.verify.history import COORDINATOR, NO_RESPONSE, PROGRAM, History, Statement
+from clickhouse_sim.verify.lag import Copy, Lag, Staleness
+from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.report import Step
-from replica.api.commands import InsertOptions
-from replica.api.errors import ClickHouseError
-from replica.api.fault_points import Point
+from clickhouse_sim.verify.schedule import Injection, Outage, Schedule
+from replica.api.commands import (
+    Command,
+    DeduplicateInsert,
+    DeduplicateInsertSelect,
+    InsertOptions,
+    Question,
+    SyncReplica,
+)
+from replica.api.errors import ClickHouseError, TimeoutExceeded
+from replica.api.fault_points import ConnectionDropped, Point
 from replica.protocol.plurals import counted
+from replica.quorum.size import quorum_size
+from replica.state.replicated import TableState
 
-PROGRAM, COORDINATOR = "program", "coordinator"
-
-_LAG_SECONDS = 2.0  # for a program that waits for replication instead of inserting
-_SYNC_SECONDS = 10.0
+_BLOCKED_SECONDS = 10.0  # a statement that runs so long is taken to wait for replication
 _BEFORE_STORING = (Point.INSERT_RECEIVED, Point.BEFORE_ASYNC_FLUSH, Point.BEFORE_WRITE, Point.BEFORE_COMMIT)
 _COORDINATOR_STEPS = {Point.BLOCK_NUMBER_ALLOCATED: "allocate a block number", Point.AFTER_COMMIT: "commit a part"}
 
 
 @dataclass(frozen=True, slots=True)
-class Injection:
-    """With `next_second`, the fault waits for the clock to advance, so that a timestamp in a retry has changed."""
+class Conditions:
+    """With `next_second`, a fault waits for the clock to advance, so that a timestamp in a retry has changed.
 
-    fault: Fault
-    position: int
-    delay: float
-    next_second: bool
+    Without `deduplicates`, every block is stored. See `History` for `vocabulary`.
+    """
+
+    schedule: Schedule = ()
+    staleness: Staleness = Staleness.NONE
+    next_second: bool = False
+    deduplicates: bool = True
+    vocabulary: Set[str] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Hit:
+    """A fault that fired. `inserts` is the number of inserts until then, including its `attempt`."""
+
+    injection: Injection
+    statement: Statement
+    attempt: Attempt | None
+    inserts: int
+
+    @property
+    def place(self) -> str:
+        return f"insert {self.attempt.number}" if self.attempt else self.statement.label
+
+
+@dataclass(slots=True)
+class _Counts:
+    """Numbers statements and inserts as in a run without faults: what a fault has failed does not count."""
+
+    inserts: int = 0
+    shapes: Counter[str] = field(default_factory=Counter)
 
 
 class Trial:
-    """Implements `recording.Observer` on the cluster's event loop. It records only while `is_recording`."""
+    """It records nothing before `start`."""
 
-    def __init__(self, cluster: ThrowawayCluster, program: Program, injection: Injection | None) -> None:
-        self._cluster = cluster
-        self._program = program
-        self.injection = injection
-        self.is_recording = False
-        self.attempts: list[Attempt] = []
-        self.steps: list[Step] = []
-        self.target: Attempt | None = None
-        self.fired = False
+    def __init__(self, options: Options, conditions: Conditions, kill_program: Callable[[], None]) -> None:
+        self._options = options
+        self._kill_program = kill_program
+        self.conditions = conditions
+        self.history = History(conditions.vocabulary)
+        self.hits: list[Hit] = []
         self.outwaited = False  # the program waited for the slow response
-        self.reads: set[str] = set()  # replicas that read the table between the fault and the next insert
-        self.mutations: list[tuple[str, int]] = []  # each with its table and the number of inserts before it
-        self._fails_over = False
-        self._moved_on = asyncio.Event()
-        self._lag_ended = asyncio.Event()
+        self.no_failover = ""  # why the load balancer stayed on its replica after a fault
+        self.is_recording = False
+        self._pending = [each for each in conditions.schedule if not each.is_lag]
+        self._armed: dict[Statement | Attempt, Injection] = {}
+        self._counts = _Counts()
+        self._outages: list[tuple[Fault, str, Outage]] = []  # each with its table
+        self._late: set[Statement] = set()  # those that the other servers execute later
+        self._watches: dict[Statement, asyncio.Task[None]] = {}
+        self._delayed: dict[Statement, asyncio.Event] = {}
 
-    async def received(self, replica: str, table: str, options: InsertOptions, block: pa.Table) -> Attempt:
-        attempt = Attempt(len(self.attempts) + 1, replica, table, options, block)
-        if not self.is_recording:
+    async def start(self, replicas: ReplicaSet) -> None:
+        self._replicas = replicas
+        options = self._options
+        self.lag = Lag(replicas, self.conditions.staleness, options.outage_attempts, options.outage_seconds)
+        if any(each.is_lag for each in self.conditions.schedule):
+            self.lag.begin()
+        replicas.restarts = self.is_recording = True
+
+    async def catch_up(self) -> None:
+        await self.lag.catch_up()
+
+    async def end(self) -> None:
+        """End the lag, outages and delays."""
+        self._pending.clear()
+        self._outages.clear()
+        for each in self._delayed.values():
+            each.set()
+        await self._replicas.heal()
+        await self.lag.end()
+
+    async def hold(self, copy: Copy) -> None:
+        if self.is_recording:
+            await self.lag.hold(copy)
+
+    def statement_of(self, attempt: Attempt) -> Statement | None:
+        return self.history.statement_of(attempt) if attempt.statement else None
+
+    # --- statements ----------------------------------------------------------------------------------------------
+
+    async def received(self, replica: str, sql: str) -> Statement:
+        statement = self.history.add(replica, sql)
+        self._step(statement, PROGRAM, replica, statement.text)
+        if self._options.routing == "round-robin":
+            self._replicas.fail_over()
+        self._counts.shapes[statement.shape] += 1
+        place = (0, statement.shape, self._counts.shapes[statement.shape])
+        self._arm(statement, lambda each: (each.position, each.shape, each.occurrence) == place)
+        return statement
+
+    async def starting(self, statement: Statement, parsed: Parsed) -> None:
+        await self._statement_point(statement, Point.INSERT_RECEIVED, outages=not statement.is_insert)
+        if parsed.on_cluster:  # the DDL queue is executed in order
+            await self.lag.execute_late_ddl(self._replicas.names)
+        await self.lag.starting(statement)
+        if (armed := self._armed.get(statement)) and armed.fault.effect is Effect.DELAY_DDL and parsed.on_cluster:
+            self._late.add(statement)
+            await self._hit(armed, statement, None, "", is_error=_reports_timeout(parsed.context))
+        self._watches[statement] = asyncio.create_task(self._release_if_blocked(statement))
+
+    async def executing(self, statement: Statement, server: str, command: Command) -> bool:
+        """Return False if the server must not execute the command now."""
+        if isinstance(command, Question):
+            return True
+        if server == statement.replica:
+            statement.commands.append(command)
+        else:
+            statement.is_distributed_ddl = True
+            if statement in self._late:
+                if not isinstance(command, SyncReplica):
+                    self.lag.defer(server, command)
+                return False
+        effects = effects_of(command, self._replicas.host(server).server)
+        for name, table in effects.reads.items():
+            await self.lag.reading(statement, (server, table), name)
+        for table, is_replicated in effects.writes.items():
+            if effects.subquery_reads:
+                await self.lag.mutating_by_subquery(statement, table, effects.subquery_reads)
+            await self.lag.writing(statement, table, self._replicas.names if is_replicated else [server])
+        if effects.subquery_reads and not self.lag.is_visible:
+            for table, is_replicated in effects.writes.items():  # before the next statement changes the sources
+                for name in self._replicas.names if is_replicated else [server]:
+                    await self.lag.awaiting(statement, (name, table))
+        statement.reads.update(effects.subquery_reads)
+        statement.has_subquery |= bool(effects.subquery_reads)
+        return True
+
+    async def inspecting(self, statement: Statement, server: str, system_table: str) -> None:
+        statement.inspects_replication |= system_table in REPLICATION_TABLES
+        if not self.lag.is_visible:
+            await self.lag.catch_up([server])
+
+    async def awaiting(self, statement: Statement, awaited: Copy) -> None:
+        """`awaited` has the path of a replica in place of that of its table."""
+        for name, host in self._replicas.running.items():
+            for table in host.server.stored_tables():
+                if isinstance(table, TableState) and table.znodes.root == awaited[1]:
+                    return await self.lag.awaiting(statement, (name, table.znodes.table.root))
+        return await self.lag.awaiting(statement, awaited)
+
+    async def executed(self, statement: Statement, context: Context) -> None:
+        if statement in self._late and _reports_timeout(context):
+            raise TimeoutExceeded(
+                "The distributed DDL task is not finished on the other hosts within distributed_ddl_task_timeout. "
+                "They are going to execute it in the background (injected fault)"
+            )
+        await self._statement_point(statement, Point.BEFORE_RESPONSE)
+
+    async def ended(self, statement: Statement, error: ClickHouseError | None) -> None:
+        if watch := self._watches.pop(statement, None):
+            watch.cancel()
+        if error is not None:
+            is_dropped = isinstance(error, ConnectionDropped)
+            statement.error = NO_RESPONSE if is_dropped else error.name
+            statement.refusal = "" if is_dropped or statement.fault else error.message
+        if statement.error and statement.fault:
+            self._counts.inserts -= len(statement.attempts)
+            self._counts.shapes[statement.shape] -= 1
+        await self.lag.ended(statement)
+        statement.ended = time.monotonic()
+        self._step(statement, statement.replica, PROGRAM, statement.outcome, "response")
+
+    async def _release_if_blocked(self, statement: Statement) -> None:
+        await asyncio.sleep(_BLOCKED_SECONDS)
+        await self.lag.awaiting(statement, None)
+
+    async def _statement_point(self, statement: Statement, point: Point, *, outages: bool = False) -> None:
+        if outages:
+            await self._continue_outage(statement, point, "")
+        if (armed := self._armed.get(statement)) and armed.fault.point is point:
+            await self._hit(armed, statement, None, "")
+
+    # --- inserts -------------------------------------------------------------------------------------------------
+
+    async def inserting(
+        self, statement: Statement | None, replica: str, table: str, options: InsertOptions, block: pa.Table
+    ) -> Attempt:
+        attempt = Attempt(len(self.history.attempts) + 1, replica, table, options, block)
+        if statement is None:
             return attempt
-        self.attempts.append(attempt)
+        await self.lag.execute_late_ddl({replica} - {statement.replica})
+        if not self.conditions.deduplicates:
+            attempt.options = replace(
+                options,
+                deduplicate_insert=DeduplicateInsert.DISABLE,
+                deduplicate_insert_select=DeduplicateInsertSelect.DISABLE,
+            )
+        attempt.statement, attempt.number = statement.number, len(self.history.attempts) + 1
+        self.history.attempts.append(attempt)
+        statement.attempts.append(attempt)
         token = f", token {attempt.token}" * bool(attempt.token)
-        self._step(attempt, PROGRAM, replica, f"insert {counted(block.num_rows, 'row')} into {table}{token}")
-        if self.injection is not None and attempt.number == self.injection.position:
-            self.target = attempt
-            await self._catch_up()
-            self._fails_over = await self._replicas_are_interchangeable()
-            sends = self._cluster.replicas.host(replica).injector.sends_allowed
-            sends.clear()
-        elif self.fired and not self._moved_on.is_set() and self._follows_target(attempt):
-            self.move_on()
-            await self._catch_up()
+        self._step(
+            statement, PROGRAM, replica, f"{counted(block.num_rows, 'row')} for {table}{token}", insert=attempt
+        )
+        for delayed, is_retried in self._delayed.items():
+            if any(map(attempt.has_rows_of, delayed.attempts)) and delayed is not statement:
+                is_retried.set()
+        self._counts.inserts += 1
+        self._arm(attempt, lambda each: each.position == self._counts.inserts)
         return attempt
 
     async def reached(self, attempts: Sequence[Attempt], point: Point, table: str, zookeeper_path: str) -> None:
-        if self.is_recording and zookeeper_path and point in _COORDINATOR_STEPS:
-            self._step(attempts[0], attempts[0].replica, COORDINATOR, f"{_COORDINATOR_STEPS[point]} in {table}")
-        injection, target = self.injection, self.target
-        if injection and target in attempts and not self.fired and can_fire(injection.fault, point, zookeeper_path):
-            assert target is not None
-            self.fired = True
-            await self._fire(injection, target, table)
-
-    async def sending(self, replica: str) -> None:
-        """A killed replica restarts with a new injector, which would let the others catch up early."""
-        is_killed = self.fired and self.injection and self.injection.fault.effect is Effect.KILL_REPLICA
-        if is_killed and self.target and replica == self.target.replica:
-            await self._lag_ended.wait()
-
-    def answered(self, attempt: Attempt) -> None:
-        if self.is_recording:
-            status = attempt.outcome.status if attempt.outcome else ""
-            self._step(attempt, attempt.replica, PROGRAM, attempt.error or f"OK ({status})", "response")
-        if attempt is self.target:
-            asyncio.get_running_loop().call_later(_LAG_SECONDS, self._end_lag)
-
-    def scanned(self, replica: str, table: str) -> None:
-        if self.fired and self.target and table == self.target.table and not self._moved_on.is_set():
-            self.reads.add(replica)
-
-    def mutated(self, table: str) -> None:
-        self.mutations.append((table, len(self.attempts)))
-
-    def move_on(self) -> None:
-        """End the lag and any delay."""
-        self._end_lag()
-        self._moved_on.set()
-
-    def _end_lag(self) -> None:
-        self._lag_ended.set()
-        if not self._moved_on.is_set():
-            for host in self._cluster.replicas.running.values():
-                host.injector.sends_allowed.set()
-
-    def _follows_target(self, attempt: Attempt) -> bool:
-        """During a delay, only a retry counts: other threads of the program may go on inserting."""
-        assert self.injection is not None
-        assert self.target is not None
-        return self.injection.fault.effect is not Effect.DELAY or self.outwaited or attempt.has_rows_of(self.target)
-
-    async def _fire(self, injection: Injection, target: Attempt, table: str) -> None:
-        fault, replicas = injection.fault, self._cluster.replicas
-        injector = replicas.host(target.replica).injector
-        self._step(target, target.replica, target.replica, f"{fault.name}: {fault.description}", "fault")
-        if injection.next_second and fault.point not in _BEFORE_STORING:
-            await asyncio.sleep(1 - time.time() % 1)
-        if self._fails_over and target.replica == replicas.primary and fault.effect is not Effect.DELAY:
-            replicas.fail_over()
-        if fault.effect is Effect.DELAY:
-            injector.sends_allowed.set()
-            with suppress(TimeoutError):
-                await asyncio.wait_for(self._moved_on.wait(), injection.delay)
-            self.outwaited = self.attempts[-1] is target and not self._moved_on.is_set()
+        """There are several attempts if they are flushed together."""
+        recorded = [(each, statement) for each in attempts if (statement := self.statement_of(each))]
+        if not recorded:
             return
-        if fault.effect is Effect.KILL_PROGRAM:
-            self._program.kill_and_restart()
-        await injector.fire(fault, table, 0)
+        first, statement = recorded[0]
+        previous = first.last_point
+        for attempt, _ in recorded:
+            attempt.points.add((point, zookeeper_path))
+            attempt.last_point = point
+        if zookeeper_path and point in _COORDINATOR_STEPS:
+            self._step(statement, first.replica, COORDINATOR, f"{_COORDINATOR_STEPS[point]} in {table}", insert=first)
+        await self._continue_outage(statement, point, table)
+        for attempt, own in recorded:
+            if (armed := self._armed.get(attempt)) and can_fire(armed.fault, point, zookeeper_path):
+                await self._hit(armed, own, attempt, table)
+        others = self._before(first.replica)
+        if zookeeper_path and point is Point.BEFORE_COMMIT:
+            await self.lag.writing(statement, zookeeper_path, others)
+        elif point is Point.BEFORE_QUORUM:
+            size = quorum_size(first.options.insert_quorum) or len(self._replicas.names) // 2 + 1
+            # The inserting replica counts, unless the block is a duplicate of a part that it may lack.
+            for name in [*others, first.replica][: size - (previous is Point.AFTER_COMMIT)]:
+                await self.lag.awaiting(statement, (name, zookeeper_path))
 
-    async def _catch_up(self) -> None:
-        with suppress(TimeoutError, ClickHouseError):  # the program may have stopped fetches or dropped a table
-            await asyncio.wait_for(self._cluster.replicas.sync(), _SYNC_SECONDS)
+    def _before(self, replica: str) -> list[str]:
+        """Return the other replicas. The one that the load balancer would choose next comes last."""
+        names = self._replicas.names
+        return [names[names.index(replica) - distance] for distance in range(1, len(names))]
 
-    async def _replicas_are_interchangeable(self) -> bool:
-        """Without equal, replicated tables the program is written for a single server."""
-        replicas = self._cluster.replicas
-        first, *others = [await replicas.tables(host) for host in replicas.running.values()]
-        engines = (each["engine"] for each in first)
-        is_local = any(
-            each.endswith(("MergeTree", "Memory")) and not each.startswith("Replicated") for each in engines
+    # --- faults --------------------------------------------------------------------------------------------------
+
+    def _arm(self, target: Statement | Attempt, is_due: Callable[[Injection], bool]) -> None:
+        if due := next(filter(is_due, self._pending), None):
+            self._armed[target] = due
+
+    async def _hit(
+        self,
+        injection: Injection,
+        statement: Statement,
+        attempt: Attempt | None,
+        table: str,
+        *,
+        is_error: bool = True,
+    ) -> None:
+        fault, replicas = injection.fault, self._replicas
+        del self._armed[attempt or statement]
+        if injection not in self._pending:
+            return None
+        self._pending.remove(injection)
+        self.hits.append(
+            Hit(injection, statement, attempt, attempt.number if attempt else len(self.history.attempts))
         )
-        return not is_local and all(each == first for each in others)
+        self._mark(statement, fault, attempt)
+        self.lag.begin()
+        if self.conditions.next_second and not (attempt and fault.point in _BEFORE_STORING):
+            await asyncio.sleep(1 - time.time() % 1)
+        if fault.effect is Effect.DELAY:
+            return await self._delay(statement)
+        if is_error and self._options.routing == "failover" and statement.replica == replicas.primary:
+            if reason := await self._why_single_server():
+                self.no_failover = reason
+            else:
+                replicas.fail_over()
+        if fault.lasts:
+            self._outages.append(
+                (fault, table, Outage(self._options.outage_attempts, self._options.outage_seconds, 1))
+            )
+        if fault.effect is Effect.KILL_PROGRAM:
+            self._kill_program()
+        return await replicas.host(statement.replica).injector.fire(fault, table, 0)
 
-    def _step(self, attempt: Attempt, source: str, target: str, text: str, kind: str = "request") -> None:
-        self.steps.append(Step(source, target, text, kind, attempt.number))
+    async def _continue_outage(self, statement: Statement, point: Point, table: str) -> None:
+        for fault, affected, outage in self._outages:
+            is_affected = fault.point is point and (fault.in_statements or affected == table)
+            if is_affected and outage.fails_attempt():
+                self._mark(statement, fault, None)
+                await self._replicas.host(statement.replica).injector.fire(fault, table, 0)
+
+    async def _delay(self, statement: Statement) -> None:
+        """Respond after `--delay`, or as soon as the program has retried or ended."""
+        is_retried = self._delayed[statement] = asyncio.Event()
+        inserts = len(self.history.attempts)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(is_retried.wait(), self._options.delay)
+        self.outwaited = len(self.history.attempts) == inserts and not is_retried.is_set()
+
+    async def _why_single_server(self) -> str:
+        """Return why the program cannot be meant for a load balancer, if its tables show that."""
+        first, *others = [await self._replicas.tables(host) for host in self._replicas.running.values()]
+        if any(each != first for each in others):
+            return "the servers have different tables"
+        return "" if any(each["engine"].startswith("Replicated") for each in first) else "no table is replicated"
+
+    def _mark(self, statement: Statement, fault: Fault, attempt: Attempt | None) -> None:
+        statement.fault = fault.name
+        text = f"{fault.name}: {fault.description}"
+        self._step(statement, statement.replica, statement.replica, text, "fault", attempt)
+
+    def _step(
+        self,
+        statement: Statement,
+        source: str,
+        target: str,
+        text: str,
+        kind: str = "request",
+        insert: Attempt | None = None,
+    ) -> None:
+        self.history.steps.append(Step(source, target, text, kind, insert.number if insert else 0, statement.number))
+
+
+def _reports_timeout(context: Context) -> bool:
+    """Return whether ON CLUSTER fails if some hosts are late (DDLOnClusterQueryStatusSource.cpp)."""
+    settings = context.effective_settings
+    waits = amount(settings.get("distributed_ddl_task_timeout", "180").lstrip("-")) > 0
+    return waits and settings.get("distributed_ddl_output_mode", "throw") in (
+        "throw",
+        "none",
+        "throw_only_active",
+        "none_only_active",
+    )

@@ -1,0 +1,143 @@
+"""Judge the runs without faults. Their rows are the expected ones only if nothing is wrong with them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
+
+from clickhouse_sim.verify.causes import dropped_inserts, unconfirmed_loss
+from clickhouse_sim.verify.comparison import Keys, differences, diverged, varying_columns
+from clickhouse_sim.verify.contents import Contents
+from clickhouse_sim.verify.judgement import PASSED, Judgement, inconclusive, judge_stated, unfinished
+from clickhouse_sim.verify.observation import Observation
+from clickhouse_sim.verify.report import Cause, Difference, Verdict
+from clickhouse_sim.verify.statement_causes import deleted_before_retry
+from replica.api.errors import CannotReadAllData
+
+
+def judge_clean(seen: Observation) -> Judgement:
+    """Judge whether the program did its work."""
+    if found := unfinished(seen):
+        return found
+    errors = [f" An INSERT failed: {each.message} ({each.name})." for each in seen.failed_inserts[:1]]
+    if seen.exit.status:
+        errors = errors or [
+            f" The server refused {each.label}: {each.summary().error} ({each.error})."
+            for each in reversed(seen.history.statements)
+            if each.refusal
+        ]
+        why = f"The program exited with status {seen.exit.status} although there was no fault.{''.join(errors[:1])}"
+        return inconclusive("program-failed", why, "See its output. If it needs tables, pass them with --schema.")
+    if errors:
+        why = f"The program exited with status 0, but not all of its rows may be stored.{errors[0]}"
+        remedy = "Make every insert succeed when there is no fault."
+        if isinstance(seen.failed_inserts[0], CannotReadAllData):
+            remedy += " The data also ends early if the client disconnects after a timeout or an error of its own."
+        return inconclusive("failed-insert", why, remedy)
+    if cause := unconfirmed_loss(seen.attempts):
+        return Judgement(Verdict.LOST, cause)
+    if seen.has_abandoned_insert:
+        return inconclusive(
+            "client-timeout",
+            "The program stopped waiting for the response to an insert although there was no fault. "
+            "Its retries cannot be distinguished from the rows that it means to store.",
+            "Make it wait for each response: raise the client's timeout, or run on a less busy machine.",
+        )
+    if seen.exit.restarts:
+        why = "The program exited with an error and was restarted although there was no fault."
+        return inconclusive("program-failed", why, "See its output, or run without --restart to find the error.")
+    if all(each.is_read or not (each.attempts or each.reads) for each in seen.history.statements):
+        return inconclusive(
+            "no-inserts",
+            "The program inserted nothing.",
+            "Make it connect to $CLICKHOUSE_URL or $CLICKHOUSE_NATIVE_PORT, or use --port or --native-port, "
+            "and keep any record of its progress in $CHSIM_STATE_DIR. Use --setup if a run consumes its input.",
+        )
+    return PASSED
+
+
+def judge_rows(seen: Observation) -> Judgement:
+    """Judge the rows by themselves. The user's own statement of the result overrules what batches suggest."""
+    dropped = [
+        each for each in dropped_inserts(seen, retries_expected=False) if each[1].table not in seen.stated.tables
+    ]
+    if dropped:
+        tables = dict.fromkeys(each.table for _, each in dropped)
+        return Judgement(
+            Verdict.LOST, dropped[0][0], [_total(name, [each for _, each in dropped], seen) for name in tables]
+        )
+    if (stated := judge_stated(seen)) is not PASSED:
+        causes = (cause for cause, _ in dropped_inserts(seen, retries_expected=False))
+        return replace(stated, cause=next(causes, stated.cause)) if stated.verdict is Verdict.LOST else stated
+    if seen.exit.never_reached:
+        why = "The query of --until was not true before the timeout, although there was no fault."
+        return inconclusive("until-not-reached", why, "Correct the query, or raise --timeout.")
+    if not any(each.rows for each in seen.tables.contents.values()):
+        return inconclusive(
+            "no-rows", "All tables are empty after the run.", "Do not drop or expire the inserted rows."
+        )
+    return PASSED
+
+
+def _total(table: str, dropped: Sequence[Difference], seen: Observation) -> Difference:
+    own = [each for each in dropped if each.table == table]
+    parts = (part for each in seen.attempts for name, part in each.parts() if seen.tables.shown(name) == table)
+    sent, lost = sum(part.rows for part in parts), sum(each.lost for each in own)
+    return Difference(table, (), own[0].columns, sent, sent - lost, lost, missing_sample=own[0].missing_sample)
+
+
+def judge_removals(seen: Observation, undeduplicated: Observation, keys: Keys) -> Judgement:
+    """Compare with a run that stored every block. A row of which no copy is left was lost to deduplication."""
+    contents, actual = {}, {}
+    for table, every in undeduplicated.tables.contents.items():
+        if (found := seen.tables.contents.get(table)) is None or table in seen.stated.tables:
+            continue
+        columns = keys.get(table, found.columns)
+        every, found = (_summands(each).projected(columns) for each in (every, found))
+        rows = Counter({row: found.rows[row] or 1 for row in every.rows})
+        if rows.keys() - found.rows.keys():
+            contents[table], actual[table] = replace(every, copies={"": rows}, unmerged=None), found
+    lost = list(differences(replace(seen.tables, contents=contents), replace(seen.tables, contents=actual), {}))
+    if not lost:
+        return PASSED
+    cause = deleted_before_retry(seen, contents.keys()) or deleted_before_retry(seen)
+    cause = cause or next((each for each, _ in dropped_inserts(seen, retries_expected=True)), None)
+    otherwise = Cause(
+        "deleted-before-retry",
+        "An insert was deduplicated against rows that are no longer in the table.",
+        "Make a new insert_deduplication_token after every statement that removes rows.",
+    )
+    return Judgement(Verdict.LOST, cause or otherwise, lost)
+
+
+def _summands(contents: Contents) -> Contents:
+    """In totals, a block that was rightly deduplicated would look like a missing one."""
+    return contents.unmerged if contents.unmerged and contents.roles.sums else contents
+
+
+def judge_repetition(first: Observation, again: Observation, keys: Keys) -> Judgement:
+    """Judge another run without faults, which must store the same rows as the first."""
+    if (alone := judge_clean(again)) is not PASSED:
+        return alone
+    if not (found := list(differences(first.tables, again.tables, keys))):
+        return PASSED
+    if apart := list(diverged(first.tables, keys)):
+        return inconclusive(
+            "replicas-differ",
+            f"The replicas of {apart[0].table} have different rows although there was no fault.",
+            "Give them the same ZooKeeper path: it must not contain {replica}, and with {uuid} the table must be "
+            "created ON CLUSTER. Run RENAME and EXCHANGE with ON CLUSTER. Do not stop their queues.",
+            apart,
+        )
+    places = []
+    for table, columns in {each.table: each.columns for each in found}.items():
+        varying = [name for name in varying_columns(table, first.tables, again.tables) if name in columns]
+        places.append(table + f" ({', '.join(f'`{name}`' for name in varying)})" * bool(varying))
+    remedy = (
+        "Make the program read the same input in every run, and write a column that identifies each row. "
+        "Leave out a table that does not matter with --tables."
+    )
+    return inconclusive(
+        "not-repeatable", f"Two runs without faults left different rows in {', '.join(places)}.", remedy, found
+    )

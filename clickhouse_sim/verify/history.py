@@ -1,0 +1,131 @@
+"""The statements of one run, in the order of their arrival."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections import Counter
+from collections.abc import Iterator, Set
+from dataclasses import dataclass, field
+from functools import cached_property
+
+from clickhouse_sim.access.redaction import redacted
+from clickhouse_sim.sql.script import tokens
+from clickhouse_sim.verify.attempts import Attempt
+from clickhouse_sim.verify.report import StatementSummary, Step
+from replica.api.commands import Command, InsertStatus
+from replica.protocol.plurals import counted
+from replica.protocol.quoting import abbreviated
+
+PROGRAM, COORDINATOR = "program", "coordinator"
+NO_RESPONSE = "a closed connection"
+
+_SQL_LENGTH = 400
+_LITERALS = re.compile(r"\?(?: , \?)+")
+
+
+@dataclass(eq=False)
+class Statement:
+    """One request, numbered from 1; a retry has a number of its own.
+
+    `shape` is its text without what varies between runs and batches. `error` is what the program got instead of
+    success, and `refusal` its message if no fault caused it. `commands` are those that its own replica executed.
+    `reads` are the tables whose rows it read, and `stale` those among them that lacked the effects of earlier
+    statements. `ended` is None while it runs.
+    """
+
+    number: int
+    replica: str
+    sql: str
+    shape: str = ""
+    started: float = field(default_factory=time.monotonic)
+    ended: float | None = None
+    is_read: bool = False
+    is_insert: bool = False
+    error: str = ""
+    refusal: str = ""
+    fault: str = ""
+    servers: set[str] = field(default_factory=set)  # those that it sent requests to
+    is_distributed_ddl: bool = False
+    has_subquery: bool = False  # it is a mutation that reads other tables
+    inspects_replication: bool = False
+    commands: list[Command] = field(default_factory=list)
+    attempts: list[Attempt] = field(default_factory=list)
+    reads: set[str] = field(default_factory=set)
+    stale: dict[str, list[Statement]] = field(default_factory=dict)
+
+    @cached_property
+    def words(self) -> list[str]:
+        return ["?" if token[0][0] in "'0123456789" else token[0] for token in tokens(self.sql)]
+
+    @property
+    def text(self) -> str:
+        return abbreviated(" ".join(redacted(self.sql[: 20 * _SQL_LENGTH]).split()), _SQL_LENGTH)
+
+    @property
+    def label(self) -> str:
+        """Its number and first words, for a sentence."""
+        return f"statement {self.number} ({abbreviated(self.text, 60)})"
+
+    @property
+    def outcome(self) -> str:
+        if self.error or not self.is_insert:
+            return self.error or "OK"
+        if not any(each.block.num_rows for each in self.attempts):
+            return "OK, no rows"
+        if any(each.deduplicated() for each in self.attempts):
+            is_whole = all(each.outcome and each.outcome.status is InsertStatus.DUPLICATE for each in self.attempts)
+            return "OK, deduplicated" if is_whole else "OK, partly deduplicated"
+        rows = counted(sum(each.block.num_rows for each in self.attempts), "row")
+        return f"OK, {rows}" + " queued" * any(each.is_unconfirmed for each in self.attempts)
+
+    def summary(self) -> StatementSummary:
+        inserts = tuple(each.number for each in self.attempts)
+        refusal = redacted(self.refusal)
+        return StatementSummary(
+            self.number, self.replica, self.text, self.outcome, refusal, self.fault, tuple(self.stale), inserts
+        )
+
+
+class History:
+    """`attempts` are the blocks of all inserts, and `steps` the messages for the diagram.
+
+    Words that are not in `vocabulary`, such as random table names, are left out of shapes.
+    """
+
+    def __init__(self, vocabulary: Set[str] | None = None) -> None:
+        self.statements: list[Statement] = []
+        self.attempts: list[Attempt] = []
+        self.steps: list[Step] = []
+        self.vocabulary = vocabulary
+
+    def add(self, replica: str, sql: str) -> Statement:
+        statement = Statement(len(self.statements) + 1, replica, sql)
+        statement.shape = self._shape(statement)
+        self.statements.append(statement)
+        return statement
+
+    def keep_common_words(self, other: History) -> None:
+        """Compute the shapes again from the words that occur in both runs."""
+        ours, theirs = ({word for each in run.statements for word in each.words} for run in (self, other))
+        self.vocabulary = ours & theirs
+        for each in self.statements:
+            each.shape = self._shape(each)
+
+    def occurrences(self) -> Iterator[tuple[Statement, int]]:
+        """Yield each statement with its number among those of its shape."""
+        counts: Counter[str] = Counter()
+        for each in self.statements:
+            counts[each.shape] += 1
+            yield each, counts[each.shape]
+
+    def statement_of(self, attempt: Attempt) -> Statement:
+        return self.statements[attempt.statement - 1]
+
+    def repetitions(self, statement: Statement) -> list[Statement]:
+        """Return the later statements of the same shape."""
+        return [each for each in self.statements[statement.number :] if each.shape == statement.shape]
+
+    def _shape(self, statement: Statement) -> str:
+        known = (word if self.vocabulary is None or word in self.vocabulary else "?" for word in statement.words)
+        return _LITERALS.sub("?", re.sub(r"\d+", "?", " ".join(known)))

@@ -1,0 +1,228 @@
+"""Keep replicas behind until the program waits for them. Everything here runs on the cluster's event loop.
+
+A replica that lacks a write does not execute its queue of that table, as if it were slow. This is a schedule that
+ClickHouse allows: nothing bounds replication lag, or the time until a mutation starts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from enum import Enum, auto
+
+from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.verify.history import Statement
+from clickhouse_sim.verify.schedule import Outage
+from coordinator.api import CoordinationError
+from replica.api.commands import Action, Command
+from replica.api.errors import ClickHouseError, TableIsReadOnly
+from replica.mutations.loading import load_mutations
+from replica.protocol.log_entry import MERGE_TYPES, EntryType
+from replica.state.replicated import TableState
+from replica.state.stored_table import StoredTable
+
+_CATCH_UP_SECONDS = 30.0
+_POLL_SECONDS = 0.002
+_MOST_WRITES = 200  # a table that waits executes no merges, and must not reach parts_to_delay_insert
+_STOP_REPLICATION = (Action.FETCHES, Action.REPLICATION_QUEUES, Action.PULLING_REPLICATION_LOG)
+
+Copy = tuple[str, str]
+"""A server, and the `identity` of a table."""
+
+
+class Staleness(Enum):
+    """What the other replicas lack when the first fault fires. Afterwards they lack every write, except with NONE."""
+
+    NONE = auto()
+    LAST_WRITE = auto()  # of each table
+    ALL_WRITES = auto()
+
+
+@dataclass(slots=True)
+class _Polls:
+    last: Statement
+    patience: Outage
+    was_answered: bool = False
+
+
+def identity(table: StoredTable) -> str:
+    """Return the ZooKeeper path, which survives RENAME and EXCHANGE, or the name of a non-replicated table."""
+    return table.znodes.table.root if isinstance(table, TableState) else table.full_name
+
+
+class Lag:
+    """Until `begin`, and always with Staleness.NONE, a replica catches up before a statement uses it."""
+
+    def __init__(self, replicas: ReplicaSet, staleness: Staleness, attempts: int, seconds: float) -> None:
+        self._replicas = replicas
+        self._staleness = staleness
+        self._limits = (attempts, seconds)
+        self.is_visible = False
+        self._missing: dict[Copy, list[Statement]] = defaultdict(list)
+        self._subqueries: dict[str, tuple[Statement, dict[str, str]]] = {}  # by the table that is mutated
+        self._late_ddl: dict[str, list[Command]] = defaultdict(list)
+        self._waiters: list[tuple[object, Copy | None]] = []  # None stands for all copies
+        self._polls: dict[str, _Polls] = {}
+        self._changed = asyncio.Event()
+
+    def begin(self) -> None:
+        self.is_visible = self._staleness is not Staleness.NONE
+
+    async def hold(self, copy: Copy) -> None:
+        """Return when the table may execute its queue on that server."""
+        while (
+            self._staleness is not Staleness.NONE
+            and self._missing.get(copy)
+            and not any(awaited in (None, copy) for _, awaited in self._waiters)
+        ):
+            await self._changed.wait()
+
+    # --- what statements do --------------------------------------------------------------------------------------
+
+    async def starting(self, statement: Statement) -> None:
+        """Let replicas catch up if the statement must see fresh data, or repeats one that the program waits on."""
+        if not self.is_visible:
+            await self.catch_up([statement.replica])
+            return
+        polls = self._polls.setdefault(statement.shape, _Polls(statement, Outage(*self._limits)))
+        last, polls.last = polls.last, statement
+        if last.fault or (polls.patience.fails_attempt() and not last.inspects_replication):
+            return
+        polls.patience = Outage(*self._limits)
+        if last.is_read or last.error or any(each.deduplicated() for each in last.attempts):
+            # First the servers that it asks. If that does not help, it waits for something on the others.
+            is_everywhere, polls.was_answered = polls.was_answered or bool(last.error), not last.inspects_replication
+            await self.catch_up(None if is_everywhere else {statement.replica, *last.servers})
+
+    async def reading(self, statement: Statement, copy: Copy, name: str) -> None:
+        statement.reads.add(name)
+        if not self.is_visible:
+            await self._catch_up(copy)
+        elif missing := [each for each in self._missing.get(copy, ()) if each is not statement]:
+            statement.stale[name] = missing
+
+    async def writing(self, statement: Statement, table: str, servers: Iterable[str]) -> None:
+        """Call before a write that these servers will execute in the background."""
+        for copy in [(server, table) for server in servers]:
+            missing = self._missing[copy]
+            if missing and missing[-1] is statement:
+                continue
+            if len(missing) >= _MOST_WRITES or (self._staleness is Staleness.LAST_WRITE and not self.is_visible):
+                await self._catch_up(copy)
+            self._missing[copy].append(statement)
+        for polls in self._polls.values():
+            polls.patience.failed = 0
+
+    async def mutating_by_subquery(self, statement: Statement, table: str, sources: dict[str, str]) -> None:
+        """Call before `writing`. `sources` are the identities of the tables that the subquery reads, by name.
+
+        Each replica evaluates the subquery on its own copies, and the first result that is committed wins.
+        """
+        for each in (table, *(() if self.is_visible else sources.values())):
+            await asyncio.gather(*(self._catch_up((server, each)) for server in self._replicas.names))
+        if self.is_visible:
+            self._subqueries[table] = (statement, sources)
+
+    def defer(self, server: str, command: Command) -> None:
+        self._late_ddl[server].append(command)
+
+    async def awaiting(self, statement: Statement, copy: Copy | None) -> None:
+        """Let a copy, or all of them, execute its queue until the statement ends."""
+        await self._evaluate_subqueries(copy[1] if copy else None)
+        self._open(statement, copy)
+
+    async def ended(self, statement: Statement) -> None:
+        if not statement.error:
+            awaited = {copy for waiter, copy in self._waiters if waiter is statement and copy}
+            await asyncio.gather(*map(self._catch_up, sorted(awaited)))
+        self._waiters = [each for each in self._waiters if each[0] is not statement]
+
+    # --- catching up ---------------------------------------------------------------------------------------------
+
+    async def catch_up(self, servers: Iterable[str] | None = None) -> None:
+        """Wait until these servers, or all, have executed everything so far. Later writes are held again."""
+        names = list(self._replicas.names if servers is None else servers)
+        await self.execute_late_ddl(names)
+        await asyncio.gather(*(self._catch_up(copy) for copy in list(self._missing) if copy[0] in names))
+
+    async def end(self) -> None:
+        await self.execute_late_ddl(self._replicas.names)
+        await self._evaluate_subqueries(None)
+        self._open(self, None)
+
+    async def execute_late_ddl(self, servers: Iterable[str]) -> None:
+        """As from the DDL queue, in order. Errors reach no client."""
+        for server in servers:
+            while self._late_ddl.get(server) and (host := self._replicas.running.get(server)):
+                with suppress(ClickHouseError):
+                    await host.call(host.server.execute(self._late_ddl[server].pop(0)))
+
+    async def _evaluate_subqueries(self, table: str | None) -> None:
+        """Let the replica whose sources are the most stale execute such a mutation first."""
+        for mutated in [each for each in self._subqueries if table in (None, each)]:
+            if (found := self._subqueries.pop(mutated, None)) is None:
+                continue
+            statement, sources = found
+            lacks = {
+                server: {
+                    name: list(writes) for name, each in sources.items() if (writes := self._missing[server, each])
+                }
+                for server in self._replicas.names
+                if statement in self._missing[server, mutated]
+            }
+            if server := max(lacks, key=lambda each: len(lacks[each]), default=None):
+                statement.stale.update(lacks[server])
+                await self._catch_up((server, mutated))
+
+    async def _catch_up(self, copy: Copy) -> None:
+        if not (writes := list(self._missing.get(copy, ()))):
+            return
+        await self._evaluate_subqueries(copy[1])
+        with self._opened(copy), suppress(TimeoutError, ClickHouseError):
+            async with asyncio.timeout(_CATCH_UP_SECONDS):
+                await self._replicas.heal()
+                host = self._replicas.host(copy[0])
+                for table in host.server.stored_tables():
+                    if identity(table) == copy[1]:
+                        await host.call(_execute_pending(table))
+            self._missing[copy] = [each for each in self._missing[copy] if each not in writes]
+
+    @contextmanager
+    def _opened(self, copy: Copy) -> Iterator[None]:
+        self._open(waiter := object(), copy)
+        try:
+            yield
+        finally:
+            self._waiters.remove((waiter, copy))
+
+    def _open(self, waiter: object, copy: Copy | None) -> None:
+        self._waiters.append((waiter, copy))
+        changed, self._changed = self._changed, asyncio.Event()
+        changed.set()
+
+
+async def _execute_pending(table: StoredTable) -> None:
+    """Wait for the log and the mutations, except for what fails or what the program has stopped."""
+    names: list[str] = []
+    stopped = table.blockers.is_stopped
+    if isinstance(table, TableState):
+        while not any(map(stopped, _STOP_REPLICATION)):
+            with suppress(TableIsReadOnly, CoordinationError):  # until it has a new session
+                await table.puller().pull()
+                await load_mutations(table, table.writable_session())
+                break
+            await asyncio.sleep(_POLL_SECONDS)
+        else:
+            return
+        skipped = MERGE_TYPES if stopped(Action.MERGES) or stopped(Action.TTL_MERGES) else {EntryType.MUTATE_PART}
+        names = [each.znode_name for each in table.queue if each.entry.type not in skipped]
+    mutations = [] if stopped(Action.MERGES) else table.mutations.unfinished()
+    while (isinstance(table, TableState) and any(name in table.queue for name in names)) or any(
+        each in mutations for each in table.mutations.unfinished()
+    ):
+        if any(map(table.failure_of, mutations)):
+            return
+        await asyncio.sleep(_POLL_SECONDS)

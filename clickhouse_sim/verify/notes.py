@@ -1,0 +1,94 @@
+"""Say what a verdict rests on, and what it leaves open."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from clickhouse_sim.faults.catalog import FAULTS, Fault
+from clickhouse_sim.verify.attempts import Attempt
+from clickhouse_sim.verify.observation import Observation
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.report import Report
+from replica.protocol.plurals import counted
+
+_NAMED = 3
+
+
+def notes_on_clean_run(clean: Observation) -> Iterator[str]:
+    written = {clean.tables.shown(name) for each in clean.attempts for name, _ in each.parts()}
+    is_read = {clean.tables.shown(name) for each in clean.history.statements for name in each.reads}
+    for table, each in clean.tables.contents.items():
+        if table in written - is_read and not (each.unmerged or each).rows:
+            yield f"{table} is empty when the program ends, so the rows that passed through it were not compared."
+    yield from _repeated_batches(clean.attempts)
+    for table in clean.tables.distributed:
+        yield (
+            f"{table} is a Distributed table, and there is one shard. With several, ClickHouse queues inserts "
+            "by default, and a sharding key such as rand() sends a retry to other shards."
+        )
+
+
+def _repeated_batches(attempts: Sequence[Attempt]) -> Iterator[str]:
+    """Name the first batch of each table that was stored twice in a row. It may be a retry."""
+    previous: dict[str, Attempt] = {}
+    notes: dict[str, str] = {}
+    for each in attempts:
+        if each.deduplicated():
+            continue
+        first = previous.get(each.table)
+        if first and first.block.equals(each.block):
+            notes.setdefault(
+                each.table,
+                f"Inserts {first.number} and {each.number} stored the same rows in {each.table}, although there "
+                "was no fault. Both copies count as expected rows, so check that the second is not a retry.",
+            )
+        previous[each.table] = each
+    yield from notes.values()
+
+
+def notes_on_unjudged(report: Report, options: Options) -> Iterator[str]:
+    stopped = [run for run in report.unjudged if run.cause and run.cause.kind == "gave-up"]
+    others = [run for run in report.unjudged if run not in stopped]
+    if stopped:
+        advice = "Restarts did not help." if options.restart else "Use --restart to judge what a second start leaves."
+        yield (
+            f"The program stopped with an error in {counted(len(stopped), 'run')}, such as {stopped[0].name}, so "
+            f"those tables were not judged. {advice}"
+        )
+    for kind in dict.fromkeys(run.cause.kind for run in others if run.cause):
+        first, *more = (run for run in others if run.cause and run.cause.kind == kind)
+        assert first.cause is not None
+        rest = f" and {counted(len(more), 'more run')}" * bool(more)
+        yield f"Not judged: {first.name}{rest}. {first.cause.explanation}"
+
+
+def scratch_note(tables: Sequence[str]) -> str:
+    names = ", ".join(tables[:_NAMED]) + f" and {len(tables) - _NAMED} more" * (len(tables) > _NAMED)
+    return f"Scratch tables were left behind and not compared: {names}. They do not exist after runs without faults."
+
+
+def assumptions(options: Options, version: str, no_failover: str) -> list[str]:
+    stays = f" (but no failover where {no_failover})" * bool(no_failover)
+    return [
+        f"{options.routing} routing over {counted(options.replicas, 'replica')}{stays}",
+        "a restart after an error" if options.restart else "no restart after an error",
+        f"ClickHouse {version} defaults",
+    ]
+
+
+def untested(options: Options, faults: Sequence[Fault], *, is_sampled: bool, unjudged: int) -> list[str]:
+    omitted = [name for name, each in FAULTS.items() if each not in faults]
+    limit = f"{counted(options.outage_attempts, 'attempt')} or {options.outage_seconds:g} s"
+    phrases = {
+        "other schedules": bool(options.schedule),
+        "the other faults": bool(options.faults),
+        "late retries, lost disks and a killed program (--faults)": bool(omitted and not options.faults),
+        "the other statements": bool(options.positions or options.statements),
+        "statements outside the sample (--max-positions)": is_sampled,
+        "other combinations of faults" if options.explore else "several faults in one run (--explore)": True,
+        f"outages longer than {limit}": True,
+        f"the tables after {counted(unjudged, 'run')} that the program did not finish": bool(unjudged),
+        "the other tables": bool(options.tables),
+        "shards": True,
+    }
+    return [phrase for phrase, applies in phrases.items() if applies]

@@ -1,0 +1,71 @@
+"""The faults of one run, and how long one that persists outlasts the program's attempts."""
+
+from __future__ import annotations
+
+import re
+import time
+from dataclasses import dataclass, field
+
+from clickhouse_sim.faults.catalog import Effect, Fault, fault_named
+from clickhouse_sim.verify.options import BadOptions
+from replica.api.errors import BadArguments
+
+_ENTRY = re.compile(r"([^@]+)(?:@(insert|statement):([1-9][0-9]{0,8}))?")
+
+
+@dataclass(frozen=True, slots=True)
+class Injection:
+    """A fault at an insert or a statement, by their numbers in the run without faults. Lag has neither.
+
+    With a `position`, it fires at that insert. Otherwise it fires at the `occurrence`-th statement of the `shape`,
+    so that additional polls do not displace it. Attempts that an earlier fault failed are not counted: two
+    injections at one place hit a statement and its retry.
+    """
+
+    fault: Fault
+    position: int = 0
+    statement: int = 0
+    shape: str = ""
+    occurrence: int = 0
+
+    def __str__(self) -> str:
+        place = f"@insert:{self.position}" if self.position else f"@statement:{self.statement}"
+        return self.fault.name + place * bool(self.position or self.statement)
+
+    @property
+    def is_lag(self) -> bool:
+        return self.fault.effect is Effect.LAG
+
+
+Schedule = tuple[Injection, ...]
+
+
+def parse_schedule(text: str) -> Schedule:
+    """Return the injections with only the numbers that the text gives. Raises BadOptions."""
+    schedule = []
+    for entry in map(str.strip, text.split(",")):
+        try:
+            found = _ENTRY.fullmatch(entry)
+            fault = fault_named(found[1]) if found else None
+        except BadArguments as error:
+            raise BadOptions(f"--schedule: {error.message}") from None
+        if not (found and fault) or bool(found[2]) == (fault.effect is Effect.LAG):
+            raise BadOptions(f"--schedule: {entry!r} is not FAULT@insert:N, FAULT@statement:N or lag")
+        number = int(found[3] or 0)
+        schedule.append(Injection(fault, number, 0) if found[2] == "insert" else Injection(fault, 0, number))
+    return tuple(schedule)
+
+
+@dataclass(slots=True)
+class Outage:
+    """Lasts for `attempts` attempts or `seconds`, whichever ends first."""
+
+    attempts: int
+    seconds: float
+    failed: int = 0
+    started: float = field(default_factory=time.monotonic)
+
+    def fails_attempt(self) -> bool:
+        """Count an attempt, and return True if the outage still lasts."""
+        self.failed += 1
+        return self.failed <= self.attempts and time.monotonic() - self.started < self.seconds

@@ -1,0 +1,202 @@
+"""Explain wrong rows from the statements of a run: what was read too early, repeated or left out."""
+
+from __future__ import annotations
+
+from collections.abc import Set
+
+from clickhouse_sim.verify.attempts import Attempt
+from clickhouse_sim.verify.history import History, Statement
+from clickhouse_sim.verify.observation import Observation
+from clickhouse_sim.verify.report import Cause
+from clickhouse_sim.verify.trial import Hit
+from replica.api.commands import (
+    AlterTable,
+    DropTable,
+    InsertStatus,
+    Mutate,
+    PartitionCommand,
+    RenameTable,
+    ReplacePartition,
+    RowSource,
+)
+from replica.protocol.plurals import counted
+
+RETRY_OR_EXIT = "until it succeeds, or exit with an error."
+
+_SYNC = "SYSTEM SYNC REPLICA ON CLUSTER '{{cluster}}' {}"
+
+
+def may_be_stale(history: History) -> bool:
+    """Return True if lag may have changed what a statement did, so that a run without lag can end differently."""
+    return any(each.stale or each.has_subquery or each.refusal for each in history.statements)
+
+
+def stale_cause(seen: Observation) -> Cause:
+    """Explain a run that has the right rows when it is repeated without lag."""
+    statements = seen.history.statements
+    # Reads that the program repeated were polls, so begin with the statements that used stale rows directly.
+    for each in sorted(statements, key=lambda each: (not each.has_subquery, each.is_read, -each.number)):
+        if each.has_subquery and (each.stale or not _is_awaited(each)):
+            return _stale_subquery(each)
+        for table, writes in each.stale.items():
+            return _stale_read(each, table, writes)
+    refused = "".join([f" {_first(each)} failed with {each.error}." for each in statements if each.refusal][:1])
+    return Cause(
+        "stale-read",
+        f"The rows are right only if every replica executes the log at once.{refused}",
+        f"Run {_SYNC.format('TABLE')} before a statement that depends on earlier ones.",
+    )
+
+
+def _stale_read(statement: Statement, table: str, writes: list[Statement]) -> Cause:
+    read = f"{_first(statement)} read {table} on {statement.replica}"
+    if mutations := [each for each in writes if not _is_awaited(each) and each.replica == statement.replica]:
+        return Cause(
+            "unfinished-mutation",
+            f"{read} before the mutation of {mutations[0].label} had run. ALTER returns when it is only recorded.",
+            "Set mutations_sync = 2 for the mutation, and retry it until it succeeds.",
+        )
+    remedy = (
+        f"Run {_SYNC.format(table)} before it. Without ON CLUSTER, that covers one replica, so repeat it with "
+        "every retry of the read, and use a connection that stays on one server."
+    )
+    if not all(map(_is_awaited, writes)):
+        remedy += " Set mutations_sync = 2 for mutations."
+    return Cause("stale-read", f"{read}, which had not yet replicated {writes[-1].label}.", remedy)
+
+
+def _stale_subquery(statement: Statement) -> Cause:
+    tables = list(statement.stale or sorted(statement.reads))
+    return Cause(
+        "stale-subquery",
+        f"Each replica evaluates the subquery of {statement.label} on its own copy, when it gets to it. "
+        f"One copy of {', '.join(tables)} had other rows than the program had left there.",
+        f"List the keys in the statement. Or run {_SYNC.format(tables[0] if len(tables) == 1 else 'TABLE')} first, "
+        "and wait for the mutation with mutations_sync = 2.",
+    )
+
+
+def _is_awaited(statement: Statement) -> bool:
+    return all(each.mutations_sync for each in statement.commands if isinstance(each, Mutate))
+
+
+def repeated_statement(seen: Observation, clean: Observation, *, is_changed: bool) -> Cause | None:
+    """Find a statement that is not idempotent and was executed twice. `is_changed` means rows with other values."""
+    executed = [each for each in seen.history.statements if each.commands and not each.refusal]
+    for first in executed:
+        again = next((each for each in executed if each.number > first.number and each.sql == first.sql), None)
+        usual = sum(each.shape == first.shape for each in clean.history.statements)
+        if again is None or sum(each.shape == first.shape for each in executed) <= usual:
+            continue
+        between = seen.history.statements[first.number : again.number - 1]
+        if any(_is_stored(attempt) for each in between for attempt in each.attempts):
+            continue  # the program started over
+        if cause := _repeated(first, again, is_changed=is_changed):
+            return cause
+    return None
+
+
+def _repeated(first: Statement, again: Statement, *, is_changed: bool) -> Cause | None:
+    got = f"although the program got {first.error}" if first.error else "and acknowledged"
+    what = f"{_first(first)} was executed, {got}. Statement {again.number} repeated it"
+    for command in first.commands:
+        if isinstance(command, RenameTable):
+            return Cause(
+                "repeated-exchange",
+                f"{what}, which swapped the tables back.",
+                "After an error, start over: create the staging table again with CREATE OR REPLACE … ON CLUSTER, "
+                "fill it and swap. Or copy it with ALTER TABLE … REPLACE PARTITION, which can be repeated, after "
+                f"{_SYNC.format('TABLE')}.",
+            )
+        if isinstance(command, Mutate) and is_changed:
+            return Cause(
+                "repeated-mutation",
+                f"{what}, which changed the rows a second time.",
+                "Assign values that do not depend on the current ones, or add a condition that the first "
+                "execution makes false.",
+            )
+        if isinstance(command, ReplacePartition) and not command.replace:
+            return Cause(
+                "repeated-statement",
+                f"{what}, which attached the parts a second time.",
+                "Use REPLACE PARTITION, or INSERT … SELECT with an insert_deduplication_token.",
+            )
+    return None
+
+
+def deleted_before_retry(seen: Observation, tables: Set[str] | None = None) -> Cause | None:
+    """Find an insert into one of the tables that was deduplicated against rows that a statement had removed."""
+    history = seen.history
+    for attempt in history.attempts:
+        for table in dict.fromkeys(name for name, _ in attempt.deduplicated()):
+            if tables is not None and seen.tables.shown(table) not in tables:
+                continue
+            original = next(
+                (each for each in history.attempts[: attempt.number - 1] if _has_id_of(attempt, each)), None
+            )
+            for removal in history.statements[original.statement if original else 0 : attempt.statement - 1]:
+                if _removes_rows(removal, table):
+                    return Cause(
+                        "deleted-before-retry",
+                        f"Insert {attempt.number} was deduplicated after {removal.label} had removed its rows from "
+                        f"{seen.tables.shown(table)}. DELETE removes rows, but keeps their deduplication ids.",
+                        "Retry without deleting first. If the rows must be inserted again, make a new "
+                        "insert_deduplication_token after every DELETE, and keep it only while the insert alone is "
+                        "retried. A token made of the input alone is deduplicated too.",
+                    )
+    return None
+
+
+def has_removals(history: History) -> bool:
+    """Return True if a block was deduplicated after a statement that may have removed rows."""
+    last = max((each.statement for each in history.attempts if each.deduplicated()), default=0)
+    return any(
+        isinstance(command, Mutate | PartitionCommand | DropTable | RenameTable | AlterTable)
+        for each in history.statements[:last]
+        for command in each.commands
+    )
+
+
+def _has_id_of(attempt: Attempt, other: Attempt) -> bool:
+    return (other.table, other.token) == (attempt.table, attempt.token) and (
+        bool(attempt.token) or attempt.has_rows_of(other)
+    )
+
+
+def _removes_rows(statement: Statement, table: str) -> bool:
+    return any(isinstance(each, Mutate) and f"{each.database}.{each.table}" == table for each in statement.commands)
+
+
+def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
+    """Explain a statement that failed and was not repeated with the same effect."""
+    statement, retries = hit.statement, seen.history.repetitions(hit.statement)
+    if hit.attempt:
+        if hit.attempt.options.row_source is RowSource.DATA and retries and retries[0].outcome == "OK, no rows":
+            return Cause(
+                "empty-retry",
+                f"The retry of {hit.place} had no rows. The first attempt may have used up an iterator or a stream.",
+                "Keep the batch in memory, or rewind its source, so that every attempt sends the same rows.",
+            )
+        retries = [each for each in retries if any(map(hit.attempt.has_rows_of, each.attempts))]
+    elif not statement.is_read:
+        retries = [each for each in retries if each.sql == statement.sql]
+    if not statement.error or not all(each.error for each in retries):
+        return None
+    if retries and hit.injection.fault.lasts:
+        return Cause(
+            "dropped-in-outage",
+            f"The program continued without {hit.place} after {counted(1 + len(retries), 'failed attempt')}.",
+            f"Retry {RETRY_OR_EXIT} A limit on attempts must end the program, not skip the statement.",
+        )
+    if hit.attempt:
+        return None
+    why = f"The program got {statement.error} for {hit.place} and continued without its result."
+    return Cause("ignored-error", why, f"Retry the statement {RETRY_OR_EXIT}")
+
+
+def _is_stored(attempt: Attempt) -> bool:
+    return any(part.status is InsertStatus.STORED for _, part in attempt.parts())
+
+
+def _first(statement: Statement) -> str:
+    return "S" + statement.label[1:]
