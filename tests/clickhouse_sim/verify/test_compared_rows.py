@@ -52,7 +52,7 @@ REFUSED = {
 def test_no_key_if_a_loss_could_be_missed(one, other):
     keys, (note,) = automatic_keys({}, tables(t=one), tables(t=other))
     assert keys == {}
-    assert note.startswith("default.t cannot be compared without")
+    assert note.startswith("default.t differs between runs in")
 
 
 @pytest.mark.parametrize(
@@ -107,6 +107,31 @@ def test_a_generated_id_that_refers_to_identified_rows_tells_rows_apart(found, e
 
 def test_a_value_that_recurs_in_another_run_is_not_a_generated_id():
     first, second = tables(t="id,ms 1,7", u="kind,ms x,7 x,8"), tables(t="id,ms 1,9", u="kind,ms x,9 x,8")
+    assert list(automatic_keys({}, first, second)[0]) == ["default.t"]
+
+
+def test_a_list_of_ids_may_refer_to_deleted_rows():
+    def run(name):
+        return tables(
+            t=f"id,row 1,{name}1",
+            deleted=f"row {name}2 {name}3",
+            lines=f"line {name}4 {name}5",
+            u=f"row,v {name}6,x {name}7,x",
+        )
+
+    assert list(automatic_keys({}, run("a"), run("b"))[0]) == ["default.t", "default.deleted"]
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda run: f"load,kind {run}1,x {run}1,x",
+        lambda run: table(rows := f"load,kind {run}1,x {run}2,x", None, rows),
+    ],
+    ids=["shared by equal rows", "merging table"],
+)
+def test_a_generated_id_is_not_always_enough(make):
+    first, second = (tables(t=f"id,load 1,{run}1", u=make(run)) for run in "ab")
     assert list(automatic_keys({}, first, second)[0]) == ["default.t"]
 
 
@@ -177,4 +202,5 @@ def test_generated_names_are_matched_by_their_other_words_and_their_columns():
 
     first, second, found = run("k", "id 1"), run("l", "id 1"), run("m", "id 1 1")
     assert compared(found, first, second) == ({"db_*.x": (0, 1, 0)}, [])
-    assert without_scratch(found, first, second)[0].shown("db_m.x") == "db_*.x"
+    kept = without_scratch(found, first, second)[0]
+    assert list(map(kept.shown, found.contents)) == ["db_*.x", "db_*.y", "default.* (id)", "default.* (key)"]
