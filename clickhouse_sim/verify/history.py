@@ -12,6 +12,7 @@ from functools import cached_property
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.sql.script import tokens
 from clickhouse_sim.verify.attempts import Attempt
+from clickhouse_sim.verify.excerpt import one_line
 from clickhouse_sim.verify.report import StatementSummary, Step
 from replica.api.commands import Command, InsertStatus
 from replica.protocol.plurals import counted
@@ -60,7 +61,7 @@ class Statement:
 
     @property
     def text(self) -> str:
-        return abbreviated(" ".join(redacted(self.sql[: 20 * _SQL_LENGTH]).split()), _SQL_LENGTH)
+        return abbreviated(redacted(one_line(self.sql)[: 20 * _SQL_LENGTH]), _SQL_LENGTH)
 
     @property
     def label(self) -> str:

@@ -13,7 +13,12 @@ from clickhouse_sim.verify.report import Cause, Difference, Verdict
 from clickhouse_sim.verify.retries import was_stored_by_retry
 from clickhouse_sim.verify.safer_model import reliance
 from clickhouse_sim.verify.side_tables import SideWrites, side_writes
-from clickhouse_sim.verify.statement_causes import abandoned_statement, deleted_before_retry, repeated_statement
+from clickhouse_sim.verify.statement_causes import (
+    abandoned_statement,
+    deleted_before_retry,
+    local_table,
+    repeated_statement,
+)
 
 _UNEXPLAINED = Cause(
     "unexplained",
@@ -132,9 +137,11 @@ def _judge_differences(seen: Observation, clean: Observation, keys: Keys, found:
     loss = loss_after_faults(seen, clean, found)
     if lost or (loss and not duplicated):
         cause = deleted_before_retry(seen, lost) or repeated or loss or deleted_before_retry(seen)
-        return Judgement(Verdict.LOST, cause or _UNEXPLAINED, found)
+        return Judgement(Verdict.LOST, cause or local_table(seen) or _UNEXPLAINED, found)
     if duplicated:
-        return Judgement(Verdict.DUPLICATED, repeated or duplication or loss or _UNEXPLAINED, found)
+        return Judgement(
+            Verdict.DUPLICATED, repeated or duplication or loss or local_table(seen) or _UNEXPLAINED, found
+        )
     if repeated:
         return Judgement(
             Verdict.DUPLICATED if repeated.kind == "repeated-mutation" else Verdict.LOST, repeated, found

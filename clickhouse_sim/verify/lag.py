@@ -17,7 +17,7 @@ from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.history import Statement
 from clickhouse_sim.verify.schedule import Outage
 from coordinator.api import CoordinationError
-from replica.api.commands import Action, Command
+from replica.api.commands import Action, AlterTable, Command, Mutate, OptimizeTable
 from replica.api.errors import ClickHouseError, TableIsReadOnly
 from replica.mutations.loading import load_mutations
 from replica.protocol.log_entry import MERGE_TYPES, EntryType
@@ -63,6 +63,7 @@ class Lag:
         self.is_visible = False
         self._missing: dict[Copy, list[Statement]] = defaultdict(list)
         self._subqueries: dict[str, tuple[Statement, dict[str, str]]] = {}  # by the table that is mutated
+        self._unassigned: dict[str, list[Statement]] = {}  # mutations that nothing has waited for, by table
         self._late_ddl: dict[str, list[Command]] = defaultdict(list)
         self._waiters: list[tuple[object, Copy | None]] = []  # None stands for all copies
         self._polls: dict[str, _Polls] = {}
@@ -71,13 +72,14 @@ class Lag:
     def begin(self) -> None:
         self.is_visible = self._staleness is not Staleness.NONE
 
-    async def hold(self, copy: Copy) -> None:
+    async def hold_queue(self, copy: Copy) -> None:
         """Return when the table may execute its queue on that server."""
-        while (
-            self._staleness is not Staleness.NONE
-            and self._missing.get(copy)
-            and not any(awaited in (None, copy) for _, awaited in self._waiters)
-        ):
+        while self._missing.get(copy) and not any(awaited in (None, copy) for _, awaited in self._waiters):
+            await self._changed.wait()
+
+    async def hold_mutations(self, table: str) -> None:
+        """Return when the table's mutations may enter its log. Until then, SYNC REPLICA does not wait for them."""
+        while table in self._unassigned:
             await self._changed.wait()
 
     # --- what statements do --------------------------------------------------------------------------------------
@@ -89,7 +91,9 @@ class Lag:
             return
         polls = self._polls.setdefault(statement.shape, _Polls(statement, Outage(*self._limits)))
         last, polls.last = polls.last, statement
-        if last.fault or (polls.patience.fails_attempt() and not last.inspects_replication):
+        if last.fault or (
+            polls.patience.fails_attempt() and not (last.inspects_replication and polls.patience.failed > 1)
+        ):
             return
         polls.patience = Outage(*self._limits)
         if last.is_read or last.error or any(each.deduplicated() for each in last.attempts):
@@ -126,18 +130,22 @@ class Lag:
         if self.is_visible:
             self._subqueries[table] = (statement, sources)
 
+    def mutating(self, statement: Statement, table: str) -> None:
+        self._unassigned.setdefault(table, []).append(statement)
+
     def defer(self, server: str, command: Command) -> None:
         self._late_ddl[server].append(command)
 
     async def awaiting(self, statement: Statement, copy: Copy | None) -> None:
         """Let a copy, or all of them, execute its queue until the statement ends."""
-        await self._evaluate_subqueries(copy[1] if copy else None)
+        if copy is None or any(isinstance(each, Mutate | AlterTable | OptimizeTable) for each in statement.commands):
+            await self._start_mutations(copy[1] if copy else None)
         self._open(statement, copy)
 
     async def ended(self, statement: Statement) -> None:
         if not statement.error:
             awaited = {copy for waiter, copy in self._waiters if waiter is statement and copy}
-            await asyncio.gather(*map(self._catch_up, sorted(awaited)))
+            await asyncio.gather(*(self._catch_up(each, starts_mutations=False) for each in sorted(awaited)))
         self._waiters = [each for each in self._waiters if each[0] is not statement]
 
     # --- catching up ---------------------------------------------------------------------------------------------
@@ -150,7 +158,7 @@ class Lag:
 
     async def end(self) -> None:
         await self.execute_late_ddl(self._replicas.names)
-        await self._evaluate_subqueries(None)
+        await self._start_mutations(None)
         self._open(self, None)
 
     async def execute_late_ddl(self, servers: Iterable[str]) -> None:
@@ -160,8 +168,10 @@ class Lag:
                 with suppress(ClickHouseError):
                     await host.call(host.server.execute(self._late_ddl[server].pop(0)))
 
-    async def _evaluate_subqueries(self, table: str | None) -> None:
-        """Let the replica whose sources are the most stale execute such a mutation first."""
+    async def _start_mutations(self, table: str | None) -> None:
+        """One with a subquery runs first on the replica whose copies of its sources are the most stale."""
+        self._unassigned = {name: each for name, each in self._unassigned.items() if table not in (None, name)}
+        self._notify()
         for mutated in [each for each in self._subqueries if table in (None, each)]:
             if (found := self._subqueries.pop(mutated, None)) is None:
                 continue
@@ -177,17 +187,19 @@ class Lag:
                 statement.stale.update(lacks[server])
                 await self._catch_up((server, mutated))
 
-    async def _catch_up(self, copy: Copy) -> None:
-        if not (writes := list(self._missing.get(copy, ()))):
+    async def _catch_up(self, copy: Copy, *, starts_mutations: bool = True) -> None:
+        held = [] if starts_mutations else self._unassigned.get(copy[1], [])
+        if not (writes := [each for each in self._missing.get(copy, ()) if each not in held]):
             return
-        await self._evaluate_subqueries(copy[1])
+        if starts_mutations:
+            await self._start_mutations(copy[1])
         with self._opened(copy), suppress(TimeoutError, ClickHouseError):
             async with asyncio.timeout(_CATCH_UP_SECONDS):
                 await self._replicas.heal()
                 host = self._replicas.host(copy[0])
                 for table in host.server.stored_tables():
                     if identity(table) == copy[1]:
-                        await host.call(_execute_pending(table))
+                        await host.call(_execute_pending(table, with_mutations=not held))
             self._missing[copy] = [each for each in self._missing[copy] if each not in writes]
 
     @contextmanager
@@ -200,11 +212,14 @@ class Lag:
 
     def _open(self, waiter: object, copy: Copy | None) -> None:
         self._waiters.append((waiter, copy))
+        self._notify()
+
+    def _notify(self) -> None:
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 
 
-async def _execute_pending(table: StoredTable) -> None:
+async def _execute_pending(table: StoredTable, *, with_mutations: bool) -> None:
     """Wait for the log and the mutations, except for what fails or what the program has stopped."""
     names: list[str] = []
     stopped = table.blockers.is_stopped
@@ -219,7 +234,7 @@ async def _execute_pending(table: StoredTable) -> None:
             return
         skipped = MERGE_TYPES if stopped(Action.MERGES) or stopped(Action.TTL_MERGES) else {EntryType.MUTATE_PART}
         names = [each.znode_name for each in table.queue if each.entry.type not in skipped]
-    mutations = [] if stopped(Action.MERGES) else table.mutations.unfinished()
+    mutations = table.mutations.unfinished() if with_mutations and not stopped(Action.MERGES) else []
     while (isinstance(table, TableState) and any(name in table.queue for name in names)) or any(
         each in mutations for each in table.mutations.unfinished()
     ):

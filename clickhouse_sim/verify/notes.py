@@ -86,7 +86,7 @@ def untested(options: Options, faults: Sequence[Fault], *, is_sampled: bool, unj
         "the other statements": bool(options.positions or options.statements),
         "statements outside the sample (--max-positions)": is_sampled,
         "other combinations of faults" if options.explore else "several faults in one run (--explore)": True,
-        f"outages longer than {limit}": True,
+        f"outages and lag longer than {limit}": True,
         f"the tables after {counted(unjudged, 'run')} that the program did not finish": bool(unjudged),
         "the other tables": bool(options.tables),
         "shards": True,

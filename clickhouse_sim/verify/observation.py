@@ -89,11 +89,11 @@ def observe(
     exit = program.run(partial(_start, cluster, trial, has_data=bool(options.schema or options.setup)))
     tables, stated, problem, is_late = Tables({}, {}), Stated(), "", False
     try:
-        inserts = cluster.call(_settle(cluster, trial), _SETTLE_SECONDS)
+        writes = cluster.call(_settle(cluster, trial), _SETTLE_SECONDS)
         tables = read_tables(cluster)
         if first or exit.status == 0:
             stated = check_stated(cluster, options, tables, first)
-        is_late = len(trial.history.attempts) > inserts
+        is_late = _writes(trial) > writes
     except ClickHouseError as error:
         problem = f"{error.message} ({error.name})"
     failed = tuple(cluster.failed_inserts)
@@ -114,15 +114,19 @@ def _start(cluster: ThrowawayCluster, trial: Trial, *, has_data: bool) -> None:
 
 
 async def _settle(cluster: ThrowawayCluster, trial: Trial) -> int:
-    """Return the number of inserts that the tables are known to reflect."""
+    """Return the number of writing statements that the tables are known to reflect."""
     await trial.end()
     while cluster.running_queries:  # those that the program abandoned
         await asyncio.sleep(0.005)
-    inserts = len(trial.history.attempts)
+    writes = _writes(trial)
     await cluster.replicas.flush()
     await cluster.replicas.heal()
     await cluster.replicas.drain()
-    return inserts
+    return writes
+
+
+def _writes(trial: Trial) -> int:
+    return sum(not each.is_read for each in trial.history.statements)
 
 
 def _environment(cluster: ThrowawayCluster) -> dict[str, str]:

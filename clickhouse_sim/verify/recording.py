@@ -80,7 +80,8 @@ class _Observer(StatementObserver):
 
     def executed(self) -> None:
         assert self.statement is not None
-        self._host.on_loop(self._trial.executed(self.statement, self._parsed.context), _HOOK_SECONDS)
+        if self._trial.has_fault_for(self.statement):  # otherwise the response leaves even if the replica has ended
+            self._host.on_loop(self._trial.executed(self.statement, self._parsed.context), _HOOK_SECONDS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,8 +132,8 @@ class _ObservedPoints(FaultPoints):
     async def reach(self, point: Point, table: str, zookeeper_path: str = "") -> None:
         await self._inner.reach(point, table, zookeeper_path)
         copy = (self._replica, zookeeper_path or table)
-        if point is Point.BEFORE_QUEUE:
-            await self._trial.hold(copy)
+        if point in (Point.BEFORE_QUEUE, Point.BEFORE_ASSIGNMENT):
+            await self._trial.hold(point, copy)
         elif point is Point.BEFORE_READ:
             if statement := _statement():
                 await self._trial.lag.reading(statement, copy, table)

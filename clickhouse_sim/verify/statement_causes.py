@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Set
 
+from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.attempts import Attempt
 from clickhouse_sim.verify.history import History, Statement
 from clickhouse_sim.verify.observation import Observation
@@ -19,6 +20,7 @@ from replica.api.commands import (
     ReplacePartition,
     RowSource,
 )
+from replica.api.fault_points import Point
 from replica.protocol.plurals import counted
 
 RETRY_OR_EXIT = "until it succeeds, or exit with an error."
@@ -50,10 +52,10 @@ def stale_cause(seen: Observation) -> Cause:
 
 def _stale_read(statement: Statement, table: str, writes: list[Statement]) -> Cause:
     read = f"{_first(statement)} read {table} on {statement.replica}"
-    if mutations := [each for each in writes if not _is_awaited(each) and each.replica == statement.replica]:
+    if not any(map(_is_awaited, writes)):
         return Cause(
             "unfinished-mutation",
-            f"{read} before the mutation of {mutations[0].label} had run. ALTER returns when it is only recorded.",
+            f"{read} before the mutation of {writes[0].label} had run. ALTER returns when it is only recorded.",
             "Set mutations_sync = 2 for the mutation, and retry it until it succeeds.",
         )
     remedy = (
@@ -140,9 +142,9 @@ def deleted_before_retry(seen: Observation, tables: Set[str] | None = None) -> C
                         "deleted-before-retry",
                         f"Insert {attempt.number} was deduplicated after {removal.label} had removed its rows from "
                         f"{seen.tables.shown(table)}. DELETE removes rows, but keeps their deduplication ids.",
-                        "Retry without deleting first. If the rows must be inserted again, make a new "
-                        "insert_deduplication_token after every DELETE, and keep it only while the insert alone is "
-                        "retried. A token made of the input alone is deduplicated too.",
+                        "Make a new insert_deduplication_token after every DELETE, and keep it only while the insert "
+                        "alone is retried; a token made of the input is deduplicated too. A failed insert can also "
+                        "be retried without deleting first.",
                     )
     return None
 
@@ -192,6 +194,33 @@ def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
         return None
     why = f"The program got {statement.error} for {hit.place} and continued without its result."
     return Cause("ignored-error", why, f"Retry the statement {RETRY_OR_EXIT}")
+
+
+def local_table(seen: Observation) -> Cause | None:
+    """Find rows in a non-replicated table that the program left behind on a server."""
+    statements = seen.history.statements
+    for attempt in seen.attempts:
+        is_local = _is_stored(attempt) and not attempt.error and not any(path for _, path in attempt.points)
+        for later in statements[attempt.statement :] if is_local else ():
+            is_volatile = (Point.AFTER_COMMIT, "") not in attempt.points  # a Memory table
+            is_killed = any(
+                hit.statement is later and hit.injection.fault.effect is Effect.KILL_REPLICA
+                for hit in seen.trial.hits
+            )
+            if later.replica != attempt.replica or (is_volatile and is_killed):
+                what = (
+                    f"continued on {later.replica}"
+                    if later.replica != attempt.replica
+                    else "continued after its crash"
+                )
+                return Cause(
+                    "local-table",
+                    f"Only {attempt.replica} had the rows of insert {attempt.number} in {attempt.table}, which is "
+                    f"not replicated, and the program {what}.",
+                    f"Use a replicated engine, and run {_SYNC.format(attempt.table)} before reading the table. If "
+                    "the program never changes servers, verify it with --routing sticky, and avoid Memory tables.",
+                )
+    return None
 
 
 def _is_stored(attempt: Attempt) -> bool:

@@ -32,6 +32,7 @@ from replica.api.commands import (
     DeduplicateInsert,
     DeduplicateInsertSelect,
     InsertOptions,
+    Mutate,
     Question,
     SyncReplica,
 )
@@ -122,9 +123,9 @@ class Trial:
         await self._replicas.heal()
         await self.lag.end()
 
-    async def hold(self, copy: Copy) -> None:
-        if self.is_recording:
-            await self.lag.hold(copy)
+    async def hold(self, point: Point, copy: Copy) -> None:
+        if self.is_recording and self.conditions.staleness is not Staleness.NONE:
+            await (self.lag.hold_queue(copy) if point is Point.BEFORE_QUEUE else self.lag.hold_mutations(copy[1]))
 
     def statement_of(self, attempt: Attempt) -> Statement | None:
         return self.history.statement_of(attempt) if attempt.statement else None
@@ -170,6 +171,8 @@ class Trial:
             if effects.subquery_reads:
                 await self.lag.mutating_by_subquery(statement, table, effects.subquery_reads)
             await self.lag.writing(statement, table, self._replicas.names if is_replicated else [server])
+            if is_replicated and isinstance(command, Mutate):
+                self.lag.mutating(statement, table)
         if effects.subquery_reads and not self.lag.is_visible:
             for table, is_replicated in effects.writes.items():  # before the next statement changes the sources
                 for name in self._replicas.names if is_replicated else [server]:
@@ -190,6 +193,9 @@ class Trial:
                 if isinstance(table, TableState) and table.znodes.root == awaited[1]:
                     return await self.lag.awaiting(statement, (name, table.znodes.table.root))
         return await self.lag.awaiting(statement, awaited)
+
+    def has_fault_for(self, statement: Statement) -> bool:
+        return statement in self._armed or statement in self._late
 
     async def executed(self, statement: Statement, context: Context) -> None:
         if statement in self._late and _reports_timeout(context):

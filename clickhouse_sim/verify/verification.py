@@ -200,14 +200,13 @@ class _Verification:
 
     @property
     def _is_exact(self) -> bool:
-        """True if the user chose the runs with an option that makes every unfinished one count."""
-        options = self._options
-        return bool(options.schedule or options.statements or "lag" in options.faults)
+        """True if the user chose the runs so precisely that every unfinished one counts."""
+        return bool(self._options.schedule or (self._options.faults and self._options.statements))
 
     def _is_advisory(self, injection: Injection) -> bool:
         """A program need not finish under a fault that the user did not ask for, unless it is one of an insert."""
         options, fault = self._options, injection.fault
-        if options.schedule or options.statements:
+        if self._is_exact:
             return False
         return fault.name not in options.faults if fault.is_advisory else not injection.position
 
@@ -304,7 +303,9 @@ class _Verification:
             run = replace(
                 run, output=redacted(seen.exit.output), steps=tuple(seen.history.steps), statements=statements
             )
-        is_noted = judgement.is_unfinished and (is_advisory or (judgement.is_due_to_lag and not self._is_exact))
+        is_noted = judgement.is_unfinished and (
+            is_advisory or (judgement.is_due_to_lag and not (self._is_exact or schedule[0].is_lag))
+        )
         (self.report.unjudged if is_noted else self.report.runs).append(run)
         for table in judgement.error_logs:
             self._note(f"{table} gets rows only after a fault, as an error log does, and was not compared.")

@@ -23,6 +23,7 @@ class Point(StrEnum):
     BEFORE_SENDING_PART = "before-sending-part"
     BEFORE_READ = "before-read"
     BEFORE_QUEUE = "before-queue"  # a table selects its next queue entries or, without a queue, merges and mutations
+    BEFORE_ASSIGNMENT = "before-assignment"  # a replica looks for merges and mutations to add to the log
     BEFORE_WAIT = "before-wait"  # a statement waits for a replica's queue or mutations
 
 

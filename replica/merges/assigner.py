@@ -25,6 +25,7 @@ from coordinator.api import (
 )
 from replica.api.commands import Action
 from replica.api.errors import ClickHouseError, LogicalError
+from replica.api.fault_points import Point
 from replica.keeper.entry_znode import entry_bytes
 from replica.keeper.session import ServerSession
 from replica.merges.candidates import Choice, choices, pace_selection, parts_to_mutate
@@ -74,6 +75,7 @@ class MergeAssigner:
             settings = self._state.structure.settings
             shortest, longest = settings.merge_selecting_sleep_ms, settings.max_merge_selecting_sleep_ms
             sleep_ms = max(sleep_ms, shortest)
+            await self._state.reach(Point.BEFORE_ASSIGNMENT)
             self._state.parts_changed.clear()
             try:
                 assignment = await self._look_for_merge()

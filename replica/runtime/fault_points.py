@@ -15,8 +15,8 @@ class FaultPoints:
     async def reach(self, point: Point, table: str, zookeeper_path: str = "") -> None:
         """`table` is `db.name`.
 
-        `zookeeper_path` is given for a replicated table at the points of a commit, at BEFORE_READ and at
-        BEFORE_QUEUE. At BEFORE_WAIT, it is the path of the awaited replica.
+        `zookeeper_path` is given for a replicated table at the points of a commit, a read and its background work.
+        At BEFORE_WAIT, it is the path of the awaited replica.
         """
 
     def execute(self, command: FaultCommand) -> list[dict[str, Any]]:
