@@ -1,0 +1,35 @@
+"""The examples with several kinds of statements, each under the faults that tell it from its fix."""
+
+import json
+
+import pytest
+
+from tests.clickhouse_sim.verify.programs import EXAMPLES, PASSED, finding
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize(
+    ("name", "schema", "options", "expected"),
+    [
+        ("staging", "staging", "--faults kill-after-commit --position 3", ("lost", "stale-read")),
+        ("watermark", "schema", "--faults lost-response --position 1", ("duplicated", "stale-read")),
+        ("exchange", "staging", "--faults lost-response --statement 3", ("lost", "repeated-exchange")),
+        (
+            "daemon",
+            "schema",
+            "--faults outage --position 1 --outage-attempts 3 --until-idle 0.5",
+            ("lost", "dropped-in-outage"),
+        ),
+    ],
+    ids=["staging", "watermark", "exchange", "daemon"],
+)
+def test_example_and_its_fix(verify, tmp_path, name, schema, options, expected):
+    schema = (EXAMPLES / f"{schema}.sql").read_text()
+    assert finding(verify(options, (EXAMPLES / f"{name}.py").read_text(), schema)) == expected
+
+    rows = tmp_path / "events.jsonl"
+    rows.write_text("".join(json.dumps({"id": each, "name": f"event {each}"}) + "\n" for each in range(1, 7)))
+    fixed = verify(f"{options} --expect events={rows}", (EXAMPLES / f"{name}_fixed.py").read_text(), schema)
+    assert finding(fixed) == PASSED
+    assert json.loads(fixed.stdout)["rows"]["default.events"] == 6
