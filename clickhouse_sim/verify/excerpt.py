@@ -22,6 +22,9 @@ _REMOVES = re.compile(
     re.IGNORECASE,
 )
 _COPIES = re.compile(r"(INSERT|CREATE)\b.*\bSELECT\b|ALTER\b.*\bATTACH\b", re.IGNORECASE)
+_COLUMN_LISTS = re.compile(
+    r"(?<=\bSELECT )[^()']{20,}?(?= FROM\b)|(?<=\()[\w`\", ]{20,}(?=\) ?(?:SELECT|VALUES|FORMAT)\b)", re.IGNORECASE
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +103,12 @@ def excerpt(statements: Sequence[StatementSummary], limit: int) -> list[Repeats 
 def one_line(sql: str) -> str:
     """Drop comments, which would hide the statement or seem to cover the rest of the line."""
     return " ".join(_QUOTED_OR_COMMENT.sub(lambda found: found[1] or " ", sql).split())
+
+
+def short_sql(sql: str, width: int) -> str:
+    """Cut lists of columns before the end, which names the tables."""
+    text = one_line(sql)
+    return shortened(text if len(text) <= width else _COLUMN_LISTS.sub("…", text), width)
 
 
 def shortened(text: str, width: int) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from clickhouse_sim.verify.excerpt import Gap, Repeats, excerpt, one_line, shortened
+from clickhouse_sim.verify.excerpt import Gap, Repeats, excerpt, short_sql, shortened
 from clickhouse_sim.verify.report import Report, Run, StatementSummary, Verdict, tally
 from clickhouse_sim.verify.tracebacks import error_lines
 from replica.protocol.plurals import counted
@@ -49,7 +49,7 @@ def refusals(report: Report) -> Iterator[str]:
     for each in report.refused:
         distinct.setdefault((each.sql, each.outcome), each)
     for each in list(distinct.values())[:_REFUSALS]:
-        sql, error = shortened(one_line(each.sql), _SQL_WIDTH), shortened(each.error, _MESSAGE_WIDTH)
+        sql, error = short_sql(each.sql, _SQL_WIDTH), shortened(each.error, _MESSAGE_WIDTH)
         name = f" ({each.outcome})" * (each.outcome not in error)
         yield f"Refused without a fault: statement {each.number}, {sql} -> {error}{name}"
     if len(distinct) > _REFUSALS:
@@ -108,7 +108,7 @@ def _statement_lines(statements: Sequence[StatementSummary]) -> Iterator[str]:
         if isinstance(each, Gap):
             yield f"  {'…':>{numbers}}  {each.text}"
             continue
-        sql = shortened(one_line(each.first.sql), _SQL_WIDTH)
+        sql = short_sql(each.first.sql, _SQL_WIDTH)
         yield f"  {each.numbers:>{numbers}}  {each.replicas:<{replicas}}  {sql} -> {each.result}"
         if each.first.error:
             yield f"  {'':{numbers + replicas + 4}}Refused: {shortened(each.first.error, _MESSAGE_WIDTH)}"

@@ -93,6 +93,12 @@ def test_a_long_run_keeps_what_explains_a_loss(notable):
     assert [text.split(".")[0] for text in diagram(run)[:3]] == ["… 20 statements not shown", *["Statement 21"] * 2]
 
 
+def test_long_sql_keeps_its_tables():
+    columns = ", ".join(f"`column_{number}`" for number in range(9))
+    run = failure(statement(f"INSERT INTO t({columns}) SELECT {columns} FROM s"))
+    assert listed(run) == ["    1  r1  INSERT INTO t(…) SELECT … FROM s -> OK"]
+
+
 def test_the_list_is_bounded_and_counts_the_removals_that_it_hides():
     drops = [statement(f"DROP TABLE t{number}") for number in range(500)]
     lines = listed(failure(*drops, statement("SELECT", CLOSED, fault="outage")))
