@@ -219,7 +219,7 @@ def test_python_returns_and_prints_the_report(capsys):
     command = [sys.executable, "-c", PRELUDE + "insert(EVENTS)"]
     report = testing.verify(command, "s.sql", faults="read-only", html="report.html")
     assert isinstance(report, testing.Report)
-    assert report.verdict is testing.Verdict.LOST
+    assert (report.verdict, report.passed, bool(report)) == (testing.Verdict.LOST, False, False)
     assert "LOST: read-only at insert 1" in capsys.readouterr().out
     assert "read-only at insert 1: lost" in Path("report.html").read_text()
 

@@ -1,0 +1,40 @@
+"""`chsim verify` on programs that are restarted, need a setup or never exit."""
+
+import sys
+
+import pytest
+
+from clickhouse_sim.testing import verify
+from tests.clickhouse_sim.verify.programs import EXAMPLES, PRELUDE
+
+pytestmark = pytest.mark.slow
+
+SERVE = "\ntime.sleep(600)"
+ALL_ROWS = "SELECT uniqExact(id) = 6 FROM events"
+
+
+def outcome(program, **options):
+    report = verify([sys.executable, "-c", PRELUDE + program], EXAMPLES / "schema.sql", **options)
+    return report.verdict, report.runs[-1].restarts, report.statements
+
+
+def test_restarts_outlast_an_outage():
+    assert outcome("sys.exit(insert(EVENTS) and 1)", restart=True, faults="outage") == ("exactly once", 10, 1)
+
+
+def test_a_daemon_is_stopped_only_after_the_retry_that_duplicates():
+    program = "while insert(EVENTS, insert_deduplication_token=uuid.uuid4()): time.sleep(0.5)" + SERVE
+    assert outcome(program, until=ALL_ROWS, faults="lost-response") == ("duplicated", 0, 1)
+
+
+def test_rows_flushed_at_shutdown_count_and_the_setup_is_not_recorded(tmp_path):
+    (tmp_path / "setup.py").write_text(PRELUDE + "sql('SELECT 1'); open('source', 'w').write('6')")
+    program = """
+import signal
+count = int(open("source").read())
+os.remove("source")
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(retry(EVENTS[2:count])))
+retry(EVENTS[:2])
+"""
+    options = {"setup": f"{sys.executable} setup.py", "workdir": tmp_path, "assertions": ALL_ROWS, "position": 2}
+    assert outcome(program + SERVE, until_idle=0.2, faults="lost-response", **options) == ("exactly once", 0, 2)
