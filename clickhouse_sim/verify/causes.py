@@ -98,7 +98,12 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
         )
     for cause, _ in dropped_inserts(seen, retries_expected=True):
         return cause
-    if _rows_sent(seen, target.table) > _rows_sent(clean, target.table):
+    is_repeated = any(
+        each.sql == hit.statement.sql and not each.error for each in seen.history.repetitions(hit.statement)
+    )
+    if _rows_sent(seen, target.table) > _rows_sent(clean, target.table) or (
+        is_repeated and target.options.row_source is not RowSource.DATA
+    ):
         return None
     if any(each.table == target.table and each.has_rows_of(target) for each in seen.attempts[target.number :]):
         return Cause(

@@ -40,16 +40,21 @@ _NOT_READY = (
 
 
 def stop_condition(
-    options: Options, cluster: ThrowawayCluster, statements: Sequence[Statement], catch_up: Callable[[], None]
+    options: Options,
+    cluster: ThrowawayCluster,
+    statements: Sequence[Statement],
+    catch_up: Callable[[], None],
+    backoff: float = 0.0,
 ) -> StopCondition | None:
     """Return the condition for one run, or None unless the program is a daemon. It and this raise BadOptions.
 
-    `statements` is the run's live list. `catch_up` lets all replicas execute what is held.
+    `statements` is the run's live list. `catch_up` lets all replicas execute what is held. After a failure, the
+    daemon gets at least `backoff` seconds for its retry.
     """
     if options.until_idle is None and not options.until:
         return None
     goal = _Goal(options.until, cluster, catch_up) if options.until else None
-    return _Finished(options.until_idle, goal, statements)
+    return _Finished(options.until_idle, goal, statements, max(backoff, _BACKOFF_SECONDS))
 
 
 class _Goal:
@@ -92,7 +97,10 @@ class _Goal:
 
 
 class _Finished:
-    def __init__(self, idle_seconds: float | None, goal: _Goal | None, statements: Sequence[Statement]) -> None:
+    def __init__(
+        self, idle_seconds: float | None, goal: _Goal | None, statements: Sequence[Statement], backoff: float
+    ) -> None:
+        self._backoff = backoff
         self.has_goal = goal is not None
         self._idle_seconds = idle_seconds
         self._goal = goal
@@ -103,7 +111,7 @@ class _Finished:
         now, statements = time.monotonic(), list(self._statements)
         self._first_start = min(self._first_start, started)
         writes = [each for each in statements if not each.is_read]
-        if not writes or now < max(_retry_deadline(statements[-2:]), _retry_deadline(writes)):
+        if not writes or now < max(_retry_deadline(each, self._backoff) for each in (statements[-2:], writes)):
             return False
         last_write = max(now if each.ended is None else each.ended for each in writes)
         if writes[-1].started < started:  # restarted: allow twice the time that the first start took
@@ -119,17 +127,17 @@ class _Finished:
         # A write may have begun or failed during the query. Writes that always overlap must not prevent the stop.
         now, writes = time.monotonic(), [each for each in self._statements if not each.is_read]
         is_waiting = any(each.ended is None and each.started < since + _BACKOFF_SECONDS for each in writes)
-        return since <= now and not is_waiting and now >= _retry_deadline(writes)
+        return since <= now and not is_waiting and now >= _retry_deadline(writes, self._backoff)
 
 
-def _retry_deadline(statements: Sequence[Statement]) -> float:
+def _retry_deadline(statements: Sequence[Statement], backoff: float) -> float:
     """Return the time until which the latest failure may be retried, unless a statement begun after it succeeded."""
     ends = sorted(each.ended for each in statements if each.error and each.ended is not None)
     succeeded = max((each.started for each in statements if each.ended is not None and not each.error), default=0.0)
     if not (ends := [each for each in ends if each > succeeded]):
         return -math.inf
     last_backoff = ends[-1] - ends[-2:][0]
-    return ends[-1] + max(_BACKOFF_SECONDS, 2 * last_backoff + _QUIET_SECONDS)
+    return ends[-1] + max(backoff, 2 * last_backoff + _QUIET_SECONDS)
 
 
 def _invalid(error: errors.ClickHouseError) -> BadOptions:

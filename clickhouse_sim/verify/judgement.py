@@ -125,7 +125,10 @@ def _with_side_writes(
 
 def _judge_differences(seen: Observation, clean: Observation, keys: Keys, found: Sequence[Difference]) -> Judgement:
     duplicated = {each.table for each in found if each.duplicated}
-    duplication = cause_of_duplicates(seen, clean, duplicated) if duplicated else None
+    sources = {seen.tables.shown(name) for each in seen.history.statements if not each.is_read for name in each.reads}
+    duplication = None
+    if duplicated:  # possibly in a staging table, from which they were copied
+        duplication = cause_of_duplicates(seen, clean, duplicated) or cause_of_duplicates(seen, clean, sources)
     if seen.exit.status and not duplication:
         return Judgement(Verdict.GAVE_UP, _gave_up(seen), found)
     if seen.exit.status:

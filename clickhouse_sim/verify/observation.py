@@ -76,7 +76,7 @@ def observe(
         max_restarts=_SPARE_RESTARTS + options.outage_attempts * len(conditions.schedule) * 2,
         setup=options.setup,
         should_stop=stop_condition(
-            options, cluster, trial.history.statements, lambda: cluster.call(trial.catch_up())
+            options, cluster, trial.history.statements, lambda: cluster.call(trial.catch_up()), conditions.backoff
         ),
         folder=options.workdir,
     )

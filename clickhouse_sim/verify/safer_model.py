@@ -5,13 +5,19 @@ No fault cuts the power, so no run depends on the model's default of `fsync_afte
 
 from __future__ import annotations
 
-from itertools import takewhile
-
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.history import History
 from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.trial import Hit
-from replica.api.commands import InsertStatus
+from replica.api.commands import (
+    Command,
+    CreateTable,
+    DropPartition,
+    DropTable,
+    InsertStatus,
+    MovePartition,
+    ReplacePartition,
+)
 from replica.api.fault_points import Point
 
 
@@ -38,15 +44,38 @@ def reliance(history: History, hit: Hit) -> Cause | None:
             "makes a duplicate wait for its own quorum. ClickHouse waits only for that of the original insert",
             "Set insert_quorum on the first attempt too.",
         )
-    was_not_applied = (fault.effect, fault.point) == (Effect.LOSE_SESSION, Point.BEFORE_COMMIT)
-    following = takewhile(lambda each: not each.attempts, history.statements[hit.statement.number :])
-    if was_not_applied and any(each.replica == target.replica and target.table in each.reads for each in following):
-        return _cause(
-            "hides a part whose commit is uncertain. ClickHouse would show its rows to the SELECT and "
-            "remove them later",
-            "After an unknown status, retry the insert instead of checking for its rows.",
-        )
+    if (fault.effect, fault.point) == (Effect.LOSE_SESSION, Point.BEFORE_COMMIT):
+        return _read_of_uncertain_part(history, hit)
     return None
+
+
+def _read_of_uncertain_part(history: History, hit: Hit) -> Cause | None:
+    """ClickHouse keeps such a part active for five minutes, also beside its retry (ReplicatedMergeTreeSink.cpp)."""
+    is_retried = False
+    for each in history.statements[hit.statement.number :]:
+        if not each.error and any(_empties(command, hit.table) for command in each.commands):
+            break
+        if each.replica == hit.statement.replica and hit.table in each.reads:
+            if each.is_read and not is_retried:
+                return _cause(
+                    "hides a part whose commit is uncertain. ClickHouse would show its rows to the SELECT and "
+                    "remove them later",
+                    "After an unknown status, retry the insert instead of checking for its rows.",
+                )
+            if each.attempts or any(isinstance(one, ReplacePartition | MovePartition) for one in each.commands):
+                return _cause(
+                    f"hides a part whose commit is uncertain. ClickHouse would keep it beside its retry for five "
+                    f"minutes, and {each.label} would copy the rows twice",
+                    f"After an unknown status, empty {hit.table} and fill it again, or continue on another replica.",
+                )
+        is_retried |= bool(each.attempts)
+    return None
+
+
+def _empties(command: Command, table: str) -> bool:
+    if isinstance(command, DropPartition | DropTable) or (isinstance(command, CreateTable) and command.or_replace):
+        return f"{command.database}.{command.table}" == table
+    return False
 
 
 def _cause(difference: str, remedy: str) -> Cause:

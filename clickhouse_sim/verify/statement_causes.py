@@ -21,7 +21,6 @@ from replica.api.commands import (
     RowSource,
 )
 from replica.api.fault_points import Point
-from replica.protocol.plurals import counted
 
 RETRY_OR_EXIT = "until it succeeds, or exit with an error."
 
@@ -184,10 +183,11 @@ def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
         retries = [each for each in retries if each.sql == statement.sql]
     if not statement.error or not all(each.error for each in retries):
         return None
-    if retries and hit.injection.fault.lasts:
+    failed = sum(each.fault == statement.fault for each in seen.history.statements)
+    if hit.injection.fault.lasts and failed > 1:
         return Cause(
             "dropped-in-outage",
-            f"The program continued without {hit.place} after {counted(1 + len(retries), 'failed attempt')}.",
+            f"The program continued without {hit.place} during an outage, in which {failed} statements failed.",
             f"Retry {RETRY_OR_EXIT} A limit on attempts must end the program, not skip the statement.",
         )
     if hit.attempt:

@@ -51,24 +51,30 @@ _COORDINATOR_STEPS = {Point.BLOCK_NUMBER_ALLOCATED: "allocate a block number", P
 class Conditions:
     """With `next_second`, a fault waits for the clock to advance, so that a timestamp in a retry has changed.
 
-    Without `deduplicates`, every block is stored. See `History` for `vocabulary`.
+    Without `deduplicates`, every block is stored. A daemon gets at least `backoff` seconds for a retry.
+    See `History` for `vocabulary`.
     """
 
     schedule: Schedule = ()
     staleness: Staleness = Staleness.NONE
     next_second: bool = False
     deduplicates: bool = True
+    backoff: float = 0.0
     vocabulary: Set[str] | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Hit:
-    """A fault that fired. `inserts` is the number of inserts until then, including its `attempt`."""
+    """A fault that fired. `inserts` is the number of inserts until then, including its `attempt`.
+
+    `table` is the one that the attempt was writing to at that moment.
+    """
 
     injection: Injection
     statement: Statement
     attempt: Attempt | None
     inserts: int
+    table: str
 
     @property
     def place(self) -> str:
@@ -309,7 +315,7 @@ class Trial:
             return None
         self._pending.remove(injection)
         self.hits.append(
-            Hit(injection, statement, attempt, attempt.number if attempt else len(self.history.attempts))
+            Hit(injection, statement, attempt, attempt.number if attempt else len(self.history.attempts), table)
         )
         self._mark(statement, fault, attempt)
         self.lag.begin()

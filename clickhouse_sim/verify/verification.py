@@ -7,25 +7,23 @@ from collections.abc import Callable, Generator, Iterator
 from dataclasses import replace
 
 from clickhouse_sim.access.redaction import redacted, redacted_command
-from clickhouse_sim.faults.catalog import Effect, Fault
+from clickhouse_sim.faults.catalog import Fault
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify import notes
-from clickhouse_sim.verify.attempts import Attempt
 from clickhouse_sim.verify.clean_runs import judge_clean, judge_removals, judge_repetition, judge_rows
 from clickhouse_sim.verify.clock_values import Clock, clock_notes
-from clickhouse_sim.verify.comparison import Keys, differences, resolved_keys
+from clickhouse_sim.verify.comparison import differences, resolved_keys
 from clickhouse_sim.verify.expectations import check_options
-from clickhouse_sim.verify.judgement import Judgement, inconclusive, judge_fault, judge_stated, loss_after_faults
-from clickhouse_sim.verify.keys import attempt_columns, automatic_keys, with_repeatable_columns
-from clickhouse_sim.verify.lag import Staleness
+from clickhouse_sim.verify.experiment import Experiment
+from clickhouse_sim.verify.judgement import Judgement, inconclusive, judge_stated
+from clickhouse_sim.verify.keys import automatic_keys, with_repeatable_columns
 from clickhouse_sim.verify.observation import Observation, observe
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan import Planner, smaller_schedules
-from clickhouse_sim.verify.report import Report, Run, Verdict
+from clickhouse_sim.verify.report import Report, Run
 from clickhouse_sim.verify.schedule import Injection, Schedule, parse_schedule
-from clickhouse_sim.verify.statement_causes import has_removals, may_be_stale, stale_cause
+from clickhouse_sim.verify.statement_causes import has_removals
 from clickhouse_sim.verify.trial import Conditions
-from replica.api.commands import Mutate, RowSource
 from replica.metadata.releases import CURRENT
 
 Progress = Callable[[str, int, int], None]
@@ -34,9 +32,7 @@ Progress = Callable[[str, int, int], None]
 SEVERAL = "several faults"
 
 _CLOCK_TICK_SECONDS = 1.0
-_CHANGED_RETRY = ("changed-token", "changed-value", "changed-order", "changed-columns")
-
-_Outcome = tuple[Observation, Judgement]
+_BACKOFF_SHARE = 2 / 3  # of the timeout, which the daemon's other work must fit into as well
 
 
 def _no_progress(name: str, done: int, total: int) -> None:
@@ -79,9 +75,7 @@ class _Verification:
         if version == CURRENT:
             version = ".".join(cluster.sql("SELECT version()")[0][0].split(".")[:2])
         self.report = Report(redacted_command(options.command), version, options.seed)
-        self._conditions = Conditions()
         self._scratch: dict[str, None] = {}
-        self._no_failover = ""
 
     # --- without faults ------------------------------------------------------------------------------------------
 
@@ -103,17 +97,19 @@ class _Verification:
         self._clean = clean = first.compared(*self._raw, options.tables, strict=True)
         again = second.compared(*self._raw, options.tables)
         self._describe(clean)
-        self._given = resolved_keys(options.keys, first.compared(*self._raw, ()).tables)
-        self._given = {table: key for table, key in self._given.items() if table in clean.tables.contents}
-        automatic, key_notes = automatic_keys(self._given, clean.tables, again.tables)
-        self._keys: Keys = {**automatic, **with_repeatable_columns(self._given, clean.tables, again.tables)}
-        self._conditions = Conditions(next_second=_depends_on_time(clean, again), vocabulary=first.history.vocabulary)
+        given = resolved_keys(options.keys, first.compared(*self._raw, ()).tables)
+        given = {table: key for table, key in given.items() if table in clean.tables.contents}
+        automatic, key_notes = automatic_keys(given, clean.tables, again.tables)
+        keys = {**automatic, **with_repeatable_columns(given, clean.tables, again.tables)}
+        conditions = Conditions(next_second=_depends_on_time(clean, again), vocabulary=first.history.vocabulary)
+        backoff = options.timeout * _BACKOFF_SHARE
+        self._experiment = Experiment(self._observe, conditions, clean, given, keys, backoff, self._note)
         is_old = options.clickhouse_version != CURRENT
         report.notes += [*clock_notes(clean, again, Clock(started, time.time()), hashes_defaults=is_old), *key_notes]
-        repetition = judge_repetition(clean, again, self._keys)
+        repetition = judge_repetition(clean, again, keys)
         judgement = judge_rows(clean)
         if repetition.passed and has_removals(clean.history):
-            removals = judge_removals(clean, self._observe(deduplicates=False), self._keys)
+            removals = judge_removals(clean, self._observe(Conditions(deduplicates=False)), keys)
             judgement = judgement if removals.passed else removals
         if not (
             self._add(clean, judgement) and self._add(again, judge_stated(again) if repetition.passed else repetition)
@@ -152,13 +148,13 @@ class _Verification:
             yield
         if any(run.differences for run in report.runs):
             # A value such as the minute or the date may have changed since the first run.
-            last = self._observe()
-            if not (judgement := judge_repetition(self._clean, last, self._keys)).passed:
+            last = self._observe(Conditions())
+            if not (judgement := judge_repetition(self._clean, last, self._experiment.keys)).passed:
                 del report.runs[before_faults:]
                 self._add(last, judgement)
         report.notes += notes.notes_on_unjudged(report, options)
         report.notes += [notes.scratch_note(list(self._scratch))] if self._scratch else []
-        report.assumed = notes.assumptions(options, report.clickhouse_version, self._no_failover)
+        report.assumed = notes.assumptions(options, report.clickhouse_version, self._experiment.no_failover)
         report.untested = notes.untested(
             options, planner.faults, is_sampled=is_sampled, unjudged=len(report.unjudged)
         )
@@ -187,7 +183,7 @@ class _Verification:
 
     def _run_planned(self, schedule: Schedule, finished: set[Fault]) -> None:
         """`finished` collects the faults that need not run at further inserts."""
-        seen, judgement = self._outcome(schedule)
+        seen, judgement = self._experiment.outcome(schedule)
         self._add(seen, judgement, schedule, is_advisory=self._is_advisory(schedule[0]))
         if seen.exit.status is None:
             finished.add(schedule[0].fault)
@@ -212,66 +208,19 @@ class _Verification:
 
     def _explore(self, schedule: Schedule) -> None:
         """Run a random schedule. Reduce the first failure of each kind to the fewest faults that still fail."""
-        seen, judgement = self._outcome(schedule)
+        seen, judgement = self._experiment.outcome(schedule)
         fired = [hit.injection for hit in seen.trial.hits]
         schedule = tuple(each for each in schedule if each.is_lag or each in fired) or schedule
         is_known = any(run.schedule and run.cause and run.cause.kind == judgement.kind for run in self.report.runs)
         if not (judgement.passed or judgement.is_unfinished or is_known):
             for smaller in smaller_schedules(schedule):
-                run, result = self._outcome(smaller)
+                run, result = self._experiment.outcome(smaller)
                 if result.verdict.exit_code == judgement.verdict.exit_code and not result.is_unfinished:
                     schedule, seen, judgement = smaller, run, result
                     break
         self._add(seen, judgement, schedule, is_advisory=True, is_random=True)
 
-    def _outcome(self, schedule: Schedule) -> _Outcome:
-        """Run a schedule with replicas as stale as it allows. A run without lag shows if that caused a failure."""
-        faults = tuple(each for each in schedule if not each.is_lag)
-        seen, judgement = self._judged(schedule, Staleness.LAST_WRITE if faults == schedule else Staleness.ALL_WRITES)
-        if judgement.passed and faults == schedule and _may_read_older_writes(seen):
-            seen, judgement = self._judged(schedule, Staleness.ALL_WRITES)
-        if judgement.passed or judgement.kind == "safer-model" or not may_be_stale(seen.history):
-            return seen, judgement
-        fresh = self._judged(faults, Staleness.NONE) if faults else None
-        if fresh and not fresh[1].passed and (fresh[1].verdict.exit_code == 1 or judgement.verdict.exit_code != 1):
-            return fresh
-        if judgement.is_unfinished:
-            return seen, replace(judgement, is_due_to_lag=True)
-        if judgement.kind in _CHANGED_RETRY and any(_has_data(hit.statement.attempts) for hit in seen.trial.hits):
-            return seen, judgement  # a retry that is deduplicated needs no fresh read
-        verdict = Verdict.LOST if judgement.kind == "changed-rows" else judgement.verdict
-        return seen, replace(
-            judgement, verdict=verdict, cause=stale_cause(seen)
-        ) if verdict.exit_code == 1 else judgement
-
-    def _judged(self, schedule: Schedule, staleness: Staleness) -> _Outcome:
-        seen = self._observe(schedule=schedule, staleness=staleness)
-        self._no_failover = self._no_failover or seen.trial.no_failover
-        return seen, judge_fault(seen, self._clean, self._compared_columns(seen))
-
-    def _compared_columns(self, seen: Observation) -> Keys:
-        """Return the columns to compare in this run, and note those that are left out."""
-        compared, history = dict(self._keys), seen.history
-        may_be_wrong = (
-            may_be_stale(history)
-            or any(isinstance(command, Mutate) for hit in seen.trial.hits for command in hit.statement.commands)
-            or (
-                any(hit.injection.fault.effect is not Effect.DELAY for hit in seen.trial.hits)
-                and bool(self._given and loss_after_faults(seen, self._clean))
-            )
-        )
-        for table, column in attempt_columns(self._given, self._keys, self._clean, seen, may_be_wrong):
-            compared[table] = tuple(name for name in compared[table] if name != column)
-            self._note(
-                f"`{column}` of {table} got new values after a fault and was not compared in those runs. "
-                "If it must not change, add it to --key."
-            )
-        return compared
-
-    def _observe(
-        self, *, schedule: Schedule = (), staleness: Staleness = Staleness.NONE, deduplicates: bool = True
-    ) -> Observation:
-        conditions = replace(self._conditions, schedule=schedule, staleness=staleness, deduplicates=deduplicates)
+    def _observe(self, conditions: Conditions) -> Observation:
         seen = observe(self._cluster, self._options, self._schema, conditions, self._clean.stated)
         return seen.compared(*self._raw, self._options.tables)
 
@@ -323,19 +272,6 @@ class _Verification:
         return Run(
             fault, position, judgement.verdict, repeat, judgement.cause, found, statement=statement, schedule=text
         )
-
-
-def _has_data(attempts: list[Attempt]) -> bool:
-    return any(each.options.row_source is RowSource.DATA for each in attempts)
-
-
-def _may_read_older_writes(seen: Observation) -> bool:
-    """Return True if a statement read a table after the fault, so that more lag could change the result."""
-    first = seen.trial.hits[0].statement.number if seen.trial.hits else len(seen.history.statements)
-    earlier = seen.history.statements[:first]
-    return sum(not each.is_read for each in earlier) > 1 and any(
-        each.reads for each in seen.history.statements[first:]
-    )
 
 
 def _depends_on_time(clean: Observation, again: Observation) -> bool:

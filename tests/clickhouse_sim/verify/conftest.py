@@ -5,6 +5,7 @@ import pytest
 from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
+from clickhouse_sim.verify import verification
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PRELUDE, TABLE
 from tests.support.paths import ROOT
 
@@ -12,6 +13,12 @@ from tests.support.paths import ROOT
 @pytest.fixture(autouse=True)
 def import_path(monkeypatch):
     monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, (ROOT, EXAMPLES))))
+
+
+@pytest.fixture
+def no_clock_tick(monkeypatch):
+    """For programs without timestamps: the second run need not wait for the next second."""
+    monkeypatch.setattr(verification, "_CLOCK_TICK_SECONDS", 0.001)
 
 
 @pytest.fixture

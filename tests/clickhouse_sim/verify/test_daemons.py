@@ -4,6 +4,7 @@ import subprocess
 import sys
 from itertools import count
 from types import SimpleNamespace
+from urllib.request import urlopen
 
 import psutil
 import pytest
@@ -83,7 +84,7 @@ def test_an_insert_during_the_comparison_is_inconclusive(verify, monkeypatch):
 
     def read_before_an_insert(cluster):
         tables = read_tables(cluster)
-        cluster.sql("INSERT INTO events (id) VALUES (7)")
+        urlopen(cluster.url, b"INSERT INTO events (id) VALUES (7)").close()
         return tables
 
     monkeypatch.setattr(observation, "read_tables", read_before_an_insert)

@@ -5,6 +5,7 @@ import sys
 import pytest
 
 from clickhouse_sim.testing import verify
+from clickhouse_sim.verify import daemon
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PRELUDE
 
 pytestmark = pytest.mark.slow
@@ -38,3 +39,12 @@ retry(EVENTS[:2])
 """
     options = {"setup": f"{sys.executable} setup.py", "workdir": tmp_path, "assertions": ALL_ROWS, "position": 2}
     assert outcome(program + SERVE, until_idle=0.2, faults="lost-response", **options) == ("exactly once", 0, 2)
+
+
+@pytest.mark.parametrize(("retries", "verdict"), [("time.sleep(2); retry(EVENTS)", "exactly once"), ("pass", "lost")])
+def test_a_daemon_that_backs_off_is_not_taken_for_one_that_drops_its_batch(monkeypatch, retries, verdict):
+    monkeypatch.setattr(daemon, "_BACKOFF_SECONDS", 0.1)
+    program = f"if insert(EVENTS): {retries}" + SERVE
+    assert (
+        outcome(program, until_idle=0.2, faults="lost-request", timeout=60 if "sleep" in retries else 9)[0] == verdict
+    )

@@ -6,7 +6,6 @@ from itertools import count
 
 import pytest
 
-from clickhouse_sim.verify import trial
 from replica.protocol.log_entry import MERGE_TYPES
 from replica.service.server import Server
 from tests.clickhouse_sim.verify.programs import NATIVE, PASSED, TABLE, finding
@@ -75,8 +74,7 @@ def test_a_program_that_retries_is_not_said_to_ignore_the_error(verify):
     assert finding(verify("--faults lost-request --position 1", COUNTS_ATTEMPTS)) == ("lost", "skipped-insert")
 
 
-def test_other_replicas_still_lag_after_the_killed_one_has_restarted(verify, monkeypatch):
-    monkeypatch.setattr(trial, "_LAG_SECONDS", 600)
+def test_other_replicas_still_lag_after_the_killed_one_has_restarted(verify):
     result = verify("--faults kill-after-commit", CHECKS_AFTER_A_PAUSE)
     assert finding(result) == ("duplicated", "changed-token")
 

@@ -80,32 +80,17 @@ def test_native_loader(verify, fault, program, expected):
 @pytest.mark.parametrize("client", ["", NATIVE], ids=["http", "native"])
 def test_every_default_fault_fires_and_a_plain_retry_survives_it(verify, client):
     schema = TABLE.replace("ORDER", "PARTITION BY id % 2 ORDER") + TOTALS
-    result = verify("--delay 0.05", client + "retry(EVENTS, insert_quorum=2)", schema)
+    program = "retry(EVENTS, insert_quorum=2); common.sql('SYSTEM SYNC REPLICA ON CLUSTER default events')"
+    result = verify("--delay 0.05", client + program, schema)
     assert finding(result) == PASSED
-    assert len({run["fault"] for run in json.loads(result.stdout)["runs"]} - {""}) == 13
+    assert len({run["fault"] for run in json.loads(result.stdout)["runs"]} - {""}) == 18
 
 
 @pytest.mark.parametrize(
     ("options", "program", "verdict", "cause"),
     [
-        ("lost-response", "while insert(EVENTS): EVENTS.reverse()", "duplicated", "changed-order"),
-        (
-            "lost-response",
-            "while insert(EVENTS, insert_deduplication_token=uuid.uuid4()): pass",
-            "duplicated",
-            "changed-token",
-        ),
-        (
-            "lost-response --clickhouse-version 24.8",
-            "retry(EVENTS, async_insert=1)",
-            "duplicated",
-            "deduplication-off",
-        ),
-        ("late-retry", "retry(EVENTS)", "duplicated", "window-passed"),
-        ("lost-disk", "retry(EVENTS)", "lost", "single-copy"),
         ("too-many-parts", "insert(EVENTS)", "lost", "ignored-error"),
         ("kill-before-async-flush,read-only", "retry(EVENTS, wait_for_async_insert=0)", "lost", "unconfirmed-insert"),
-        ("read-only", "retry(EVENTS); retry(EVENTS)", "lost", "equal-batches"),
         (
             "kill-program-before-insert",
             "os.chdir(os.environ['CHSIM_STATE_DIR']); os.listdir() or os.mkdir('done') or retry(EVENTS)",
@@ -235,12 +220,6 @@ CAUSES = {
         "deduplication-off",
         "replicated engine",
     ),
-    "no window": (
-        PLAIN + " SETTINGS replicated_deduplication_window = 0",
-        "retry(EVENTS)",
-        "deduplication-off",
-        "window above 0",
-    ),
 }
 
 
@@ -263,17 +242,17 @@ def test_tables_that_could_not_be_read_are_not_called_empty(verify, monkeypatch)
     monkeypatch.setattr(observation, "_SETTLE_SECONDS", 0.1)
     program = "retry(EVENTS); sql('SYSTEM STOP MERGES events'); sql('ALTER TABLE events DELETE WHERE id = 1')"
     lines = verify("--faults read-only --format pretty", program).stdout.splitlines()
-    assert lines[0].endswith("Without faults: 1 insert.")
+    assert lines[0].endswith("Without faults: 3 statements, 1 insert.")
     assert any("SYSTEM STOP" in line and "system.mutations" in line for line in lines)
 
 
-def test_the_suggested_keys_cover_every_table(verify):
+def test_columns_that_differ_in_every_run_are_left_out_in_every_table(verify):
     table = events("MergeTree", "random UInt64 DEFAULT rand64()")
-    program = "retry(EVENTS); sql('INSERT INTO copy (id) VALUES (1)')"
+    program = "retry(EVENTS); common.sql('INSERT INTO copy (id) VALUES (1)')"
     result = verify("--faults lost-request", program, f"{table}; {table.replace('events', 'copy')}")
-    remedy = json.loads(result.stdout)["runs"][-1]["cause"]["remedy"]
-    assert "--key default.copy=id" in remedy
-    assert "--key default.events=id" in remedy
+    assert finding(result) == PASSED
+    (note,) = json.loads(result.stdout)["notes"]
+    assert "`random` of default.copy, default.events" in note
 
 
 def test_a_note_says_that_shards_were_not_tested(verify):

@@ -1,0 +1,111 @@
+"""Find the verdict for one schedule. Where one run cannot show the cause, the program is run again."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+
+from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.comparison import Keys
+from clickhouse_sim.verify.judgement import Judgement, judge_fault, loss_after_faults
+from clickhouse_sim.verify.keys import attempt_columns
+from clickhouse_sim.verify.lag import Staleness
+from clickhouse_sim.verify.observation import Observation
+from clickhouse_sim.verify.report import Verdict
+from clickhouse_sim.verify.schedule import Schedule
+from clickhouse_sim.verify.statement_causes import may_be_stale, stale_cause
+from clickhouse_sim.verify.trial import Conditions
+from replica.api.commands import Mutate, RowSource
+
+Outcome = tuple[Observation, Judgement]
+
+_CHANGED_RETRY = ("changed-token", "changed-value", "changed-order", "changed-columns")
+
+
+@dataclass(slots=True)
+class Experiment:
+    """`given` are the keys of `--key`, and `keys` all columns to compare.
+
+    `longest_backoff` is how long a daemon may be given for a retry; it becomes 0 once that has been tried.
+    """
+
+    observe: Callable[[Conditions], Observation]
+    conditions: Conditions
+    clean: Observation
+    given: Keys
+    keys: Keys
+    longest_backoff: float
+    note: Callable[[str], None]
+    no_failover: str = ""
+
+    def outcome(self, schedule: Schedule) -> Outcome:
+        """Run with replicas as stale as the schedule allows. A run without lag shows if that caused a failure."""
+        faults = tuple(each for each in schedule if not each.is_lag)
+        has_lag = faults != schedule
+        seen, judgement = self._run(schedule, Staleness.ALL_WRITES if has_lag else Staleness.LAST_WRITE)
+        if judgement.passed and not has_lag and _may_read_older_writes(seen):
+            seen, judgement = self._run(schedule, Staleness.ALL_WRITES)
+        if judgement.passed or judgement.kind == "safer-model" or not may_be_stale(seen.history):
+            return seen, judgement
+        if faults:
+            fresh = self._run(faults, Staleness.NONE)
+            if not fresh[1].passed and fresh[1].verdict.exit_code <= judgement.verdict.exit_code:
+                return fresh
+        return seen, _due_to_lag(seen, judgement)
+
+    def _run(self, schedule: Schedule, staleness: Staleness) -> Outcome:
+        seen = self.observe(replace(self.conditions, schedule=schedule, staleness=staleness))
+        self.no_failover = self.no_failover or seen.trial.no_failover
+        judgement = judge_fault(seen, self.clean, self._compared_columns(seen))
+        if judgement.passed or not (self.longest_backoff and _may_be_backing_off(seen)):
+            return seen, judgement
+        usual, self.conditions = self.conditions, replace(self.conditions, backoff=self.longest_backoff)
+        self.longest_backoff = 0
+        seen, judgement = self._run(schedule, staleness)
+        if _may_be_backing_off(seen):  # it does not retry at all, so waiting in other runs would be in vain
+            self.note(f"The daemon did not retry a failed write within {self.conditions.backoff:.0f} s.")
+            self.conditions = usual
+        return seen, judgement
+
+    def _compared_columns(self, seen: Observation) -> Keys:
+        """Return the columns to compare in this run, and note those that are left out."""
+        compared = dict(self.keys)
+        if self.given:
+            for table, column in attempt_columns(self.given, self.keys, self.clean, seen, self._may_be_wrong(seen)):
+                compared[table] = tuple(name for name in compared[table] if name != column)
+                self.note(
+                    f"`{column}` of {table} got new values after a fault and was not compared in those runs. "
+                    "If it must not change, add it to --key."
+                )
+        return compared
+
+    def _may_be_wrong(self, seen: Observation) -> bool:
+        """Return True if a new value may be the fault's damage, and not the number of an attempt."""
+        hits = seen.trial.hits
+        if may_be_stale(seen.history) or any(isinstance(c, Mutate) for hit in hits for c in hit.statement.commands):
+            return True
+        is_failed = any(hit.injection.fault.effect is not Effect.DELAY for hit in hits)
+        return is_failed and loss_after_faults(seen, self.clean) is not None
+
+
+def _due_to_lag(seen: Observation, judgement: Judgement) -> Judgement:
+    if judgement.is_unfinished:
+        return replace(judgement, is_due_to_lag=True)
+    has_data = any(hit.attempt and hit.attempt.options.row_source is RowSource.DATA for hit in seen.trial.hits)
+    if has_data and judgement.kind in _CHANGED_RETRY:
+        return judgement  # a retry that is deduplicated needs no fresh read
+    verdict = {"changed-rows": Verdict.LOST}.get(judgement.kind, judgement.verdict)
+    return replace(judgement, verdict=verdict, cause=stale_cause(seen)) if verdict.exit_code == 1 else judgement
+
+
+def _may_read_older_writes(seen: Observation) -> bool:
+    """Return True if a statement read a table after the fault, so that more lag could change the result."""
+    statements = seen.history.statements
+    first = seen.trial.hits[0].statement.number if seen.trial.hits else len(statements)
+    return sum(not each.is_read for each in statements[:first]) > 1 and any(each.reads for each in statements[first:])
+
+
+def _may_be_backing_off(seen: Observation) -> bool:
+    writes = [each for each in seen.history.statements if not each.is_read]
+    is_idle = seen.exit.was_stopped and not seen.exit.never_reached
+    return is_idle and any(each.error for each in (*writes[-1:], *seen.history.statements[-1:]))

@@ -1,0 +1,326 @@
+"""Each cause of wrong rows has a loader that shows it, and that passes once its printed remedy is applied."""
+
+import ast
+import json
+import re
+from dataclasses import dataclass
+
+import pytest
+
+from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, STAGING, failures, finding
+from tests.support.paths import ROOT
+
+pytestmark = pytest.mark.usefixtures("no_clock_tick")
+
+ROWS = [(n, f"n{n}") for n in (1, 2, 3, 4)]
+ALL = "values('events', (1, 2, 3, 4))"
+TOKEN = "insert_deduplication_token"
+STATE = "os.chdir(os.environ['CHSIM_STATE_DIR'])\n"
+STAGED = "put('stage', 1, 2); put('stage', 3, 4)\n"
+SWAP = "EXCHANGE TABLES stage AND events ON CLUSTER default"
+SUBQUERY = "run('DELETE FROM events WHERE id IN (SELECT id FROM stage)', allow_nondeterministic_mutations=1)\n"
+OLD = "run(\"INSERT INTO events VALUES (1, 'old'), (2, 'old')\"); put('stage', 1, 2)\n"
+LOCAL_STAGE = "".join(STAGING.rsplit("Replicated", 1))
+MEMORY_STAGE = "Memory".join(STAGING.rsplit("ReplicatedMergeTree ORDER BY id", 1))
+NEXT_BATCH = "\n  try: once(values('events', (done + 1, done + 2))); done += 2\n  except OSError: pass"
+SIZES = "sizes = iter((2, 4, 4))\nattempts(lambda: once(values('events', range(1, 1 + next(sizes)))))\n"
+
+
+@dataclass(frozen=True)
+class Case:
+    """`fixed` follows `advice`, a phrase of the remedy. `SYNC` in it is the statement that the remedy prints."""
+
+    kind: str
+    options: str
+    faulty: str
+    advice: str
+    fixed: str = ""
+    schema: str = STAGING
+    fixed_schema: str = ""
+    fixed_options: str = ""
+
+
+CASES = [
+    Case(
+        "stale-read",
+        "--faults kill-after-commit --position 2",
+        STAGED + "run(COPY); run('TRUNCATE stage')",
+        "SYNC REPLICA ON CLUSTER",
+        STAGED + "run(SYNC); run(COPY); run('TRUNCATE stage')",
+    ),
+    Case(
+        "stale-read",
+        "--faults lost-request --position 3",
+        STAGED + "run('SYSTEM SYNC REPLICA stage'); run(COPY)",
+        "repeat it with every retry",
+        STAGED + "attempts(lambda: (once('SYSTEM SYNC REPLICA stage'), once(COPY)))",
+    ),
+    Case(
+        "stale-read",
+        "--faults lag --routing round-robin",
+        STAGED + "run('ALTER TABLE events REPLACE PARTITION tuple() FROM stage')",
+        "SYNC REPLICA ON CLUSTER",
+        STAGED + "run(SYNC); run('ALTER TABLE events REPLACE PARTITION tuple() FROM stage')",
+    ),
+    Case(
+        "unfinished-mutation",
+        "--faults lag",
+        "put('stage', 1, 2, 3, 4, 5); run('ALTER TABLE stage DELETE WHERE id = 5')\n"
+        "run('SYSTEM SYNC REPLICA ON CLUSTER default stage'); run(COPY)",
+        "mutations_sync = 2",
+        "put('stage', 1, 2, 3, 4, 5); run('ALTER TABLE stage DELETE WHERE id = 5', mutations_sync=2); run(COPY)",
+    ),
+    Case(
+        "stale-subquery",
+        "--faults lag",
+        OLD + SUBQUERY + "put('events', 1, 2, 3, 4)",
+        "SYNC REPLICA ON CLUSTER",
+        OLD + "run(SYNC)\n" + SUBQUERY + "put('events', 1, 2, 3, 4)",
+    ),
+    Case(
+        "repeated-exchange",
+        "--faults lost-response,partial-on-cluster --statement 2",
+        f"put('stage', 1, 2, 3, 4); run('{SWAP}')",
+        "start over",
+        "attempts(lambda: [once(each) for each in ('CREATE OR REPLACE TABLE stage ON CLUSTER default AS events', "
+        f"values('stage', (1, 2, 3, 4)), '{SWAP}', 'DROP TABLE IF EXISTS stage ON CLUSTER default')])",
+        fixed_options="--faults lost-response,partial-on-cluster",
+    ),
+    Case(
+        "repeated-exchange",
+        "--faults kill-after-statement --statement 2",
+        f"put('stage', 1, 2, 3, 4); run('{SWAP}')",
+        "REPLACE PARTITION",
+        "put('stage', 1, 2, 3, 4); run(SYNC.replace('TABLE', 'stage'))\n"
+        "run('ALTER TABLE events REPLACE PARTITION tuple() FROM stage')",
+        fixed_options="--faults kill-after-statement --statement 3",
+    ),
+    Case(
+        "repeated-mutation",
+        "--faults lost-response --statement 2",
+        "run(\"INSERT INTO events SELECT number + 1, 'n' FROM numbers(4) ORDER BY ALL\")\n"
+        "run('ALTER TABLE events UPDATE name = concat(name, toString(id)) WHERE 1')",
+        "add a condition",
+        "run(\"INSERT INTO events SELECT number + 1, 'n' FROM numbers(4) ORDER BY ALL\")\n"
+        "run(\"ALTER TABLE events UPDATE name = concat(name, toString(id)) WHERE name = 'n'\")",
+    ),
+    Case(
+        "repeated-statement",
+        "--faults lost-response --statement 2 --routing sticky",
+        "put('stage', 1, 2, 3, 4); run('ALTER TABLE events ATTACH PARTITION tuple() FROM stage')",
+        "Use REPLACE PARTITION",
+        "put('stage', 1, 2, 3, 4); run('ALTER TABLE events REPLACE PARTITION tuple() FROM stage')",
+        schema=STAGING.replace("Replicated", ""),
+    ),
+    Case(
+        "deleted-before-retry",
+        "--faults lost-response --position 2",
+        f"for _ in 'ab': run('DELETE FROM events WHERE 1'); put('events', 1, 2, 3, 4, {TOKEN}='input')",
+        "new insert_deduplication_token after every DELETE",
+        f"for _ in 'ab': run('DELETE FROM events WHERE 1'); put('events', 1, 2, 3, 4, {TOKEN}=uuid.uuid4())",
+    ),
+    Case(
+        "deleted-before-retry",
+        "--faults lost-response --position 1",
+        f"attempts(lambda: (once('DELETE FROM events WHERE 1'), once({ALL})))",
+        "new insert_deduplication_token after every DELETE",
+        f"attempts(lambda: (once('DELETE FROM events WHERE 1'), once({ALL}, {TOKEN}=uuid.uuid4())))",
+    ),
+    Case(
+        "dropped-in-outage",
+        "--faults outage,read-only-outage",
+        f"try: attempts(lambda: once({ALL}), 9)\nexcept OSError: pass",
+        "until it succeeds",
+        f"run({ALL})",
+    ),
+    Case(
+        "empty-retry",
+        "--faults lost-request",
+        "ids = iter((1, 2, 3, 4)); attempts(lambda: once(values('events', ids)))",
+        "Keep the batch in memory",
+        "ids = list(iter((1, 2, 3, 4))); attempts(lambda: once(values('events', ids)))",
+    ),
+    Case(
+        "ignored-error",
+        "--faults lost-request --statement 2",
+        "put('events', 5)\ntry: once('TRUNCATE events')\nexcept OSError: pass\nput('events', 1, 2, 3, 4)",
+        "until it succeeds",
+        "put('events', 5); run('TRUNCATE events'); put('events', 1, 2, 3, 4)",
+    ),
+    Case(
+        "local-table",
+        "--faults lost-request --position 2",
+        STAGED + "run(COPY)",
+        "Use a replicated engine",
+        STAGED + "run(SYNC); run(COPY)",
+        LOCAL_STAGE,
+        STAGING,
+    ),
+    Case(
+        "local-table",
+        "--faults kill-before-commit --position 3 --routing sticky",
+        STAGED + "run(COPY)",
+        "avoid Memory tables",
+        schema=MEMORY_STAGE,
+        fixed_schema=LOCAL_STAGE,
+    ),
+    Case(
+        "changed-value",
+        "--faults lost-request --position 2 --restart --key events=id",
+        "load = uuid.uuid4()\nfor n in 1, 3: once(values('events', (n, n + 1)).replace(\"'n\", f\"'{load}\"))",
+        "that a restart computes again",
+        "load = uuid.uuid4()\n"
+        f"for n in 1, 3: once(values('events', (n, n + 1)).replace(\"'n\", f\"'{{load}}\"), {TOKEN}=n)",
+    ),
+    Case(
+        "changed-order",
+        "--faults lost-response",
+        "ids = [1, 2, 3, 4]; attempts(lambda: (ids.reverse(), once(values('events', ids))))",
+        "same order",
+        f"run({ALL})",
+    ),
+    Case(
+        "changed-token",
+        "--faults lost-response",
+        f"attempts(lambda: once({ALL}, {TOKEN}=uuid.uuid4()))",
+        "keep it on retries",
+        f"run({ALL}, {TOKEN}='input:1-4')",
+    ),
+    Case(
+        "changed-columns",
+        "--faults lost-response",
+        "lists = iter(['id, name', 'name, id'])\n"
+        "attempts(lambda: once(f'INSERT INTO events ({next(lists)}) FORMAT JSONEachRow ' + "
+        '\'\'.join(\'{"id": %d, "name": "n%d"}\' % (n, n) for n in (1, 2, 3, 4))))',
+        "same columns",
+        f"run({ALL})",
+        schema=STAGING.replace("name String", "name String, day Date"),
+    ),
+    Case(
+        "rebuilt-batch",
+        "--faults lost-response --position 1",
+        SIZES + "if next(sizes, 0) and next(sizes, 0): put('events', 3, 4)",
+        "put new rows into the next batch",
+        "put('events', 1, 2); put('events', 3, 4)",
+    ),
+    Case(
+        "reused-token",
+        "--faults lost-response --position 2",
+        f"for n in 1, 3: put('events', n, n + 1, {TOKEN}='input')",
+        "its own insert_deduplication_token",
+        f"for n in 1, 3: put('events', n, n + 1, {TOKEN}=f'input:{{n}}')",
+    ),
+    Case(
+        "equal-batches",
+        "--faults lost-response --position 2",
+        f"run({ALL}); run({ALL})",
+        "state the rows with --expect",
+    ),
+    Case(
+        "deduplication-off",
+        "--faults lost-response --position 1",
+        "run(\"INSERT INTO events SELECT number + 1 AS n, concat('n', toString(n)) FROM numbers(4)\")",
+        "Add ORDER BY ALL",
+        "run(\"INSERT INTO events SELECT number + 1 AS n, concat('n', toString(n)) FROM numbers(4) ORDER BY ALL\")",
+    ),
+    Case(
+        "deduplication-off",
+        "--faults lost-response",
+        f"run({ALL}, deduplicate_insert='disable')",
+        "Enable deduplicate_insert",
+        f"run({ALL}, deduplicate_insert='enable')",
+    ),
+    Case(
+        "deduplication-off",
+        "--faults lost-response --clickhouse-version 24.8",
+        f"run({ALL}, async_insert=1)",
+        "Enable async_insert_deduplicate",
+        f"run({ALL}, async_insert=1, async_insert_deduplicate=1)",
+    ),
+    Case(
+        "deduplication-off",
+        "--faults lost-response",
+        f"run({ALL})",
+        "replicated_deduplication_window above 0",
+        schema=STAGING.replace(";", " SETTINGS replicated_deduplication_window = 0;"),
+        fixed_schema=STAGING,
+    ),
+    Case(
+        "deduplication-off",
+        "--faults lost-response",
+        f"run({ALL})",
+        "non_replicated_deduplication_window",
+        schema=STAGING.replace("Replicated", ""),
+        fixed_schema=STAGING.replace("Replicated", "").replace(
+            ";", " SETTINGS non_replicated_deduplication_window = 9;"
+        ),
+    ),
+    Case(
+        "id-not-found",
+        "--faults lost-response",
+        f"run({ALL})",
+        "Use a replicated table",
+        schema=STAGING.replace("Replicated", "", 1).replace(
+            ";", " SETTINGS non_replicated_deduplication_window = 9;", 1
+        ),
+        fixed_schema=STAGING,
+    ),
+    Case(
+        "window-passed",
+        "--faults late-retry",
+        f"run({ALL})",
+        "ReplacingMergeTree",
+        fixed_schema=STAGING.replace("MergeTree", "ReplacingMergeTree"),
+    ),
+    Case("single-copy", "--faults lost-disk", f"run({ALL})", "insert_quorum = 2", f"run({ALL}, insert_quorum=2)"),
+    Case(
+        "unconfirmed-insert",
+        "--faults kill-before-async-flush",
+        f"run({ALL}, async_insert=1, wait_for_async_insert=0)",
+        "wait_for_async_insert = 1",
+        f"run({ALL}, async_insert=1, wait_for_async_insert=1)",
+    ),
+    Case(
+        "unknown-status",
+        "--faults session-lost-before-commit",
+        "insert([{'id': n, 'name': f'n{n}'} for n in (1, 2, 3, 4)])",
+        "until it succeeds",
+        f"run({ALL})",
+    ),
+    Case(
+        "early-checkpoint",
+        "--faults lost-request --restart",
+        STATE + f"if not os.listdir(): os.mkdir('done'); once({ALL})",
+        "only after the insert has succeeded",
+        STATE + f"if not os.listdir(): once({ALL}); os.mkdir('done')",
+    ),
+    Case(
+        "skipped-insert",
+        "--faults lost-request --position 1",
+        "done = 0\nfor _ in 'ab':" + NEXT_BATCH,
+        "by acknowledged batches",
+        "done = 0\nwhile done < 4:" + NEXT_BATCH,
+    ),
+]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("case", CASES, ids=[f"{each.kind}: {each.advice[:20]}" for each in CASES])
+def test_the_remedy_cures_the_cause(verify, tmp_path, case):
+    result = verify(case.options, PIPELINE + case.faulty, case.schema)
+    assert (result.exit_code, finding(result)[1]) == (1, case.kind)
+    remedy = failures(result)[0]["cause"]["remedy"]
+    assert case.advice in remedy
+
+    (expected := tmp_path / "events.jsonl").write_text("\n".join(json.dumps({"id": n, "name": s}) for n, s in ROWS))
+    sync = re.search(r"SYSTEM SYNC REPLICA ON CLUSTER \S+ [\w.]*\w", remedy)
+    fixed = f"{PIPELINE}SYNC = {sync and sync[0]!r}\n{case.fixed or case.faulty}"
+    options = f"{case.fixed_options or case.options} --expect events={expected}"
+    assert finding(verify(options, fixed, case.fixed_schema or case.schema)) == PASSED
+
+
+def test_every_cause_of_wrong_rows_has_a_case():
+    sources = [(ROOT / "clickhouse_sim/verify" / name).read_text() for name in ("causes.py", "statement_causes.py")]
+    texts = (node.value for each in sources for node in ast.walk(ast.parse(each)) if isinstance(node, ast.Constant))
+    kinds = {text for text in texts if isinstance(text, str) and re.fullmatch(r"[a-z]+(-[a-z]+)+", text)}
+    assert kinds == {each.kind for each in CASES}

@@ -1,0 +1,192 @@
+"""Which statements faults hit, how long replicas lag, and what a program's own error means."""
+
+import json
+import shlex
+
+import pytest
+from click.testing import CliRunner
+
+from clickhouse_sim.cli.main import main
+from tests.clickhouse_sim.verify.programs import NATIVE, PASSED, PIPELINE, STAGING, failures, finding
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
+
+STALE = ("lost", "stale-read")
+STAGED = "put('stage', 1, 2); put('stage', 3, 4)\n"
+QUORUM = "for n in 1, 3: put('stage', n, n + 1, insert_quorum={}, insert_quorum_parallel=0)\n"
+POLLS = "for _ in range({}):\n  if run('SELECT count() FROM stage') == '4': break\nrun(COPY)"
+DELETES = "put('stage', 1, 2); run('ALTER TABLE stage DELETE WHERE id = 2')\n"
+AT_THE_COPY = "--faults lost-request --position 3"
+AT_THE_SECOND = "--faults lost-response --position 2"
+WAITS = {
+    "sticky routing": (f"{AT_THE_SECOND} --routing sticky", STAGED + "run(COPY)", PASSED),
+    "no error, no failover": ("--faults lag", STAGED + "run(COPY)", PASSED),
+    "round robin": ("--faults lag --routing round-robin", STAGED + "run(COPY)", STALE),
+    "a sleep is no wait": (AT_THE_SECOND, STAGED + "time.sleep(0.3); run(COPY)", STALE),
+    "another table is synced": (AT_THE_SECOND, STAGED + "run('SYSTEM SYNC REPLICA events'); run(COPY)", STALE),
+    "a quorum of two": (AT_THE_COPY, QUORUM.format(2) + "run(COPY)", STALE),
+    "a quorum of all": (AT_THE_COPY, QUORUM.format(3) + "run(COPY)", PASSED),
+    "sequential consistency": (AT_THE_COPY, QUORUM.format(2) + "run(COPY, select_sequential_consistency=1)", PASSED),
+    "polling": (AT_THE_SECOND, STAGED + POLLS.format(99), PASSED),
+    "too few polls": (AT_THE_SECOND, STAGED + POLLS.format(5), STALE),
+    "polling for a mutation": (
+        "--faults lag",
+        DELETES + "while run('SELECT count() FROM system.mutations WHERE NOT is_done') != '0': pass\nrun(COPY)",
+        PASSED,
+    ),
+    "a health check is no poll": (
+        "--faults lost-request --statement 3",
+        "for n in 1, 2, 3: run('SELECT is_readonly FROM system.replicas'); put('stage', n)\nrun(COPY)",
+        STALE,
+    ),
+    "older writes are missing too": (
+        AT_THE_COPY,
+        STAGED + "run(COPY.replace('ORDER', 'WHERE id < 3 ORDER'))",
+        STALE,
+    ),
+}
+
+
+def report(result):
+    return json.loads(result.stdout)
+
+
+@pytest.mark.parametrize(("options", "program", "expected"), WAITS.values(), ids=WAITS)
+def test_replicas_lag_until_the_program_waits(verify, options, program, expected):
+    assert finding(verify(options, PIPELINE + program, STAGING)) == expected
+
+
+def test_a_copy_beside_an_uncertain_part_does_not_pass_unless_the_table_is_filled_again(verify):
+    options = "--faults session-lost-before-commit --position 1 --routing sticky"
+    result = verify(options, PIPELINE + "put('stage', 1); run(COPY)", STAGING)
+    assert finding(result) == ("inconclusive", "safer-model")
+    assert "empty default.stage and fill it again" in failures(result)[0]["cause"]["remedy"]
+    fixed = "attempts(lambda: (once('TRUNCATE stage'), once(values('stage', [1])))); run(COPY)"
+    assert finding(verify(options, PIPELINE + fixed, STAGING)) == PASSED
+
+
+def test_duplicates_are_traced_to_the_staging_table(verify):
+    program = "attempts(lambda: once(values('stage', [1]), insert_deduplication_token=uuid.uuid4()))\n"
+    program += "run(COPY); run('TRUNCATE stage')"
+    result = verify("--faults lost-response --position 1 --routing sticky", PIPELINE + program, STAGING)
+    assert finding(result) == ("duplicated", "changed-token")
+
+
+def test_a_mutation_of_a_non_replicated_table_is_held_too(verify):
+    result = verify("--faults lag", PIPELINE + DELETES + "run(COPY)", STAGING.replace("Replicated", ""))
+    assert finding(result) == ("duplicated", "unfinished-mutation")
+
+
+def test_a_crash_leaves_only_the_last_write_behind_and_the_report_shows_the_statements(verify):
+    program = PIPELINE + STAGED + "run(COPY); run('TRUNCATE TABLE stage')"
+    (run,) = failures(verify("--faults kill-after-commit --position 2", program, STAGING))
+    assert run["differences"][0]["missing_sample"] == ["3\tn3", "4\tn4"]
+    assert [(s["replica"], s["sql"][:15], s["outcome"], s["fault"], s["stale"]) for s in run["statements"]] == [
+        ("r1", "INSERT INTO sta", "OK, 2 rows", "", []),
+        ("r1", "INSERT INTO sta", "a closed connection", "kill-after-commit", []),
+        ("r2", "INSERT INTO sta", "OK, deduplicated", "", []),
+        ("r2", "INSERT INTO eve", "OK, 2 rows", "", ["default.stage"]),
+        ("r2", "TRUNCATE TABLE ", "OK", "", []),
+    ]
+
+
+def test_statements_of_a_native_client_are_fault_points(verify):
+    program = """
+def run(text):
+    while True:
+        try: return client.execute(text)
+        except (errors.Error, EOFError, OSError): pass
+run("INSERT INTO stage SELECT 1, 'a'"); run("EXCHANGE TABLES stage AND events ON CLUSTER default")
+"""
+    result = verify("--faults lost-response --statement 2", NATIVE + program, STAGING)
+    assert finding(result) == ("lost", "repeated-exchange")
+
+
+@pytest.mark.parametrize(("version", "token"), [("current", ""), ("25.8", "input")])
+def test_rows_that_are_deleted_and_then_deduplicated_are_lost_without_a_fault(verify, version, token):
+    program = f"""
+for _ in "ab": run("DELETE FROM events WHERE id < 10"); put("events", 1, 2, 3, insert_deduplication_token={token!r})
+put("events", 11)
+"""
+    result = verify(f"--clickhouse-version {version}", PIPELINE + program, STAGING)
+    (run,) = failures(result)
+    assert (finding(result), run["fault"]) == (("lost", "deleted-before-retry"), "")
+    assert [(each["expected"], each["found"]) for each in run["differences"]] == [(4, 1)]
+
+
+def test_a_deliberate_repetition_after_an_unrelated_delete_is_no_loss(verify):
+    program = "for _ in 'ab': run('DELETE FROM events WHERE id = 9'); put('events', 1, insert_deduplication_token=1)"
+    assert finding(verify("--faults lag", PIPELINE + program, STAGING)) == PASSED
+
+
+def test_a_leftover_scratch_table_is_a_note(verify):
+    program = """
+def load():
+    scratch = "tmp_" + uuid.uuid4().hex
+    once(f"CREATE TABLE {scratch} ON CLUSTER default AS events ENGINE = ReplicatedMergeTree ORDER BY id")
+    once(values(scratch, (1, 2)))
+    once(f"ALTER TABLE events REPLACE PARTITION tuple() FROM {scratch}")
+    once(f"DROP TABLE {scratch} ON CLUSTER default")
+attempts(load)
+"""
+    result = verify("--faults lost-response", PIPELINE + program, STAGING)
+    assert finding(result) == PASSED
+    assert [run["statement"] for run in report(result)["runs"][2:]] == [2, 1, 3, 4]
+    assert [note.split()[0] for note in report(result)["notes"]] == ["Scratch"]
+
+
+def test_an_error_under_a_new_default_fault_is_a_note_unless_the_user_asks_for_that_run(verify):
+    program = PIPELINE + "once('SELECT 1'); attempts(lambda: once(values('events', [1])), 3)"
+    result = verify("--delay 0", program, STAGING)
+    unjudged = [(run["fault"], run["statement"]) for run in report(result)["unjudged"]]
+    assert finding(result) == PASSED
+    assert unjudged == [("lost-request", 1), ("outage", 2), ("outage", 1), ("read-only-outage", 2)]
+    assert any("--restart" in note for note in report(result)["notes"])
+    assert any("4 runs" in phrase for phrase in report(result)["untested"])
+    again = CliRunner().invoke(main, shlex.split(report(result)["unjudged"][0]["repeat"])[1:])
+    assert (again.exit_code, "--restart" in again.stdout) == (3, True)
+
+
+@pytest.mark.parametrize(("options", "attempts"), [("--outage-attempts 4", 4), ("--outage-seconds 0.1", 1)])
+def test_an_outage_ends_after_its_attempts_or_seconds(verify, options, attempts):
+    program = "n = 0\nwhile insert([{'id': 1}]): n += 1; time.sleep(0.11)\nn and retry([{'id': 1, 'name': str(n)}])"
+    (run,) = failures(verify(f"--faults outage {options}", program, STAGING))
+    assert run["differences"][0]["extra_sample"] == [f"1\t{attempts}"]
+
+
+def test_exploring_finds_what_needs_two_faults_and_repeats_it_with_only_those(verify):
+    program = """
+tokens = iter(["a", "a"])
+attempts(lambda: once(values("events", [1]), insert_deduplication_token=next(tokens, uuid.uuid4())))
+put("events", 2)
+"""
+    result = verify("--faults lost-response --explore 6", PIPELINE + program, STAGING)
+    first = failures(result)[0]
+    assert finding(result) == ("duplicated", "changed-token")
+    assert all(run["schedule"] for run in failures(result))
+    assert first["schedule"] == "lost-response@insert:1,lost-response@insert:1"
+    again = CliRunner().invoke(main, ["verify", "--format", "json", *shlex.split(first["repeat"])[2:]])
+    assert [run["schedule"] for run in report(again)["runs"][2:]] == [first["schedule"]]
+    assert finding(again) == finding(result)
+
+
+def test_a_refused_statement_is_named_with_its_error(verify):
+    program = "try: once('TRUNCATE TABLE absent')\nexcept OSError: put('events', 1)"
+    (refused,) = report(verify("--faults lag", PIPELINE + program, STAGING))["refused"]
+    assert (refused["number"], refused["sql"], refused["outcome"]) == (1, "TRUNCATE TABLE absent", "UNKNOWN_TABLE")
+    assert "default.absent" in refused["error"]
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ("--statement 2", "makes 1 statement"),
+        ("--schedule lost-request@insert:2", "makes 1 insert"),
+        ("--schedule lost-request", "FAULT@insert:N"),
+        ("--schedule lag@insert:1", "FAULT@insert:N"),
+        ("--schedule outag@insert:1", "Did you mean 'outage'"),
+    ],
+)
+def test_usage_errors(verify, options, message):
+    result = verify(options, PIPELINE + "put('events', 1)", STAGING)
+    assert (result.exit_code, message in result.stderr) == (2, True)
