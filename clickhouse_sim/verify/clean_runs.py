@@ -13,6 +13,7 @@ from clickhouse_sim.verify.judgement import PASSED, Judgement, inconclusive, jud
 from clickhouse_sim.verify.observation import Observation
 from clickhouse_sim.verify.report import Cause, Difference, Verdict
 from clickhouse_sim.verify.statement_causes import deleted_before_retry
+from replica.api.commands import Mutate, PartitionCommand, RenameTable
 from replica.api.errors import CannotReadAllData
 
 
@@ -47,7 +48,8 @@ def judge_clean(seen: Observation) -> Judgement:
     if seen.exit.restarts:
         why = "The program exited with an error and was restarted although there was no fault."
         return inconclusive("program-failed", why, "See its output, or run without --restart to find the error.")
-    if all(each.is_read or not (each.attempts or each.reads) for each in seen.history.statements):
+    commands = (command for each in seen.history.statements for command in each.commands)
+    if not (seen.attempts or any(isinstance(each, Mutate | PartitionCommand | RenameTable) for each in commands)):
         return inconclusive(
             "no-inserts",
             "The program inserted nothing.",
@@ -57,10 +59,13 @@ def judge_clean(seen: Observation) -> Judgement:
     return PASSED
 
 
-def judge_rows(seen: Observation) -> Judgement:
-    """Judge the rows by themselves. The user's own statement of the result overrules what batches suggest."""
+def judge_rows(seen: Observation, *, is_limited: bool) -> Judgement:
+    """Judge the rows by themselves. The user's own statement of the result overrules what batches suggest.
+
+    With `is_limited`, the user has chosen the tables to compare.
+    """
     dropped = [
-        each for each in dropped_inserts(seen, retries_expected=False) if each[1].table not in seen.stated.tables
+        each for each in dropped_inserts(seen, retries_expected=False) if _matters(each[1].table, seen, is_limited)
     ]
     if dropped:
         tables = dict.fromkeys(each.table for _, each in dropped)
@@ -73,11 +78,19 @@ def judge_rows(seen: Observation) -> Judgement:
     if seen.exit.never_reached:
         why = "The query of --until was not true before the timeout, although there was no fault."
         return inconclusive("until-not-reached", why, "Correct the query, or raise --timeout.")
-    if not any(each.rows for each in seen.tables.contents.values()):
+    if not (seen.stated.tables or any(each.rows for each in seen.tables.contents.values())):
         return inconclusive(
             "no-rows", "All tables are empty after the run.", "Do not drop or expire the inserted rows."
         )
     return PASSED
+
+
+def _matters(table: str, seen: Observation, is_limited: bool) -> bool:
+    """Rows that only pass through a table matter unless the user has described the result."""
+    contents = seen.tables.contents.get(table)
+    if contents and contents.rows:
+        return table not in seen.stated.tables
+    return not (seen.stated.tables or is_limited)
 
 
 def _total(table: str, dropped: Sequence[Difference], seen: Observation) -> Difference:

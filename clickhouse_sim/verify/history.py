@@ -22,6 +22,7 @@ PROGRAM, COORDINATOR = "program", "coordinator"
 NO_RESPONSE = "a closed connection"
 
 _SQL_LENGTH = 400
+_WORD = re.compile(r"[^\W_]+")
 _LITERALS = re.compile(r"\?(?: , \?)+")
 
 
@@ -56,8 +57,8 @@ class Statement:
     stale: dict[str, list[Statement]] = field(default_factory=dict)
 
     @cached_property
-    def words(self) -> list[str]:
-        return ["?" if token[0][0] in "'0123456789" else token[0] for token in tokens(self.sql)]
+    def without_literals(self) -> str:
+        return " ".join("?" if token[0][0] in "'0123456789" else token[0] for token in tokens(self.sql))
 
     @property
     def text(self) -> str:
@@ -108,7 +109,10 @@ class History:
 
     def keep_common_words(self, other: History) -> None:
         """Compute the shapes again from the words that occur in both runs."""
-        ours, theirs = ({word for each in run.statements for word in each.words} for run in (self, other))
+        ours, theirs = (
+            {word for each in run.statements for word in _WORD.findall(each.without_literals)}
+            for run in (self, other)
+        )
         self.vocabulary = ours & theirs
         for each in self.statements:
             each.shape = self._shape(each)
@@ -128,5 +132,9 @@ class History:
         return [each for each in self.statements[statement.number :] if each.shape == statement.shape]
 
     def _shape(self, statement: Statement) -> str:
-        known = (word if self.vocabulary is None or word in self.vocabulary else "?" for word in statement.words)
-        return _LITERALS.sub("?", re.sub(r"\d+", "?", " ".join(known)))
+        return _LITERALS.sub("?", _WORD.sub(self._kept, statement.without_literals))
+
+    def _kept(self, word: re.Match[str]) -> str:
+        """A word with a digit, such as the minute in a table's name, may change after the runs without faults."""
+        is_known = self.vocabulary is None or word[0] in self.vocabulary
+        return word[0] if is_known and word[0].isalpha() else "?"

@@ -12,7 +12,7 @@ from clickhouse_sim.verify.attempts import Attempt
 from clickhouse_sim.verify.history import History, Statement
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.schedule import Injection, Schedule, parse_schedule
-from replica.api.commands import Definition, Mutate
+from replica.api.commands import Definition, Mutate, PartitionCommand
 from replica.api.fault_points import Point
 from replica.protocol.plurals import counted
 
@@ -119,7 +119,8 @@ class Planner:
 
     def _has_queues(self) -> bool:
         is_replicated = any(path for each in self._clean.attempts for _, path in each.points)
-        return is_replicated or any(isinstance(c, Mutate) for each in self._clean.statements for c in each.commands)
+        commands = (command for each in self._clean.statements for command in each.commands)
+        return is_replicated or any(isinstance(each, Mutate | PartitionCommand) for each in commands)
 
     def _check(self, insert: str, positions: Sequence[int], statement: str, statements: Sequence[int]) -> None:
         for option, numbers, count, noun in (

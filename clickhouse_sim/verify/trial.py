@@ -23,7 +23,7 @@ from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.attempts import Attempt
 from clickhouse_sim.verify.effects import REPLICATION_TABLES, effects_of
 from clickhouse_sim.verify.history import COORDINATOR, NO_RESPONSE, PROGRAM, History, Statement
-from clickhouse_sim.verify.lag import Copy, Lag, Staleness
+from clickhouse_sim.verify.lag import Copy, Lag, Staleness, identity
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.report import Step
 from clickhouse_sim.verify.schedule import Injection, Outage, Schedule
@@ -191,6 +191,9 @@ class Trial:
         statement.inspects_replication |= system_table in REPLICATION_TABLES
         if not self.lag.is_visible:
             await self.lag.catch_up([server])
+        elif system_table == "parts":
+            for table in self._replicas.host(server).server.stored_tables():
+                await self.lag.reading(statement, (server, identity(table)), table.full_name)
 
     async def awaiting(self, statement: Statement, awaited: Copy) -> None:
         """`awaited` has the path of a replica in place of that of its table."""

@@ -91,7 +91,7 @@ class _Verification:
         time.sleep(_CLOCK_TICK_SECONDS - time.time() % _CLOCK_TICK_SECONDS)  # so that timestamps in rows differ
         second = observe(self._cluster, options, self._schema, Conditions(), first.stated)
         if not (judgement := judge_clean(second)).passed:
-            return self._add(first, judge_rows(first)) and self._add(second, judgement)
+            return self._add(first, judge_rows(first, is_limited=False)) and self._add(second, judgement)
         self._raw = (first.tables, second.tables)
         first.history.keep_common_words(second.history)
         self._clean = clean = first.compared(*self._raw, options.tables, strict=True)
@@ -107,7 +107,7 @@ class _Verification:
         is_old = options.clickhouse_version != CURRENT
         report.notes += [*clock_notes(clean, again, Clock(started, time.time()), hashes_defaults=is_old), *key_notes]
         repetition = judge_repetition(clean, again, keys)
-        judgement = judge_rows(clean)
+        judgement = judge_rows(clean, is_limited=bool(options.tables))
         if repetition.passed and has_removals(clean.history):
             removals = judge_removals(clean, self._observe(Conditions(deduplicates=False)), keys)
             judgement = judgement if removals.passed else removals

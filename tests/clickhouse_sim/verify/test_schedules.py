@@ -39,6 +39,11 @@ WAITS = {
         "for n in 1, 2, 3: run('SELECT is_readonly FROM system.replicas'); put('stage', n)\nrun(COPY)",
         STALE,
     ),
+    "partitions from system.parts": (
+        "--faults lost-request --statement 2",
+        "put('stage', 1)\nif run(\"SELECT name FROM system.parts WHERE table = 'stage'\"): run(COPY)",
+        STALE,
+    ),
     "older writes are missing too": (
         AT_THE_COPY,
         STAGED + "run(COPY.replace('ORDER', 'WHERE id < 3 ORDER'))",
@@ -70,6 +75,21 @@ def test_duplicates_are_traced_to_the_staging_table(verify):
     program += "run(COPY); run('TRUNCATE stage')"
     result = verify("--faults lost-response --position 1 --routing sticky", PIPELINE + program, STAGING)
     assert finding(result) == ("duplicated", "changed-token")
+
+
+def test_a_view_that_joins_a_stale_table_loses_rows(verify):
+    schema = STAGING + STAGING.split(";")[0].replace("events", "joined")
+    schema += ";CREATE MATERIALIZED VIEW v TO joined AS SELECT id, stage.name AS name FROM events JOIN stage USING id"
+    result = verify(
+        AT_THE_SECOND.replace("response", "request"), PIPELINE + "put('stage', 1); put('events', 1)", schema
+    )
+    assert finding(result) == STALE
+
+
+def test_a_program_that_only_changes_existing_rows_is_verified(verify):
+    program = PIPELINE + "run('ALTER TABLE events UPDATE name = concat(name, name) WHERE 1')"
+    result = verify("--faults lost-response", program, STAGING + "INSERT INTO events VALUES (1, 'a')")
+    assert finding(result) == ("duplicated", "repeated-mutation")
 
 
 def test_a_mutation_of_a_non_replicated_table_is_held_too(verify):
