@@ -12,6 +12,7 @@ from pathlib import Path
 
 import click
 
+from clickhouse_sim.terminal.garbage import collect_less_often
 from tests.verdicts.generator import Loader, loaders
 from tests.verdicts.measurement import Outcome, Result, measure
 
@@ -21,7 +22,7 @@ from tests.verdicts.measurement import Outcome, Result, measure
 @click.option("--loaders", "count", type=click.IntRange(1), default=200, show_default=True, help="How many.")
 @click.option("--seed", type=int, default=0, show_default=True, help="Chooses the loaders and the schedules.")
 @click.option(
-    "--explore", type=click.IntRange(0), default=20, show_default=True, help="Schedules for a loader that passes."
+    "--explore", type=click.IntRange(0), default=10, show_default=True, help="Schedules for a loader that passes."
 )
 @click.option("--jobs", type=click.IntRange(1), default=2, show_default=True, help="Worker processes.")
 @click.option(
@@ -40,7 +41,7 @@ def main(names: tuple[str, ...], count: int, seed: int, explore: int, jobs: int,
         raise click.UsageError(str(problem)) from None
     lines = results.read_text().splitlines() if results and results.exists() else []
     done = {each.loader: each for each in (Result(**json.loads(line)) for line in lines)}
-    pool = ProcessPoolExecutor(jobs, mp_context=get_context("spawn"))
+    pool = ProcessPoolExecutor(jobs, mp_context=get_context("spawn"), initializer=collect_less_often)
     try:
         for future in as_completed(
             [pool.submit(measure, each, explore, seed) for each in chosen if each.name not in done]

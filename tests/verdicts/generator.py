@@ -109,6 +109,15 @@ class Loader:
         """
         return self._sees_every_error() and self._reads_are_fresh() and self._repeats_are_harmless()
 
+    @property
+    def is_unsafe(self) -> bool:
+        """Return True for some loaders that one fault breaks in ClickHouse, even if verify's schedules miss it."""
+        if self.flow == "merge" and self.delete == "background":  # the subquery can run after the TRUNCATE
+            return self.table != "replacing"
+        if self.flow == "staging" and self.wait == "none":  # the copy can reach a replica that is behind
+            return self.routing != "sticky" and self.retry == "persist"
+        return self.flow in ("exchange", "update-append") and self.retry == "persist" and self.scope != "job"
+
     def _sees_every_error(self) -> bool:
         """A token that several batches share drops all but the first without an error."""
         return self.retry in ("persist", "exit", "exit-after-3") and self.mode != "queued" and self.token != "file"

@@ -84,6 +84,8 @@ def measure(loader: Loader, schedules: int, seed: int = 0) -> Result:
         for schedule, tables in audit.wrong:
             if len(schedule) <= 1:
                 return result(Outcome.FALSE_PASS, failure, f"{schedule[0] if schedule else 'no fault'}: {tables}")
+        if loader.is_unsafe:
+            return result(Outcome.FALSE_PASS, failure, "It is unsafe by construction, but no run showed that.")
         if failure and (loader.is_safe or not audit.wrong):
             return result(Outcome.FALSE_ALARM, failure, audit.wrong[0][1] if audit.wrong else "")
         return result(Outcome.TRUE_PASS, failure)

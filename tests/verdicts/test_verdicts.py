@@ -21,6 +21,7 @@ SAMPLE = list(islice(loaders(seed=2), 3))
 def test_the_loaders_differ_and_use_every_part():
     assert len({each.name for each in LOADERS}) == 200
     assert sum(each.is_safe for each in LOADERS) == 50
+    assert not any(each.is_safe and each.is_unsafe for each in LOADERS)
     assert all(Loader.named(each.name) == each for each in LOADERS)
     for part, values in PARTS.items():
         assert {getattr(each, part) for each in LOADERS} == set(values)
