@@ -169,23 +169,28 @@ class Lag:
                     await host.call(host.server.execute(self._late_ddl[server].pop(0)))
 
     async def _start_mutations(self, table: str | None) -> None:
-        """One with a subquery runs first on the replica whose copies of its sources are the most stale."""
         self._unassigned = {name: each for name, each in self._unassigned.items() if table not in (None, name)}
         self._notify()
         for mutated in [each for each in self._subqueries if table in (None, each)]:
-            if (found := self._subqueries.pop(mutated, None)) is None:
-                continue
-            statement, sources = found
-            lacks = {
-                server: {
-                    name: list(writes) for name, each in sources.items() if (writes := self._missing[server, each])
-                }
-                for server in self._replicas.names
-                if statement in self._missing[server, mutated]
+            if found := self._subqueries.pop(mutated, None):
+                await self._evaluate_subquery(mutated, *found)
+
+    async def _evaluate_subquery(self, table: str, statement: Statement, sources: dict[str, str]) -> None:
+        """Execute the mutation first where its sources lack earlier writes, or else after all later ones."""
+
+        def lacks(server: str) -> dict[str, list[Statement]]:
+            missing = {name: self._missing[server, each] for name, each in sources.items()}
+            earlier = {
+                name: [each for each in found if each.number < statement.number] for name, found in missing.items()
             }
-            if server := max(lacks, key=lambda each: len(lacks[each]), default=None):
-                statement.stale.update(lacks[server])
-                await self._catch_up((server, mutated))
+            return {name: found for name, found in earlier.items() if found}
+
+        servers = [each for each in self._replicas.names if statement in self._missing[each, table]]
+        if server := max(servers, key=lambda each: len(lacks(each)), default=None):
+            statement.stale.update(stale := lacks(server))
+            for source in () if stale else sources.values():
+                await self._catch_up((server, source))
+            await self._catch_up((server, table))
 
     async def _catch_up(self, copy: Copy, *, starts_mutations: bool = True) -> None:
         held = [] if starts_mutations else self._unassigned.get(copy[1], [])

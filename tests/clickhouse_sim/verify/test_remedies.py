@@ -20,6 +20,12 @@ STAGED = "put('stage', 1, 2); put('stage', 3, 4)\n"
 SWAP = "EXCHANGE TABLES stage AND events ON CLUSTER default"
 SUBQUERY = "run('DELETE FROM events WHERE id IN (SELECT id FROM stage)', allow_nondeterministic_mutations=1)\n"
 OLD = "run(\"INSERT INTO events VALUES (1, 'old'), (2, 'old')\"); put('stage', 1, 2)\n"
+IN_THE_BACKGROUND = """
+run("SYSTEM SYNC REPLICA ON CLUSTER default stage")
+settings = dict(allow_nondeterministic_mutations=1, mutations_sync={})
+run("ALTER TABLE events DELETE WHERE id IN (SELECT id FROM stage)", **settings)
+put("events", 1, 2, 3, 4); run("TRUNCATE stage")
+"""
 LOCAL_STAGE = "".join(STAGING.rsplit("Replicated", 1))
 MEMORY_STAGE = "Memory".join(STAGING.rsplit("ReplicatedMergeTree ORDER BY id", 1))
 NEXT_BATCH = "\n  try: once(values('events', (done + 1, done + 2))); done += 2\n  except OSError: pass"
@@ -76,6 +82,13 @@ CASES = [
         OLD + SUBQUERY + "put('events', 1, 2, 3, 4)",
         "SYNC REPLICA ON CLUSTER",
         OLD + "run(SYNC)\n" + SUBQUERY + "put('events', 1, 2, 3, 4)",
+    ),
+    Case(
+        "stale-subquery",
+        "--faults lag",
+        OLD + IN_THE_BACKGROUND.format(0),
+        "mutations_sync = 2",
+        OLD + IN_THE_BACKGROUND.format(2),
     ),
     Case(
         "repeated-exchange",
