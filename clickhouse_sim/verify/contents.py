@@ -7,14 +7,17 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
+import pyarrow as pa
+
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.query.sources import ClusterSource, Source
+from clickhouse_sim.sql.query.sources import ClusterSource, Source, Storage
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.column_roles import Roles, column_roles, mentions
 from replica.protocol.quoting import backquote
 from replica.schema import TableSchema
+from replica.schema.virtual_columns import with_part
 
 Rows = Counter[tuple[str, ...]]
 
@@ -74,6 +77,7 @@ def read_tables(cluster: ThrowawayCluster) -> Tables:
     views: dict[str, str] = {}
     distributed: set[str] = set()
     partition_columns: dict[str, tuple[str, ...]] = {}
+    reader = _Reader()
     for replica in cluster.urls:
         source = ClusterSource(cluster.servers(replica))
         for name, shown, engine, partition_key in _tables(source):
@@ -81,7 +85,8 @@ def read_tables(cluster: ThrowawayCluster) -> Tables:
                 distributed.add(shown)
                 continue
             views[str(name)] = shown
-            schema, roles, unmerged = source.describe(name).schema.stored, Roles(), None
+            storage = source.describe(name)
+            schema, roles, unmerged = storage.schema.stored, Roles(), None
             if final := engine.removeprefix("Replicated") not in ("MergeTree", "Memory"):
                 stored = cluster.replicas.host(replica).server.table(name.database, name.table)
                 roles = column_roles(stored.state.definition, schema)
@@ -89,11 +94,28 @@ def read_tables(cluster: ThrowawayCluster) -> Tables:
             table = contents.setdefault(shown, Contents(schema.names, {}, roles, unmerged))
             partition_columns[shown] = tuple(each for each in table.columns if mentions(partition_key, each))
             copy = replica if engine.startswith("Replicated") else ""
-            table.copies.setdefault(copy, Counter()).update(read_rows(source, name, schema, roles, final=final))
+            table.copies.setdefault(copy, Counter()).update(reader.rows(source, name, storage, roles, final=final))
             if table.unmerged:
-                rows = read_rows(source, name, schema, roles, final=False)
+                rows = reader.rows(source, name, storage, roles, final=False)
                 table.unmerged.copies.setdefault(copy, Counter()).update(rows)
     return Tables(contents, views, tuple(sorted(distributed)), partition_columns)
+
+
+class _Reader:
+    """Queries are a large share of a run's time, so a replica that stores the same rows as another needs none."""
+
+    def __init__(self) -> None:
+        self._known: dict[tuple[TableName, bool], tuple[Storage, pa.Table, Rows]] = {}
+
+    def rows(self, source: Source, name: TableName, storage: Storage, roles: Roles, *, final: bool) -> Rows:
+        schema = storage.schema.stored
+        stored = source.scan(name, with_part(schema) if final else schema, (), None)
+        if not stored.num_rows:
+            return Counter()
+        known = self._known.get((name, final))
+        if not (known and known[0] == storage and known[1].equals(stored)):
+            known = self._known[name, final] = storage, stored, read_rows(source, name, schema, roles, final=final)
+        return known[2]
 
 
 def _tables(source: ClusterSource) -> Iterator[tuple[TableName, str, str, str]]:

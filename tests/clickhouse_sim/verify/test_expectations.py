@@ -41,6 +41,7 @@ def cluster():
     with ThrowawayCluster(2) as cluster:
         cluster.sql(SCHEMA)
         cluster.sql("INSERT INTO local VALUES (2); CREATE TABLE only_r2 ENGINE = Memory AS SELECT 5 AS id", "r2")
+        cluster.sql("INSERT INTO apart VALUES (2)", "r2")
         cluster.wait_until_synced()
         yield cluster
 
@@ -104,7 +105,7 @@ def test_a_file_is_compared_in_its_columns(expect, table, name, data, expected):
 
 def test_every_replica_is_compared(expect):
     (difference,) = expect("apart", "a.csv", "id\n1\n").differences
-    assert (difference.table, difference.replicas, difference.lost) == ("default.apart", ("r2",), 1)
+    assert (difference.table, difference.replicas, difference.changed) == ("default.apart", ("r2",), 1)
 
 
 def test_a_key_limits_the_columns_except_in_a_merging_table(expect):
@@ -170,7 +171,7 @@ def test_a_later_run_needs_no_file_and_a_missing_table_is_a_finding(cluster, tab
         ("SELECT sumMerge(total) = 3 FROM totals", "", "totals"),
         ("SELECT count() = 2 FROM local", "", "local"),
         ("SELECT id = 5 FROM only_r2", "", "only_r2"),
-        ("SELECT count() = 1 FROM apart", "is not true on r2", "apart"),
+        ("SELECT id = 1 FROM apart", "is not true on r2", "apart"),
         ("SELECT id = 1 FROM events", "is not true on r1, r2", "events"),
         ("SELECT maxOrNull(id) < 9 FROM events WHERE 0", "is not true on r1, r2", "events"),
         ("SELECT 1 FROM names WHERE 0", "returns no rows on r1, r2", "events"),
