@@ -60,9 +60,12 @@ def without_scratch(found: Tables, first: Tables, second: Tables) -> tuple[Table
     shared = sorted(ones.keys() & others.keys())
     for group in shared:
         pattern, columns = group
+        similar = candidates.get(group, {})
         if sum(each == pattern for each, _ in shared) > 1:
             pattern += f" ({', '.join(columns)})"
-        names |= dict.fromkeys(_closest(candidates[group], ones[group].values(), others[group].values()), pattern)
+        elif not similar:  # the run may have missed an ALTER
+            similar = next((tables for (each, _), tables in candidates.items() if each == pattern), {})
+        names |= dict.fromkeys(_closest(similar, ones[group].values(), others[group].values()), pattern)
     contents: dict[str, Contents] = {}
     for name, each in found.contents.items():
         if new := names.get(name):

@@ -181,10 +181,11 @@ def test_a_table_that_a_clean_run_lacks_is_a_leftover():
     [
         (tables(load_13_18_02="id 1 2"), ({}, [])),
         (tables(load_13_18_02="id 1"), ({"default.load_*": (1, 0, 0)}, [])),
+        (tables(load_13_18_02="key,v 1,a 2,a"), ({"default.load_*": (0, 0, 2)}, [])),
         (tables(), ({"default.load_*": (2, 0, 0)}, [])),
         (tables(load_13_18_01="id 1", load_13_18_02="id 1 2"), ({}, ["default.load_13_18_01"])),
     ],
-    ids=["right", "lost", "missing", "abandoned attempt"],
+    ids=["right", "lost", "other columns", "missing", "abandoned attempt"],
 )
 def test_a_table_with_a_generated_name_is_still_compared(found, expected):
     assert compared(found, tables(load_13_17_05="id 1 2"), tables(load_13_17_07="id 1 2")) == expected
