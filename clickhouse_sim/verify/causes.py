@@ -20,7 +20,10 @@ from replica.dedup.chunk_number import chunk_number
 from replica.dedup.mode import deduplication_of
 from replica.protocol.plurals import counted
 
-_SAME_BATCH = "Retry with the same rows in the same order, and put new rows into the next batch."
+_SAME_BATCH = (
+    "Retry with the same rows in the same order and with the same token, if any. "
+    "Never split a batch, and put new rows into the next batch."
+)
 _OWN_TOKEN = (
     "Give each batch its own insert_deduplication_token, such as its source and offsets, and keep it on retries."
 )
@@ -128,15 +131,17 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
     )
 
 
-def cause_of_duplicates(seen: Observation, clean: Observation, tables: set[str]) -> Cause | None:
-    """`tables` are those that have duplicates."""
+def cause_of_duplicates(
+    seen: Observation, clean: Observation, tables: set[str], *, only_stored: bool = False
+) -> Cause | None:
+    """`tables` are those that have duplicates. With `only_stored`, the retry of a failed write is no cause."""
     for hit in seen.trial.hits:
         target = hit.attempt
         pairs = [each for each in repeated_inserts(seen, clean, hit.inserts, tables) if each[0] is not target]
         retry = retry_of(target, seen, clean) if target else None
         if target and retry and tables & seen.tables_written([target, retry]):
             was_stored = any(point in (Point.AFTER_COMMIT, Point.BEFORE_RESPONSE) for point, _ in target.points)
-            if was_stored or hit is seen.trial.hits[-1]:
+            if was_stored or (hit is seen.trial.hits[-1] and not only_stored):
                 pairs.insert(0 if was_stored else len(pairs), (target, retry))
         for original, again in pairs:
             if cause := _cause_in_retry(seen, original, again, hit.injection.fault.effect, tables):
@@ -215,7 +220,8 @@ def _how_to_deduplicate(retry: Attempt, *, in_view: bool, is_replicated: bool) -
 
 def _changed_retry(target: Attempt, retry: Attempt) -> Cause | None:
     because = f"The retry of insert {target.number} has another block id because"
-    if retry.token != target.token:
+    is_same_size = retry.block.num_rows == target.block.num_rows
+    if retry.token != target.token and is_same_size:  # to keep the token for other rows would lose them
         return Cause(
             "changed-token", f"{because} its token is {retry.token!r} instead of {target.token!r}.", _OWN_TOKEN
         )
@@ -225,7 +231,7 @@ def _changed_retry(target: Attempt, retry: Attempt) -> Cause | None:
             f"{because} its rows arrived in a different number of blocks.",
             "Keep the client's block size on retries.",
         )
-    if retry.token or list(retry.values.items()) == list(target.values.items()):
+    if (retry.token and retry.token == target.token) or list(retry.values.items()) == list(target.values.items()):
         return None
     if retry.block.column_names != target.block.column_names:
         return Cause(
@@ -235,7 +241,7 @@ def _changed_retry(target: Attempt, retry: Attempt) -> Cause | None:
         return Cause("changed-order", f"{because} its rows are in another order.", _SAME_BATCH)
     changed = [f"`{name}`" for name, values in target.values.items() if values != retry.values[name]]
     shared = (retry.rows & target.rows).total()
-    if retry.block.num_rows == target.block.num_rows and len(changed) < len(target.values) and not shared:
+    if is_same_size and len(changed) < len(target.values) and not shared:
         return Cause(
             "changed-value",
             f"{because} column{'s' * (len(changed) > 1)} {', '.join(changed)} changed.",

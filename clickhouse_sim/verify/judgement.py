@@ -16,8 +16,9 @@ from clickhouse_sim.verify.side_tables import SideWrites, side_writes
 from clickhouse_sim.verify.statement_causes import (
     abandoned_statement,
     deleted_before_retry,
-    local_table,
+    left_behind,
     repeated_statement,
+    staging_tables,
 )
 
 _UNEXPLAINED = Cause(
@@ -125,10 +126,10 @@ def _with_side_writes(
 
 def _judge_differences(seen: Observation, clean: Observation, keys: Keys, found: Sequence[Difference]) -> Judgement:
     duplicated = {each.table for each in found if each.duplicated}
-    sources = {seen.tables.shown(name) for each in seen.history.statements if not each.is_read for name in each.reads}
     duplication = None
-    if duplicated:  # possibly in a staging table, from which they were copied
-        duplication = cause_of_duplicates(seen, clean, duplicated) or cause_of_duplicates(seen, clean, sources)
+    if duplicated:
+        duplication = cause_of_duplicates(seen, clean, duplicated)
+        duplication = duplication or cause_of_duplicates(seen, clean, staging_tables(seen), only_stored=True)
     if seen.exit.status and not duplication:
         return Judgement(Verdict.GAVE_UP, _gave_up(seen), found)
     if seen.exit.status:
@@ -140,10 +141,10 @@ def _judge_differences(seen: Observation, clean: Observation, keys: Keys, found:
     loss = loss_after_faults(seen, clean, found)
     if lost or (loss and not duplicated):
         cause = deleted_before_retry(seen, lost) or repeated or loss or deleted_before_retry(seen)
-        return Judgement(Verdict.LOST, cause or local_table(seen) or _UNEXPLAINED, found)
+        return Judgement(Verdict.LOST, cause or left_behind(seen) or _UNEXPLAINED, found)
     if duplicated:
         return Judgement(
-            Verdict.DUPLICATED, repeated or duplication or loss or local_table(seen) or _UNEXPLAINED, found
+            Verdict.DUPLICATED, repeated or duplication or loss or left_behind(seen) or _UNEXPLAINED, found
         )
     if repeated:
         return Judgement(

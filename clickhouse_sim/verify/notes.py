@@ -68,7 +68,7 @@ def scratch_note(tables: Sequence[str]) -> str:
 
 
 def assumptions(options: Options, version: str, no_failover: str) -> list[str]:
-    stays = f" (but no failover where {no_failover})" * bool(no_failover)
+    stays = f" (without failover in runs where {no_failover})" * bool(no_failover)
     return [
         f"{options.routing} routing over {counted(options.replicas, 'replica')}{stays}",
         "a restart after an error" if options.restart else "no restart after an error",

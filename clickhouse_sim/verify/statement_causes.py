@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Set
+from itertools import takewhile
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.attempts import Attempt
@@ -105,8 +106,9 @@ def _repeated(first: Statement, again: Statement, *, is_changed: bool) -> Cause 
             return Cause(
                 "repeated-exchange",
                 f"{what}, which swapped the tables back.",
-                "After an error, start over: create the staging table again with CREATE OR REPLACE … ON CLUSTER, "
-                "fill it and swap. Or copy it with ALTER TABLE … REPLACE PARTITION, which can be repeated, after "
+                "After an error, start over: create the staging table again with CREATE OR REPLACE … ON CLUSTER "
+                "and {uuid} in its ZooKeeper path, fill it and swap. "
+                "Or copy it with ALTER TABLE … REPLACE PARTITION, which can be repeated, after "
                 f"{_SYNC.format('TABLE')}.",
             )
         if isinstance(command, Mutate) and is_changed:
@@ -196,7 +198,40 @@ def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
     return Cause("ignored-error", why, f"Retry the statement {RETRY_OR_EXIT}")
 
 
-def local_table(seen: Observation) -> Cause | None:
+def staging_tables(seen: Observation) -> set[str]:
+    """Return the tables whose rows a statement copied, or moved under another name."""
+    names = set()
+    for each in seen.history.statements:
+        names |= set() if each.is_read else each.reads
+        for command in each.commands:
+            rename = command if isinstance(command, RenameTable) else None
+            while rename:
+                names |= {f"{rename.database}.{rename.table}", f"{rename.to_database}.{rename.to_table}"}
+                rename = rename.then
+    return set(map(seen.tables.shown, names))
+
+
+def left_behind(seen: Observation) -> Cause | None:
+    """Find a server that lacked something other than the entries of a replication log."""
+    return _late_ddl(seen) or _local_table(seen)
+
+
+def _late_ddl(seen: Observation) -> Cause | None:
+    for hit in (each for each in seen.trial.hits if each.injection.fault.effect is Effect.DELAY_DDL):
+        following = seen.history.statements[hit.statement.number :]
+        for each in takewhile(lambda each: not each.is_distributed_ddl, following):
+            if each.replica != hit.statement.replica:
+                return Cause(
+                    "late-ddl",
+                    f"{_first(each)} ran on {each.replica} before that server had executed {hit.place}. After a "
+                    "timeout, ON CLUSTER continues in the background.",
+                    "After an error, begin with a statement that has ON CLUSTER, such as CREATE OR REPLACE of the "
+                    "staging table: each server executes these in order. Let it fail on a timeout.",
+                )
+    return None
+
+
+def _local_table(seen: Observation) -> Cause | None:
     """Find rows in a non-replicated table that the program left behind on a server."""
     statements = seen.history.statements
     for attempt in seen.attempts:

@@ -328,7 +328,7 @@ class Trial:
             return await self._delay(statement)
         if is_error and self._options.routing == "failover" and statement.replica == replicas.primary:
             if reason := await self._why_single_server():
-                self.no_failover = reason
+                self.no_failover = reason if self.history.attempts else ""  # until then, no rows can be stale
             else:
                 replicas.fail_over()
         if fault.lasts:

@@ -97,7 +97,7 @@ CASES = [
         "start over",
         "attempts(lambda: [once(each) for each in ('CREATE OR REPLACE TABLE stage ON CLUSTER default AS events', "
         f"values('stage', (1, 2, 3, 4)), '{SWAP}', 'DROP TABLE IF EXISTS stage ON CLUSTER default')])",
-        fixed_options="--faults lost-response,partial-on-cluster",
+        fixed_options="--faults lost-response --statement 3",
     ),
     Case(
         "repeated-exchange",
@@ -107,6 +107,14 @@ CASES = [
         "put('stage', 1, 2, 3, 4); run(SYNC.replace('TABLE', 'stage'))\n"
         "run('ALTER TABLE events REPLACE PARTITION tuple() FROM stage')",
         fixed_options="--faults kill-after-statement --statement 3",
+    ),
+    Case(
+        "late-ddl",
+        "--faults partial-on-cluster --statement 3",
+        f"attempts(lambda: [once(each) for each in ('TRUNCATE stage', values('stage', (1, 2, 3, 4)), '{SWAP}')])",
+        "CREATE OR REPLACE",
+        "attempts(lambda: [once(each) for each in ('CREATE OR REPLACE TABLE stage ON CLUSTER default AS events', "
+        f"values('stage', (1, 2, 3, 4)), '{SWAP}', 'DROP TABLE IF EXISTS stage ON CLUSTER default')])",
     ),
     Case(
         "repeated-mutation",
@@ -215,6 +223,13 @@ CASES = [
         SIZES + "if next(sizes, 0) and next(sizes, 0): put('events', 3, 4)",
         "put new rows into the next batch",
         "put('events', 1, 2); put('events', 3, 4)",
+    ),
+    Case(
+        "rebuilt-batch",
+        "--faults lost-response",
+        f"try: once({ALL}, {TOKEN}='1-4')\nexcept OSError: [put('events', n, n + 1, {TOKEN}=n) for n in (1, 3)]",
+        "same rows in the same order and with the same token",
+        f"run({ALL}, {TOKEN}='1-4')",
     ),
     Case(
         "reused-token",

@@ -70,9 +70,10 @@ def test_a_copy_beside_an_uncertain_part_does_not_pass_unless_the_table_is_fille
     assert finding(verify(options, PIPELINE + fixed, STAGING)) == PASSED
 
 
-def test_duplicates_are_traced_to_the_staging_table(verify):
+@pytest.mark.parametrize("step", ["COPY", "'EXCHANGE TABLES stage AND events ON CLUSTER default'"])
+def test_duplicates_are_traced_to_the_staging_table(verify, step):
     program = "attempts(lambda: once(values('stage', [1]), insert_deduplication_token=uuid.uuid4()))\n"
-    program += "run(COPY); run('TRUNCATE stage')"
+    program += f"run({step}); run('TRUNCATE stage')"
     result = verify("--faults lost-response --position 1 --routing sticky", PIPELINE + program, STAGING)
     assert finding(result) == ("duplicated", "changed-token")
 
