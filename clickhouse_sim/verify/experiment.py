@@ -6,15 +6,15 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.faults.catalog import Effect
-from clickhouse_sim.verify.comparison import Keys
-from clickhouse_sim.verify.judgement import Judgement, judge_fault, loss_after_faults
-from clickhouse_sim.verify.keys import attempt_columns
-from clickhouse_sim.verify.lag import Staleness
-from clickhouse_sim.verify.observation import Observation
+from clickhouse_sim.verify.judging.judgement import Judgement, judge_fault, loss_after_faults
+from clickhouse_sim.verify.judging.keys import attempt_columns
+from clickhouse_sim.verify.judging.statement_causes import may_be_stale, stale_cause
 from clickhouse_sim.verify.report import Verdict
-from clickhouse_sim.verify.schedule import Schedule
-from clickhouse_sim.verify.statement_causes import may_be_stale, stale_cause
-from clickhouse_sim.verify.trial import Conditions
+from clickhouse_sim.verify.run.lag import Staleness
+from clickhouse_sim.verify.run.observation import Observation
+from clickhouse_sim.verify.run.schedule import Schedule
+from clickhouse_sim.verify.run.trial import Conditions
+from clickhouse_sim.verify.tables.comparison import Keys
 from replica.api.commands import Mutate, RowSource
 
 Outcome = tuple[Observation, Judgement]

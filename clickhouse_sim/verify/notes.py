@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from clickhouse_sim.faults.catalog import FAULTS, Fault
-from clickhouse_sim.verify.attempts import Attempt
-from clickhouse_sim.verify.observation import Observation
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.report import Report
+from clickhouse_sim.verify.run.attempts import Attempt
+from clickhouse_sim.verify.run.observation import Observation
 from replica.protocol.plurals import counted
 
 _NAMED = 3

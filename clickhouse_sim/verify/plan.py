@@ -8,10 +8,10 @@ from itertools import combinations
 
 from clickhouse_sim.faults.catalog import FAULTS, Effect, Fault
 from clickhouse_sim.faults.injector import can_fire
-from clickhouse_sim.verify.attempts import Attempt
-from clickhouse_sim.verify.history import History, Statement
 from clickhouse_sim.verify.options import BadOptions, Options
-from clickhouse_sim.verify.schedule import Injection, Schedule, parse_schedule
+from clickhouse_sim.verify.run.attempts import Attempt
+from clickhouse_sim.verify.run.history import History, Statement
+from clickhouse_sim.verify.run.schedule import Injection, Schedule, parse_schedule
 from replica.api.commands import Definition, Mutate, PartitionCommand
 from replica.api.fault_points import Point
 from replica.protocol.plurals import counted

@@ -9,6 +9,8 @@ from typing import Any
 
 from replica.protocol.plurals import counted
 
+PROGRAM, COORDINATOR = "program", "coordinator"  # the actors of a step, besides the replicas
+
 
 class Verdict(StrEnum):
     """From the worst to the best."""

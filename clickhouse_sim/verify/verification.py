@@ -10,20 +10,20 @@ from clickhouse_sim.access.redaction import redacted, redacted_command
 from clickhouse_sim.faults.catalog import Fault
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify import notes
-from clickhouse_sim.verify.clean_runs import judge_clean, judge_removals, judge_repetition, judge_rows
-from clickhouse_sim.verify.clock_values import Clock, clock_notes
-from clickhouse_sim.verify.comparison import differences, resolved_keys
-from clickhouse_sim.verify.expectations import check_options
 from clickhouse_sim.verify.experiment import Experiment
-from clickhouse_sim.verify.judgement import Judgement, inconclusive, judge_stated
-from clickhouse_sim.verify.keys import automatic_keys, with_repeatable_columns
-from clickhouse_sim.verify.observation import Observation, observe
+from clickhouse_sim.verify.judging.clean_runs import judge_clean, judge_removals, judge_repetition, judge_rows
+from clickhouse_sim.verify.judging.clock_values import Clock, clock_notes
+from clickhouse_sim.verify.judging.judgement import Judgement, inconclusive, judge_stated
+from clickhouse_sim.verify.judging.keys import automatic_keys, with_repeatable_columns
+from clickhouse_sim.verify.judging.statement_causes import has_removals
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan import Planner, smaller_schedules
 from clickhouse_sim.verify.report import Report, Run
-from clickhouse_sim.verify.schedule import Injection, Schedule, parse_schedule
-from clickhouse_sim.verify.statement_causes import has_removals
-from clickhouse_sim.verify.trial import Conditions
+from clickhouse_sim.verify.run.observation import Observation, observe
+from clickhouse_sim.verify.run.schedule import Injection, Schedule, parse_schedule
+from clickhouse_sim.verify.run.trial import Conditions
+from clickhouse_sim.verify.tables.comparison import differences, resolved_keys
+from clickhouse_sim.verify.tables.expectations import check_options
 from replica.metadata.releases import CURRENT
 
 Progress = Callable[[str, int, int], None]

@@ -15,11 +15,11 @@ from pathlib import Path
 from unittest.mock import patch
 
 from clickhouse_sim.verify import verification
-from clickhouse_sim.verify.contents import Tables
-from clickhouse_sim.verify.observation import observe
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.report import Report, Run, Verdict
-from clickhouse_sim.verify.schedule import Schedule
+from clickhouse_sim.verify.run.observation import observe
+from clickhouse_sim.verify.run.schedule import Schedule
+from clickhouse_sim.verify.tables.contents import Tables
 from tests.verdicts.generator import ROWS, Loader
 
 

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from clickhouse_sim.verify import verification
-from clickhouse_sim.verify.judgement import PASSED, Judgement
+from clickhouse_sim.verify.judging.judgement import PASSED, Judgement
 from clickhouse_sim.verify.report import Cause, Verdict
 from tests.verdicts import command
 from tests.verdicts.generator import PARTS, Loader, loaders

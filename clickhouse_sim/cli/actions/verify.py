@@ -17,11 +17,11 @@ from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.formats.sql_text import read_sql
 from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.terminal.interrupts import interrupted_once
-from clickhouse_sim.verify.html_report import html_page
-from clickhouse_sim.verify.junit_report import junit_xml
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.report import Report
-from clickhouse_sim.verify.text_report import report_lines
+from clickhouse_sim.verify.reports.html_report import html_page
+from clickhouse_sim.verify.reports.junit_report import junit_xml
+from clickhouse_sim.verify.reports.text_report import report_lines
 from clickhouse_sim.verify.verification import Progress, verify
 from replica.api.errors import ClickHouseError
 

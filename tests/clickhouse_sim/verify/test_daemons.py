@@ -9,8 +9,8 @@ from urllib.request import urlopen
 import psutil
 import pytest
 
-from clickhouse_sim.verify import observation, program
-from clickhouse_sim.verify.program import Program
+from clickhouse_sim.verify.run import observation, program
+from clickhouse_sim.verify.run.program import Program
 from tests.clickhouse_sim.verify.programs import finding
 
 pytestmark = pytest.mark.slow

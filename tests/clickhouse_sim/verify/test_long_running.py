@@ -5,7 +5,7 @@ import sys
 import pytest
 
 from clickhouse_sim.testing import verify
-from clickhouse_sim.verify import daemon
+from clickhouse_sim.verify.run import daemon
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PRELUDE
 
 pytestmark = pytest.mark.slow

@@ -348,7 +348,7 @@ def test_the_remedy_cures_the_cause(verify, tmp_path, case):
 
 
 def test_every_cause_of_wrong_rows_has_a_case():
-    sources = [(ROOT / "clickhouse_sim/verify" / name).read_text() for name in ("causes.py", "statement_causes.py")]
+    sources = [path.read_text() for path in (ROOT / "clickhouse_sim/verify/judging").glob("*causes.py")]
     texts = (node.value for each in sources for node in ast.walk(ast.parse(each)) if isinstance(node, ast.Constant))
     kinds = {text for text in texts if isinstance(text, str) and re.fullmatch(r"[a-z]+(-[a-z]+)+", text)}
     assert kinds == {each.kind for each in CASES}

@@ -7,10 +7,10 @@ from xml.etree import ElementTree
 import pytest
 
 from clickhouse_sim.cli.actions.verify import report_text
-from clickhouse_sim.verify.html_report import html_page
-from clickhouse_sim.verify.junit_report import junit_xml
 from clickhouse_sim.verify.report import Cause, Report, Run, StatementSummary, Step, Verdict
-from clickhouse_sim.verify.tracebacks import error_lines
+from clickhouse_sim.verify.reports.html_report import html_page
+from clickhouse_sim.verify.reports.junit_report import junit_xml
+from clickhouse_sim.verify.reports.tracebacks import error_lines
 
 PASS = Run("", 0, Verdict.EXACTLY_ONCE, "again")
 CLOSED = "a closed connection"

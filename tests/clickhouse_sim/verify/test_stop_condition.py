@@ -6,8 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from clickhouse_sim.testing import ThrowawayCluster
-from clickhouse_sim.verify import daemon
 from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.run import daemon
 
 
 def write(started, ended=None, error="", is_read=False):

@@ -15,7 +15,7 @@ import pytest
 from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
-from clickhouse_sim.verify import observation
+from clickhouse_sim.verify.run import observation
 from tests.clickhouse_sim.verify.programs import EXAMPLES, NATIVE, PASSED, TABLE, events, finding
 
 pytestmark = pytest.mark.slow

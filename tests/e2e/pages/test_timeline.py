@@ -8,8 +8,8 @@ from clickhouse_sim.simulation.harness.recording import Event, Recording
 from clickhouse_sim.simulation.reports.story import story_page
 from clickhouse_sim.simulation.reports.story.steps import FAULT_LABELS
 from clickhouse_sim.simulation.world.marks import Mark
-from clickhouse_sim.verify.html_report import html_page
 from clickhouse_sim.verify.report import Cause, Report, Run, Step, Verdict
+from clickhouse_sim.verify.reports.html_report import html_page
 from replica.protocol.znodes import TableZnodes
 from tests.support.chsim import Chsim
 

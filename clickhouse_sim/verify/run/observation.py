@@ -9,16 +9,16 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from clickhouse_sim.testing.cluster import ThrowawayCluster
-from clickhouse_sim.verify.attempts import Attempt
-from clickhouse_sim.verify.contents import Tables, read_tables
-from clickhouse_sim.verify.daemon import stop_condition
-from clickhouse_sim.verify.expectations import Stated, check_stated
-from clickhouse_sim.verify.history import History
 from clickhouse_sim.verify.options import BadOptions, Options
-from clickhouse_sim.verify.program import Exit, Program
-from clickhouse_sim.verify.recording import RecordingServer, observed
-from clickhouse_sim.verify.table_choice import selected, without_scratch
-from clickhouse_sim.verify.trial import Conditions, Trial
+from clickhouse_sim.verify.run.attempts import Attempt
+from clickhouse_sim.verify.run.daemon import stop_condition
+from clickhouse_sim.verify.run.history import History
+from clickhouse_sim.verify.run.program import Exit, Program
+from clickhouse_sim.verify.run.recording import RecordingServer, observed
+from clickhouse_sim.verify.run.trial import Conditions, Trial
+from clickhouse_sim.verify.tables.contents import Tables, read_tables
+from clickhouse_sim.verify.tables.expectations import Stated, check_stated
+from clickhouse_sim.verify.tables.table_choice import selected, without_scratch
 from replica.api.errors import ClickHouseError
 
 _SETTLE_SECONDS = 60.0

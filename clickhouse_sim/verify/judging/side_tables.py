@@ -9,11 +9,11 @@ import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from clickhouse_sim.verify.attempts import Attempt
-from clickhouse_sim.verify.comparison import Keys
-from clickhouse_sim.verify.observation import Observation
+from clickhouse_sim.verify.judging.retries import repeated_inserts
 from clickhouse_sim.verify.report import Difference
-from clickhouse_sim.verify.retries import repeated_inserts
+from clickhouse_sim.verify.run.attempts import Attempt
+from clickhouse_sim.verify.run.observation import Observation
+from clickhouse_sim.verify.tables.comparison import Keys
 from replica.api.commands import InsertStatus, RowSource
 
 _WORD = re.compile(r"[A-Za-z0-9]+")

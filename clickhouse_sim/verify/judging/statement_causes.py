@@ -6,11 +6,11 @@ from collections.abc import Set
 from itertools import takewhile
 
 from clickhouse_sim.faults.catalog import Effect
-from clickhouse_sim.verify.attempts import Attempt
-from clickhouse_sim.verify.history import History, Statement
-from clickhouse_sim.verify.observation import Observation
 from clickhouse_sim.verify.report import Cause
-from clickhouse_sim.verify.trial import Hit
+from clickhouse_sim.verify.run.attempts import Attempt
+from clickhouse_sim.verify.run.history import History, Statement
+from clickhouse_sim.verify.run.observation import Observation
+from clickhouse_sim.verify.run.trial import Hit
 from replica.api.commands import (
     AlterTable,
     DropTable,

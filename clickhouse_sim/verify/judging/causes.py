@@ -6,13 +6,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import Effect
-from clickhouse_sim.verify.attempts import Attempt
-from clickhouse_sim.verify.comparison import SAMPLE_ROWS
-from clickhouse_sim.verify.observation import Observation
+from clickhouse_sim.verify.judging.retries import repeated_inserts, retry_of
+from clickhouse_sim.verify.judging.statement_causes import RETRY_OR_EXIT
 from clickhouse_sim.verify.report import Cause, Difference
-from clickhouse_sim.verify.retries import repeated_inserts, retry_of
-from clickhouse_sim.verify.statement_causes import RETRY_OR_EXIT
-from clickhouse_sim.verify.trial import Hit
+from clickhouse_sim.verify.run.attempts import Attempt
+from clickhouse_sim.verify.run.observation import Observation
+from clickhouse_sim.verify.run.trial import Hit
+from clickhouse_sim.verify.tables.comparison import SAMPLE_ROWS
 from replica.api.commands import DeduplicateInsert, DeduplicateInsertSelect, InsertStatus, RowSource
 from replica.api.errors import UnknownStatusOfInsert
 from replica.api.fault_points import Point

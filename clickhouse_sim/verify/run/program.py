@@ -18,8 +18,8 @@ import psutil
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.verify.options import BadOptions
-from clickhouse_sim.verify.processes import STATE_VARIABLE, ProcessFinder
-from clickhouse_sim.verify.watchdog import Watchdog, watchdog
+from clickhouse_sim.verify.run.processes import STATE_VARIABLE, ProcessFinder
+from clickhouse_sim.verify.run.watchdog import Watchdog, watchdog
 
 _OUTPUT_BYTES = 16_000  # a Java exception's message precedes a long stack trace
 _SETUP_LINES = 20

@@ -6,9 +6,9 @@ No fault cuts the power, so no run depends on the model's default of `fsync_afte
 from __future__ import annotations
 
 from clickhouse_sim.faults.catalog import Effect
-from clickhouse_sim.verify.history import History
 from clickhouse_sim.verify.report import Cause
-from clickhouse_sim.verify.trial import Hit
+from clickhouse_sim.verify.run.history import History
+from clickhouse_sim.verify.run.trial import Hit
 from replica.api.commands import (
     Command,
     CreateTable,

@@ -11,14 +11,13 @@ from functools import cached_property
 
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.sql.script import tokens
-from clickhouse_sim.verify.attempts import Attempt
-from clickhouse_sim.verify.excerpt import one_line
 from clickhouse_sim.verify.report import StatementSummary, Step
+from clickhouse_sim.verify.reports.excerpt import one_line
+from clickhouse_sim.verify.run.attempts import Attempt
 from replica.api.commands import Command, InsertStatus
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 
-PROGRAM, COORDINATOR = "program", "coordinator"
 NO_RESPONSE = "a closed connection"
 
 _SQL_LENGTH = 400

@@ -17,11 +17,11 @@ from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.statements import parse_statements
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.options import BadOptions, Options
-from clickhouse_sim.verify.program import StopCondition
+from clickhouse_sim.verify.run.program import StopCondition
 from replica.api import errors
 
 if TYPE_CHECKING:
-    from clickhouse_sim.verify.history import Statement
+    from clickhouse_sim.verify.run.history import Statement
 
 _BACKOFF_SECONDS = 10.0
 _QUIET_SECONDS = 1.0

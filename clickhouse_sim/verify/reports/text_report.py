@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from clickhouse_sim.verify.excerpt import Gap, Repeats, excerpt, short_sql, shortened
 from clickhouse_sim.verify.report import Report, Run, StatementSummary, Verdict, tally
-from clickhouse_sim.verify.tracebacks import error_lines
+from clickhouse_sim.verify.reports.excerpt import Gap, Repeats, excerpt, short_sql, shortened
+from clickhouse_sim.verify.reports.tracebacks import error_lines
 from replica.protocol.plurals import counted
 
 NOT_JUDGED = "not judged"

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from clickhouse_sim.testing.replica_set import ReplicaSet
-from clickhouse_sim.verify.history import Statement
-from clickhouse_sim.verify.schedule import Outage
+from clickhouse_sim.verify.run.history import Statement
+from clickhouse_sim.verify.run.schedule import Outage
 from coordinator.api import CoordinationError
 from replica.api.commands import Action, AlterTable, Command, Mutate, OptimizeTable
 from replica.api.errors import ClickHouseError, TableIsReadOnly

@@ -14,7 +14,7 @@ from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import ClusterSource, Source, Storage
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.testing.cluster import ThrowawayCluster
-from clickhouse_sim.verify.column_roles import Roles, column_roles, mentions
+from clickhouse_sim.verify.tables.column_roles import Roles, column_roles, mentions
 from replica.protocol.quoting import backquote
 from replica.schema import TableSchema
 from replica.schema.virtual_columns import with_part

@@ -6,7 +6,7 @@ import re
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
 from clickhouse_sim.verify.report import Report
-from clickhouse_sim.verify.text_report import NOT_JUDGED, headline, limits, refusals, run_lines
+from clickhouse_sim.verify.reports.text_report import NOT_JUDGED, headline, limits, refusals, run_lines
 
 _NOT_XML = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 

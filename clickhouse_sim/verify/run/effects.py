@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from clickhouse_sim.verify.lag import identity
+from clickhouse_sim.verify.run.lag import identity
 from replica.api.commands import (
     AlterTable,
     AttachPartition,

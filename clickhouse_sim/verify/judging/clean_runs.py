@@ -6,13 +6,13 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
-from clickhouse_sim.verify.causes import dropped_inserts, unconfirmed_loss
-from clickhouse_sim.verify.comparison import Keys, differences, diverged, varying_columns
-from clickhouse_sim.verify.contents import Contents
-from clickhouse_sim.verify.judgement import PASSED, Judgement, inconclusive, judge_stated, unfinished
-from clickhouse_sim.verify.observation import Observation
+from clickhouse_sim.verify.judging.causes import dropped_inserts, unconfirmed_loss
+from clickhouse_sim.verify.judging.judgement import PASSED, Judgement, inconclusive, judge_stated, unfinished
+from clickhouse_sim.verify.judging.statement_causes import deleted_before_retry
 from clickhouse_sim.verify.report import Cause, Difference, Verdict
-from clickhouse_sim.verify.statement_causes import deleted_before_retry
+from clickhouse_sim.verify.run.observation import Observation
+from clickhouse_sim.verify.tables.comparison import Keys, differences, diverged, varying_columns
+from clickhouse_sim.verify.tables.contents import Contents
 from replica.api.commands import Mutate, PartitionCommand, RenameTable
 from replica.api.errors import CannotReadAllData
 

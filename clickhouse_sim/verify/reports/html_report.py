@@ -8,11 +8,17 @@ from importlib.resources import files
 
 from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.timeline import sequence
-from clickhouse_sim.verify.excerpt import Gap, excerpt, one_line, shortened
-from clickhouse_sim.verify.history import PROGRAM
-from clickhouse_sim.verify.report import Difference, Report, Run, StatementSummary, Step
-from clickhouse_sim.verify.text_report import NOT_JUDGED, conclusion, headline, limits, refusals, runs_by_fault
-from clickhouse_sim.verify.tracebacks import error_lines
+from clickhouse_sim.verify.report import PROGRAM, Difference, Report, Run, StatementSummary, Step
+from clickhouse_sim.verify.reports.excerpt import Gap, excerpt, one_line, shortened
+from clickhouse_sim.verify.reports.text_report import (
+    NOT_JUDGED,
+    conclusion,
+    headline,
+    limits,
+    refusals,
+    runs_by_fault,
+)
+from clickhouse_sim.verify.reports.tracebacks import error_lines
 from replica.protocol.plurals import counted
 
 _DIAGRAM_STATEMENTS = 40

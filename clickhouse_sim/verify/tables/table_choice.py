@@ -10,8 +10,8 @@ from functools import reduce
 from itertools import groupby
 
 from clickhouse_sim.sql.table_name import parse_table_name
-from clickhouse_sim.verify.contents import Contents, Tables
 from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.tables.contents import Contents, Tables
 from replica.protocol.quoting import did_you_mean
 
 _WORD = re.compile(r"[^\W_]+")

@@ -9,10 +9,10 @@ from dataclasses import replace
 from decimal import Decimal
 from itertools import islice
 
-from clickhouse_sim.verify.contents import Contents, Rows, Tables
 from clickhouse_sim.verify.options import BadOptions
 from clickhouse_sim.verify.report import Difference
-from clickhouse_sim.verify.table_choice import resolved_name
+from clickhouse_sim.verify.tables.contents import Contents, Rows, Tables
+from clickhouse_sim.verify.tables.table_choice import resolved_name
 from replica.protocol.quoting import abbreviated, did_you_mean
 
 Keys = Mapping[str, tuple[str, ...]]

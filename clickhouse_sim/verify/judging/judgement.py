@@ -5,21 +5,21 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from clickhouse_sim.verify.causes import cause_of_duplicates, cause_of_loss, unconfirmed_loss
-from clickhouse_sim.verify.comparison import Keys, differences, unchecked_totals
-from clickhouse_sim.verify.contents import Tables
-from clickhouse_sim.verify.observation import Observation
-from clickhouse_sim.verify.report import Cause, Difference, Verdict
-from clickhouse_sim.verify.retries import was_stored_by_retry
-from clickhouse_sim.verify.safer_model import reliance
-from clickhouse_sim.verify.side_tables import SideWrites, side_writes
-from clickhouse_sim.verify.statement_causes import (
+from clickhouse_sim.verify.judging.causes import cause_of_duplicates, cause_of_loss, unconfirmed_loss
+from clickhouse_sim.verify.judging.retries import was_stored_by_retry
+from clickhouse_sim.verify.judging.safer_model import reliance
+from clickhouse_sim.verify.judging.side_tables import SideWrites, side_writes
+from clickhouse_sim.verify.judging.statement_causes import (
     abandoned_statement,
     deleted_before_retry,
     left_behind,
     repeated_statement,
     staging_tables,
 )
+from clickhouse_sim.verify.report import Cause, Difference, Verdict
+from clickhouse_sim.verify.run.observation import Observation
+from clickhouse_sim.verify.tables.comparison import Keys, differences, unchecked_totals
+from clickhouse_sim.verify.tables.contents import Tables
 
 _UNEXPLAINED = Cause(
     "unexplained",

@@ -20,13 +20,13 @@ from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.servers import Member, Servers
 from clickhouse_sim.sql.statements import parse_script
 from clickhouse_sim.testing.cluster import ThrowawayCluster
-from clickhouse_sim.verify.column_roles import Roles
-from clickhouse_sim.verify.comparison import differences
-from clickhouse_sim.verify.contents import Contents, Rows, Tables, read_rows, select_values
-from clickhouse_sim.verify.expected_file import file_format, read_expected
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.report import Difference
-from clickhouse_sim.verify.table_choice import resolved_name
+from clickhouse_sim.verify.tables.column_roles import Roles
+from clickhouse_sim.verify.tables.comparison import differences
+from clickhouse_sim.verify.tables.contents import Contents, Rows, Tables, read_rows, select_values
+from clickhouse_sim.verify.tables.expected_file import file_format, read_expected
+from clickhouse_sim.verify.tables.table_choice import resolved_name
 from replica.api.commands import ListTables
 from replica.api.errors import BadArguments, ClickHouseError, UnknownDatabase, UnknownTable
 from replica.protocol.quoting import abbreviated

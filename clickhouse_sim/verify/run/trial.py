@@ -20,13 +20,13 @@ from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query_settings import amount
 from clickhouse_sim.sql.statements import Parsed
 from clickhouse_sim.testing.replica_set import ReplicaSet
-from clickhouse_sim.verify.attempts import Attempt
-from clickhouse_sim.verify.effects import REPLICATION_TABLES, effects_of
-from clickhouse_sim.verify.history import COORDINATOR, NO_RESPONSE, PROGRAM, History, Statement
-from clickhouse_sim.verify.lag import Copy, Lag, Staleness, identity
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.report import Step
-from clickhouse_sim.verify.schedule import Injection, Outage, Schedule
+from clickhouse_sim.verify.report import COORDINATOR, PROGRAM, Step
+from clickhouse_sim.verify.run.attempts import Attempt
+from clickhouse_sim.verify.run.effects import REPLICATION_TABLES, effects_of
+from clickhouse_sim.verify.run.history import NO_RESPONSE, History, Statement
+from clickhouse_sim.verify.run.lag import Copy, Lag, Staleness, identity
+from clickhouse_sim.verify.run.schedule import Injection, Outage, Schedule
 from replica.api.commands import (
     Command,
     DeduplicateInsert,

@@ -9,9 +9,9 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
-from clickhouse_sim.verify.comparison import GeneratedId, Keys, differences, varying_columns
-from clickhouse_sim.verify.contents import Contents, Tables
-from clickhouse_sim.verify.observation import Observation
+from clickhouse_sim.verify.run.observation import Observation
+from clickhouse_sim.verify.tables.comparison import GeneratedId, Keys, differences, varying_columns
+from clickhouse_sim.verify.tables.contents import Contents, Tables
 
 _DEFAULT_VALUE = re.compile(r"(?:1970-01-01)?[0 .:-]*|false|\\N|\[\]|\{\}")
 

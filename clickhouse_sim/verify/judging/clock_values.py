@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator
 from datetime import UTC, datetime
 
-from clickhouse_sim.verify.observation import Observation
+from clickhouse_sim.verify.run.observation import Observation
 
 _DAY = 86400
 _ZONE_OFFSET = 14 * 3600  # the largest distance from UTC

@@ -19,9 +19,9 @@ from clickhouse_sim.sql.servers import Member, Replica, Servers
 from clickhouse_sim.sql.statements import Parsed
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.testing.replica_host import ReplicaHost
-from clickhouse_sim.verify.attempts import Attempt
-from clickhouse_sim.verify.history import NO_RESPONSE, Statement
-from clickhouse_sim.verify.trial import Trial
+from clickhouse_sim.verify.run.attempts import Attempt
+from clickhouse_sim.verify.run.history import NO_RESPONSE, Statement
+from clickhouse_sim.verify.run.trial import Trial
 from replica.api.commands import BlockOutcome, Command, InsertOptions, InsertStatus
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ConnectionDropped, Point

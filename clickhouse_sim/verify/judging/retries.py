@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Set
 
-from clickhouse_sim.verify.attempts import Attempt
-from clickhouse_sim.verify.observation import Observation
+from clickhouse_sim.verify.run.attempts import Attempt
+from clickhouse_sim.verify.run.observation import Observation
 
 _CANDIDATES = 50
 

@@ -1,0 +1,1 @@
+"""Give a run its verdict, and find the cause and the remedy."""

@@ -1,0 +1,1 @@
+"""Render a report for a terminal, a browser or a CI system."""
