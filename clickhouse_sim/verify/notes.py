@@ -67,10 +67,10 @@ def scratch_note(tables: Sequence[str]) -> str:
     return f"Scratch tables were left behind and not compared: {names}. They do not exist after runs without faults."
 
 
-def assumptions(options: Options, version: str, no_failover: str) -> list[str]:
-    stays = f" (without failover in runs where {no_failover})" * bool(no_failover)
+def assumptions(options: Options, version: str, *, fails_over: bool) -> list[str]:
+    routing = f"{options.routing} routing over {counted(options.replicas, 'replica')}"
     return [
-        f"{options.routing} routing over {counted(options.replicas, 'replica')}{stays}",
+        routing if fails_over else "that the program stays on one server (see the note)",
         "a restart after an error" if options.restart else "no restart after an error",
         f"ClickHouse {version} defaults",
     ]

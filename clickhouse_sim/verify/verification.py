@@ -101,7 +101,11 @@ class _Verification:
         given = {table: key for table, key in given.items() if table in clean.tables.contents}
         automatic, key_notes = automatic_keys(given, clean.tables, again.tables)
         keys = {**automatic, **with_repeatable_columns(given, clean.tables, again.tables)}
-        conditions = Conditions(next_second=_depends_on_time(clean, again), vocabulary=first.history.vocabulary)
+        conditions = Conditions(
+            next_second=_depends_on_time(clean, again),
+            vocabulary=first.history.vocabulary,
+            only_created=first.history.only_created(),
+        )
         backoff = options.timeout * _BACKOFF_SHARE
         self._experiment = Experiment(self._observe, conditions, clean, given, keys, backoff, self._note)
         is_old = options.clickhouse_version != CURRENT
@@ -154,7 +158,9 @@ class _Verification:
                 self._add(last, judgement)
         report.notes += notes.notes_on_unjudged(report, options)
         report.notes += [notes.scratch_note(list(self._scratch))] if self._scratch else []
-        report.assumed = notes.assumptions(options, report.clickhouse_version, self._experiment.no_failover)
+        if reason := self._experiment.no_failover:
+            self._note(f"In some runs the program was kept on one server after a fault, because {reason}.")
+        report.assumed = notes.assumptions(options, report.clickhouse_version, fails_over=not reason)
         report.untested = notes.untested(
             options, planner.faults, is_sampled=is_sampled, unjudged=len(report.unjudged)
         )

@@ -13,6 +13,7 @@ from clickhouse_sim.verify.run.observation import Observation
 from clickhouse_sim.verify.run.trial import Hit
 from replica.api.commands import (
     AlterTable,
+    CreateView,
     DropTable,
     InsertStatus,
     Mutate,
@@ -51,6 +52,14 @@ def stale_cause(seen: Observation) -> Cause:
 
 
 def _stale_read(statement: Statement, table: str, writes: list[Statement]) -> Cause:
+    alters = [each for each in writes if any(isinstance(one, AlterTable) for one in each.commands)]
+    if alters and table not in statement.reads:
+        return Cause(
+            "stale-schema",
+            f"{_first(statement)} wrote to {table} on {statement.replica}, which had not yet executed "
+            f"{alters[-1].label}. Values for columns that a replica lacks can be skipped silently.",
+            "Set alter_sync = 2 for the ALTER, so that it waits for every replica.",
+        )
     read = f"{_first(statement)} read {table} on {statement.replica}"
     if not any(map(_is_awaited, writes)):
         return Cause(
@@ -59,8 +68,8 @@ def _stale_read(statement: Statement, table: str, writes: list[Statement]) -> Ca
             "Set mutations_sync = 2 for the mutation, and retry it until it succeeds.",
         )
     remedy = (
-        f"Run {_SYNC.format(table)} before it. Without ON CLUSTER, that covers one replica, so repeat it with "
-        "every retry of the read, and use a connection that stays on one server."
+        f"Run {_SYNC.format(table)} before it, and again before every retry of it. ON CLUSTER can be omitted only "
+        "if both are sure to reach the same server."
     )
     if not all(map(_is_awaited, writes)):
         remedy += " Set mutations_sync = 2 for mutations."
@@ -213,7 +222,22 @@ def staging_tables(seen: Observation) -> set[str]:
 
 def left_behind(seen: Observation) -> Cause | None:
     """Find a server that lacked something other than the entries of a replication log."""
-    return _late_ddl(seen) or _local_table(seen)
+    return _late_ddl(seen) or _local_table(seen) or _local_view(seen)
+
+
+def _local_view(seen: Observation) -> Cause | None:
+    statements = seen.history.statements
+    for each in statements:
+        is_local = not each.is_distributed_ddl and any(isinstance(one, CreateView) for one in each.commands)
+        for later in statements[each.number :] if is_local else ():
+            if later.attempts and later.replica != each.replica:
+                return Cause(
+                    "local-view",
+                    f"{_first(later)} ran on {later.replica}, but {each.label} had created the materialized view "
+                    f"only on {each.replica}. A view sees only the inserts that its own server receives.",
+                    "Create the view and its target with ON CLUSTER.",
+                )
+    return None
 
 
 def _late_ddl(seen: Observation) -> Cause | None:

@@ -14,7 +14,7 @@ from clickhouse_sim.sql.script import tokens
 from clickhouse_sim.verify.report import StatementSummary, Step
 from clickhouse_sim.verify.reports.excerpt import one_line
 from clickhouse_sim.verify.run.attempts import Attempt
-from replica.api.commands import Command, InsertStatus
+from replica.api.commands import Command, Definition, DropTable, InsertStatus
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 
@@ -122,6 +122,19 @@ class History:
         for each in self.statements:
             counts[each.shape] += 1
             yield each, counts[each.shape]
+
+    def only_created(self) -> set[str]:
+        """Return the tables and views that no statement needs by name, such as a materialized view and its target."""
+        commands = (command for each in self.statements for command in each.commands)
+        names = {each.table for each in commands if isinstance(each, Definition)}
+        for each in self.statements:
+            if (
+                each.attempts
+                or each.reads
+                or not all(isinstance(one, Definition | DropTable) for one in each.commands)
+            ):
+                names -= {token[0].strip('`"') for token in tokens(each.sql)}
+        return names
 
     def statement_of(self, attempt: Attempt) -> Statement:
         return self.statements[attempt.statement - 1]

@@ -108,6 +108,12 @@ class Lag:
         elif missing := [each for each in self._missing.get(copy, ()) if each is not statement]:
             statement.stale[name] = missing
 
+    def check_columns(self, statement: Statement, copy: Copy, name: str) -> None:
+        """Mark an insert into a copy that has not executed an ALTER."""
+        missing = self._missing.get(copy, ())
+        if alters := [each for each in missing if any(isinstance(one, AlterTable) for one in each.commands)]:
+            statement.stale.setdefault(name, alters)
+
     async def writing(self, statement: Statement, table: str, servers: Iterable[str]) -> None:
         """Call before a write that these servers will execute in the background."""
         for copy in [(server, table) for server in servers]:

@@ -52,7 +52,7 @@ class Conditions:
     """With `next_second`, a fault waits for the clock to advance, so that a timestamp in a retry has changed.
 
     Without `deduplicates`, every block is stored. A daemon gets at least `backoff` seconds for a retry.
-    See `History` for `vocabulary`.
+    See `History` for `vocabulary` and `only_created`.
     """
 
     schedule: Schedule = ()
@@ -61,6 +61,7 @@ class Conditions:
     deduplicates: bool = True
     backoff: float = 0.0
     vocabulary: Set[str] | None = None
+    only_created: Set[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -285,6 +286,7 @@ class Trial:
                 await self._hit(armed, own, attempt, table)
         others = self._before(first.replica)
         if zookeeper_path and point is Point.BEFORE_COMMIT:
+            self.lag.check_columns(statement, (first.replica, zookeeper_path), table)
             await self.lag.writing(statement, zookeeper_path, others)
         elif point is Point.BEFORE_QUORUM:
             size = quorum_size(first.options.insert_quorum) or len(self._replicas.names) // 2 + 1
@@ -327,7 +329,7 @@ class Trial:
         if fault.effect is Effect.DELAY:
             return await self._delay(statement)
         if is_error and self._options.routing == "failover" and statement.replica == replicas.primary:
-            if reason := await self._why_single_server():
+            if reason := await self._why_single_server(statement.replica):
                 self.no_failover = reason if self.history.attempts else ""  # until then, no rows can be stale
             else:
                 replicas.fail_over()
@@ -354,12 +356,17 @@ class Trial:
             await asyncio.wait_for(is_retried.wait(), self._options.delay)
         self.outwaited = len(self.history.attempts) == inserts and not is_retried.is_set()
 
-    async def _why_single_server(self) -> str:
-        """Return why the program cannot be meant for a load balancer, if its tables show that."""
-        first, *others = [await self._replicas.tables(host) for host in self._replicas.running.values()]
-        if any(each != first for each in others):
-            return "the servers have different tables"
-        return "" if any(each["engine"].startswith("Replicated") for each in first) else "no table is replicated"
+    async def _why_single_server(self, replica: str) -> str:
+        """Return why the program cannot work behind a load balancer, if its tables show that."""
+        replicas = self._replicas
+        tables = {name: await replicas.tables(host) for name, host in replicas.running.items()}
+        if not any(each["engine"].startswith("Replicated") for each in tables[replica]):
+            return "no table is replicated"
+        for each in tables[replica]:
+            is_needed = each["name"] not in self.conditions.only_created and not each["name"].startswith(".inner")
+            if is_needed and any(each not in others for others in tables.values()):
+                return f"it uses {each['database']}.{each['name']}, which not all servers have"
+        return ""
 
     def _mark(self, statement: Statement, fault: Fault, attempt: Attempt | None) -> None:
         statement.fault = fault.name

@@ -26,6 +26,18 @@ settings = dict(allow_nondeterministic_mutations=1, mutations_sync={})
 run("ALTER TABLE events DELETE WHERE id IN (SELECT id FROM stage)", **settings)
 put("events", 1, 2, 3, 4); run("TRUNCATE stage")
 """
+MISSING = (
+    "INSERT INTO events SELECT number + 1 AS n, 'n' || toString(n) FROM numbers(4) "
+    "WHERE n NOT IN (SELECT id FROM events)"
+)
+ADDS_A_COLUMN = """
+run("ALTER TABLE events ADD COLUMN name String", alter_sync={})
+while insert([dict(id=n, name="n%d" % n) for n in (1, 2, 3, 4)]): pass
+"""
+CREATES_A_VIEW = """
+run("CREATE MATERIALIZED VIEW v {} TO events AS SELECT * FROM stage")
+put("stage", 1, 2, 3, 4)
+"""
 LOCAL_STAGE = "".join(STAGING.rsplit("Replicated", 1))
 MEMORY_STAGE = "Memory".join(STAGING.rsplit("ReplicatedMergeTree ORDER BY id", 1))
 NEXT_BATCH = "\n  try: once(values('events', (done + 1, done + 2))); done += 2\n  except OSError: pass"
@@ -58,7 +70,7 @@ CASES = [
         "stale-read",
         "--faults lost-request --position 3",
         STAGED + "run('SYSTEM SYNC REPLICA stage'); run(COPY)",
-        "repeat it with every retry",
+        "ON CLUSTER can be omitted",
         STAGED + "attempts(lambda: (once('SYSTEM SYNC REPLICA stage'), once(COPY)))",
     ),
     Case(
@@ -67,6 +79,28 @@ CASES = [
         STAGED + "run('ALTER TABLE events REPLACE PARTITION tuple() FROM stage')",
         "SYNC REPLICA ON CLUSTER",
         STAGED + "run(SYNC); run('ALTER TABLE events REPLACE PARTITION tuple() FROM stage')",
+    ),
+    Case(
+        "stale-read",
+        "--faults lost-response --position 1",
+        f"run({MISSING!r})",
+        "again before every retry",
+        f"attempts(lambda: (once(SYNC), once({MISSING!r})))",
+    ),
+    Case(
+        "stale-schema",
+        "--faults lost-request --statement 2",
+        ADDS_A_COLUMN.format(1),
+        "alter_sync = 2",
+        ADDS_A_COLUMN.format(2),
+        schema=STAGING.replace(", name String", ""),
+    ),
+    Case(
+        "local-view",
+        "--faults lost-request --position 1",
+        CREATES_A_VIEW.format(""),
+        "with ON CLUSTER",
+        CREATES_A_VIEW.format("ON CLUSTER default"),
     ),
     Case(
         "unfinished-mutation",

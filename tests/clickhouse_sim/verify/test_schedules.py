@@ -44,6 +44,21 @@ WAITS = {
         "put('stage', 1)\nif run(\"SELECT name FROM system.parts WHERE table = 'stage'\"): run(COPY)",
         STALE,
     ),
+    "an unused view on one server": (
+        AT_THE_SECOND,
+        "run('CREATE VIEW v AS SELECT 1')\n" + STAGED + "run(COPY)",
+        STALE,
+    ),
+    "a needed view on one server": (
+        AT_THE_SECOND,
+        "run('CREATE VIEW v AS SELECT * FROM stage')\n" + STAGED + "run(COPY.replace('stage', 'v'))",
+        PASSED,
+    ),
+    "OPTIMIZE merges local parts": (
+        "--faults lost-response --position 1",
+        "put('events', 1, deduplicate_insert='disable'); run('OPTIMIZE TABLE events FINAL DEDUPLICATE')",
+        ("duplicated", "stale-read"),
+    ),
     "older writes are missing too": (
         AT_THE_COPY,
         STAGED + "run(COPY.replace('ORDER', 'WHERE id < 3 ORDER'))",
