@@ -150,6 +150,8 @@ class _Verification:
             self._progress(f"schedule {done - len(plan) + 1}", done, total)
             self._explore(schedule)
             yield
+        if not any(run.position or run.statement or run.schedule for run in report.runs):
+            report.runs, report.unjudged = report.runs + report.unjudged, []  # a pass needs one survived failure
         if any(run.differences for run in report.runs):
             # A value such as the minute or the date may have changed since the first run.
             last = self._observe(Conditions())
@@ -190,8 +192,9 @@ class _Verification:
     def _run_planned(self, schedule: Schedule, finished: set[Fault]) -> None:
         """`finished` collects the faults that need not run at further inserts."""
         seen, judgement = self._experiment.outcome(schedule)
-        self._add(seen, judgement, schedule, is_advisory=self._is_advisory(schedule[0]))
-        if seen.exit.status is None:
+        is_advisory = self._is_advisory(schedule[0])
+        self._add(seen, judgement, schedule, is_advisory=is_advisory)
+        if seen.exit.status is None and not (is_advisory or judgement.is_due_to_lag):  # the verdict is no pass
             finished.add(schedule[0].fault)
         elif judgement.passed and seen.trial.outwaited:
             finished.add(schedule[0].fault)

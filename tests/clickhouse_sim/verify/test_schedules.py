@@ -108,6 +108,12 @@ def test_a_program_that_only_changes_existing_rows_is_verified(verify):
     assert finding(result) == ("duplicated", "repeated-mutation")
 
 
+def test_a_program_that_survives_no_failure_does_not_pass(verify):
+    program = PIPELINE + "once('ALTER TABLE events DELETE WHERE id = 1')"
+    result = verify("--faults lag,lost-request", program, STAGING + "INSERT INTO events VALUES (1, 'a'), (2, 'b')")
+    assert finding(result) == ("gave up", "gave-up")
+
+
 def test_a_mutation_of_a_non_replicated_table_is_held_too(verify):
     result = verify("--faults lag", PIPELINE + DELETES + "run(COPY)", STAGING.replace("Replicated", ""))
     assert finding(result) == ("duplicated", "unfinished-mutation")
