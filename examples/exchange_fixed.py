@@ -2,8 +2,8 @@
 
 from common import EVENTS, insert, sql
 
-while error := insert(EVENTS, "stage"):
-    print("retrying after", error)
+while insert(EVENTS, "stage"):
+    sql("TRUNCATE TABLE stage")  # start over: a failed insert can leave uncommitted rows on its replica
 sql("SYSTEM SYNC REPLICA ON CLUSTER default stage")
 sql("ALTER TABLE events REPLACE PARTITION tuple() FROM stage")
 sql("TRUNCATE TABLE stage")

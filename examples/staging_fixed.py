@@ -2,9 +2,8 @@
 
 from common import BATCHES, insert, sql
 
-for batch in BATCHES:
-    while error := insert(batch, "stage"):
-        print("retrying after", error)
+while any(insert(batch, "stage") for batch in BATCHES):
+    sql("TRUNCATE TABLE stage")  # start over: a failed insert can leave uncommitted rows on its replica
 sql("SYSTEM SYNC REPLICA ON CLUSTER default stage")
 sql("INSERT INTO events SELECT * FROM stage ORDER BY ALL", insert_deduplication_token="load 1")
 sql("TRUNCATE TABLE stage")

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "schema", "options", "expected"),
     [
-        ("staging", "staging", "--faults kill-after-commit --position 3", ("lost", "stale-read")),
+        ("staging", "staging", "--faults lost-request --position 4", ("lost", "stale-read")),
         ("watermark", "schema", "--faults lost-response --position 1", ("duplicated", "stale-read")),
         ("exchange", "staging", "--faults lost-response --statement 3", ("lost", "repeated-exchange")),
         (
