@@ -34,27 +34,26 @@ class Experiment:
     clean: Observation
     given: Keys
     keys: Keys
+    routing: str
     longest_backoff: float
     note: Callable[[str], None]
     no_failover: str = ""
 
     def outcome(self, schedule: Schedule) -> Outcome:
-        """Run with replicas as stale as the schedule allows. A run without lag shows if that caused a failure."""
-        faults = tuple(each for each in schedule if not each.is_lag)
-        has_lag = faults != schedule
+        """Try each degree of lag that can change the result. Lag can cause a failure, but it can also hide one."""
+        has_lag = any(each.is_lag for each in schedule)
         seen, judgement = self._run(schedule, Staleness.ALL_WRITES if has_lag else Staleness.LAST_WRITE)
         if judgement.passed and not has_lag and _may_read_older_writes(seen):
             seen, judgement = self._run(schedule, Staleness.ALL_WRITES)
-        if judgement.passed or judgement.kind == "safer-model" or not may_be_stale(seen.history):
+        if not may_be_stale(seen.history) or (judgement.passed and not seen.trial.hits):
             return seen, judgement
-        if faults:
-            fresh = self._run(faults, Staleness.NONE)
-            if not fresh[1].passed and fresh[1].verdict.exit_code <= judgement.verdict.exit_code:
-                return fresh
+        fresh = self._run(schedule, Staleness.NONE)
+        if not fresh[1].passed and _severity(fresh[1]) >= _severity(judgement):
+            return fresh
         return seen, _due_to_lag(seen, judgement)
 
     def _run(self, schedule: Schedule, staleness: Staleness) -> Outcome:
-        seen = self.observe(replace(self.conditions, schedule=schedule, staleness=staleness))
+        seen = self.observe(replace(self.conditions, schedule=schedule, staleness=staleness, routing=self.routing))
         self.no_failover = self.no_failover or seen.trial.no_failover
         judgement = judge_fault(seen, self.clean, self._compared_columns(seen))
         if judgement.passed or not (self.longest_backoff and _may_be_backing_off(seen)):
@@ -84,8 +83,16 @@ class Experiment:
         hits = seen.trial.hits
         if may_be_stale(seen.history) or any(isinstance(c, Mutate) for hit in hits for c in hit.statement.commands):
             return True
+        statements = seen.history.statements
+        last_insert = max((each.statement for each in seen.attempts), default=0)
+        if any(each.reads and (each.is_read or each.attempts) for each in statements[:last_insert]):
+            return True  # the value may be computed from what the program read
         is_failed = any(hit.injection.fault.effect is not Effect.DELAY for hit in hits)
         return is_failed and loss_after_faults(seen, self.clean) is not None
+
+
+def _severity(judgement: Judgement) -> int:
+    return 0 if judgement.passed else 1 if judgement.is_unfinished else 2 + (judgement.verdict.exit_code == 1)
 
 
 def _due_to_lag(seen: Observation, judgement: Judgement) -> Judgement:

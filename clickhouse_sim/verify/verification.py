@@ -107,7 +107,9 @@ class _Verification:
             only_created=first.history.only_created(),
         )
         backoff = options.timeout * _BACKOFF_SHARE
-        self._experiment = Experiment(self._observe, conditions, clean, given, keys, backoff, self._note)
+        self._experiment = Experiment(
+            self._observe, conditions, clean, given, keys, options.routing, backoff, self._note
+        )
         is_old = options.clickhouse_version != CURRENT
         report.notes += [*clock_notes(clean, again, Clock(started, time.time()), hashes_defaults=is_old), *key_notes]
         repetition = judge_repetition(clean, again, keys)

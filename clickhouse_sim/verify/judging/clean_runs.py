@@ -80,7 +80,7 @@ def judge_rows(seen: Observation, *, is_limited: bool) -> Judgement:
         return inconclusive("until-not-reached", why, "Correct the query, or raise --timeout.")
     if not (seen.stated.tables or any(each.rows for each in seen.tables.contents.values())):
         return inconclusive(
-            "no-rows", "All tables are empty after the run.", "Do not drop or expire the inserted rows."
+            "no-rows", "All compared tables are empty after the run.", "Do not drop or expire the inserted rows."
         )
     return PASSED
 

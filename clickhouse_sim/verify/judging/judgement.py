@@ -14,6 +14,7 @@ from clickhouse_sim.verify.judging.statement_causes import (
     deleted_before_retry,
     left_behind,
     repeated_statement,
+    repeated_update,
     staging_tables,
 )
 from clickhouse_sim.verify.report import Cause, Difference, Verdict
@@ -150,10 +151,15 @@ def _judge_differences(seen: Observation, clean: Observation, keys: Keys, found:
         return Judgement(
             Verdict.DUPLICATED if repeated.kind == "repeated-mutation" else Verdict.LOST, repeated, found
         )
+    if update := repeated_update(seen):
+        return Judgement(Verdict.DUPLICATED, update, found)
     if deleted := deleted_before_retry(seen, {each.table for each in found}):
         return Judgement(Verdict.LOST, deleted, found)
     why = f"{found[0].table} has the right number of rows, but some have other values than without the fault."
-    remedy = "If that is intended, name the identifying columns with --key."
+    remedy = (
+        "Retry with the same values. Only if the columns that differ do not matter, such as the number of an "
+        "attempt, name the others with --key."
+    )
     if found[0].table in keys:
         remedy = "Retry with the same values, and do not let a retry replace a later update of its rows."
     return inconclusive("changed-rows", why, remedy, found)

@@ -136,6 +136,23 @@ def _repeated(first: Statement, again: Statement, *, is_changed: bool) -> Cause 
     return None
 
 
+def repeated_update(seen: Observation) -> Cause | None:
+    """Find a stored insert whose retry was computed from the table that already had it."""
+    for hit in seen.trial.hits:
+        if not (hit.attempt and any(point is Point.AFTER_COMMIT for point, _ in hit.attempt.points)):
+            continue
+        retry = next((each for each in seen.history.repetitions(hit.statement) if not each.error), None)
+        between = seen.history.statements[hit.statement.number : retry.number] if retry else []
+        if retry and any(map(_is_stored, retry.attempts)) and any(each.reads for each in between):
+            return Cause(
+                "repeated-update",
+                f"Insert {hit.attempt.number} was stored. The program then read its result and computed "
+                f"{retry.label} from it, so the update was applied twice.",
+                "Give the update an insert_deduplication_token that is made from its input, and keep it on retries.",
+            )
+    return None
+
+
 def deleted_before_retry(seen: Observation, tables: Set[str] | None = None) -> Cause | None:
     """Find an insert into one of the tables that was deduplicated against rows that a statement had removed."""
     history = seen.history

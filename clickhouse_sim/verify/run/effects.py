@@ -22,7 +22,7 @@ from replica.mutations.commands import parse_commands
 from replica.service.server import Server
 from replica.state.replicated import TableState
 
-REPLICATION_TABLES = ("mutations", "replicas", "replication_queue")
+REPLICATION_TABLES = frozenset(("mutations", "replicas", "replication_queue"))
 """A program that reads one of these system tables twice is waiting for replication."""
 
 _Write = (

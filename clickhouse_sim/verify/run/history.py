@@ -49,7 +49,7 @@ class Statement:
     servers: set[str] = field(default_factory=set)  # those that it sent requests to
     is_distributed_ddl: bool = False
     has_subquery: bool = False  # it is a mutation that reads other tables
-    inspects_replication: bool = False
+    inspects: set[str] = field(default_factory=set)  # the system tables about replication that it read
     commands: list[Command] = field(default_factory=list)
     attempts: list[Attempt] = field(default_factory=list)
     reads: set[str] = field(default_factory=set)

@@ -7,6 +7,7 @@ ClickHouse allows: nothing bounds replication lag, or the time until a mutation 
 from __future__ import annotations
 
 import asyncio
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -45,7 +46,7 @@ class Staleness(Enum):
 class _Polls:
     last: Statement
     patience: Outage
-    was_answered: bool = False
+    rounds: int = 0  # how often replicas have caught up for it since the last write
 
 
 def identity(table: StoredTable) -> str:
@@ -91,15 +92,25 @@ class Lag:
             return
         polls = self._polls.setdefault(statement.shape, _Polls(statement, Outage(*self._limits)))
         last, polls.last = polls.last, statement
-        if last.fault or (
-            polls.patience.fails_attempt() and not (last.inspects_replication and polls.patience.failed > 1)
-        ):
+        if last.fault or (polls.patience.fails_attempt() and not (last.inspects and polls.patience.failed > 1)):
             return
-        polls.patience = Outage(*self._limits)
-        if last.is_read or last.error or any(each.deduplicated() for each in last.attempts):
-            # First the servers that it asks. If that does not help, it waits for something on the others.
-            is_everywhere, polls.was_answered = polls.was_answered or bool(last.error), not last.inspects_replication
-            await self.catch_up(None if is_everywhere else {statement.replica, *last.servers})
+        polls.patience, polls.rounds = Outage(*self._limits), polls.rounds + 1
+        if last.error or (last.is_read and polls.rounds > (self._limits[0] if last.inspects else 1)):
+            await self.catch_up()  # it waits for something other than what it reads
+        elif last.is_read or any(each.deduplicated() for each in last.attempts):
+            servers = {statement.replica, *last.servers}
+            await self.execute_late_ddl(servers)
+            await asyncio.gather(*map(self._catch_up, self._asked_about(last, servers)))
+
+    def _asked_about(self, poll: Statement, servers: Iterable[str]) -> Iterator[Copy]:
+        """Yield the copies of the tables that a statement reads or names, or all if there are none."""
+        words = set(re.findall(r"\w+", poll.sql))
+        for server in filter(self._replicas.running.__contains__, servers):
+            tables = self._replicas.host(server).server.stored_tables()
+            named = [each for each in tables if each.name in words or each.full_name in poll.reads]
+            for table in named or tables:
+                if poll.inspects != {"mutations"} or table.mutations.unfinished():
+                    yield server, identity(table)
 
     async def reading(self, statement: Statement, copy: Copy, name: str) -> None:
         statement.reads.add(name)
@@ -124,7 +135,7 @@ class Lag:
                 await self._catch_up(copy)
             self._missing[copy].append(statement)
         for polls in self._polls.values():
-            polls.patience.failed = 0
+            polls.patience.failed = polls.rounds = 0
 
     async def mutating_by_subquery(self, statement: Statement, table: str, sources: dict[str, str]) -> None:
         """Call before `writing`. `sources` are the identities of the tables that the subquery reads, by name.

@@ -57,6 +57,7 @@ class Conditions:
 
     schedule: Schedule = ()
     staleness: Staleness = Staleness.NONE
+    routing: str = "sticky"
     next_second: bool = False
     deduplicates: bool = True
     backoff: float = 0.0
@@ -142,7 +143,7 @@ class Trial:
     async def received(self, replica: str, sql: str) -> Statement:
         statement = self.history.add(replica, sql)
         self._step(statement, PROGRAM, replica, statement.text)
-        if self._options.routing == "round-robin":
+        if self.conditions.routing == "round-robin":
             self._replicas.fail_over()
         self._counts.shapes[statement.shape] += 1
         place = (0, statement.shape, self._counts.shapes[statement.shape])
@@ -189,7 +190,7 @@ class Trial:
         return True
 
     async def inspecting(self, statement: Statement, server: str, system_table: str) -> None:
-        statement.inspects_replication |= system_table in REPLICATION_TABLES
+        statement.inspects |= {system_table} & REPLICATION_TABLES
         if not self.lag.is_visible:
             await self.lag.catch_up([server])
         elif system_table == "parts":
@@ -328,7 +329,7 @@ class Trial:
             await asyncio.sleep(1 - time.time() % 1)
         if fault.effect is Effect.DELAY:
             return await self._delay(statement)
-        if is_error and self._options.routing == "failover" and statement.replica == replicas.primary:
+        if is_error and self.conditions.routing == "failover" and statement.replica == replicas.primary:
             if reason := await self._why_single_server(statement.replica):
                 self.no_failover = reason if self.history.attempts else ""  # until then, no rows can be stale
             else:

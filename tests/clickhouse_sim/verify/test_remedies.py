@@ -38,6 +38,11 @@ CREATES_A_VIEW = """
 run("CREATE MATERIALIZED VIEW v {} TO events AS SELECT * FROM stage")
 put("stage", 1, 2, 3, 4)
 """
+UPDATES = """
+run("INSERT INTO events SELECT number + 1, 'n' FROM numbers(4) ORDER BY ALL")
+run("SYSTEM SYNC REPLICA ON CLUSTER default events")
+run("INSERT INTO events SELECT id, name || toString(id) FROM events FINAL ORDER BY ALL"{})
+"""
 LOCAL_STAGE = "".join(STAGING.rsplit("Replicated", 1))
 MEMORY_STAGE = "Memory".join(STAGING.rsplit("ReplicatedMergeTree ORDER BY id", 1))
 NEXT_BATCH = "\n  try: once(values('events', (done + 1, done + 2))); done += 2\n  except OSError: pass"
@@ -141,6 +146,14 @@ CASES = [
         "put('stage', 1, 2, 3, 4); run(SYNC.replace('TABLE', 'stage'))\n"
         "run('ALTER TABLE events REPLACE PARTITION tuple() FROM stage')",
         fixed_options="--faults kill-after-statement --statement 3",
+    ),
+    Case(
+        "repeated-update",
+        "--faults lost-response --position 2 --key events=id",
+        UPDATES.format(""),
+        "made from its input",
+        UPDATES.format(f", {TOKEN}='append the id'"),
+        schema=STAGING.replace("MergeTree", "ReplacingMergeTree"),
     ),
     Case(
         "late-ddl",

@@ -59,6 +59,22 @@ WAITS = {
         "put('events', 1, deduplicate_insert='disable'); run('OPTIMIZE TABLE events FINAL DEDUPLICATE')",
         ("duplicated", "stale-read"),
     ),
+    "polling for another table's mutation": (
+        "--faults lost-request --statement 3",
+        "put('events', 9); put('stage', 1); run('ALTER TABLE events DELETE WHERE id = 9')\n"
+        "while run('SELECT count() FROM system.mutations WHERE NOT is_done') != '0': pass\nrun(COPY)",
+        STALE,
+    ),
+    "a view on one server under round robin": (
+        "--faults lag --routing round-robin",
+        "run('CREATE MATERIALIZED VIEW v TO events AS SELECT * FROM stage'); put('stage', 1)",
+        ("lost", "local-view"),
+    ),
+    "lag hides a duplicate": (
+        "--faults lost-response",
+        "attempts(lambda: once(values('events', [int(once('SELECT count() FROM events'))])))",
+        ("duplicated", "rebuilt-batch"),
+    ),
     "older writes are missing too": (
         AT_THE_COPY,
         STAGED + "run(COPY.replace('ORDER', 'WHERE id < 3 ORDER'))",
