@@ -7,7 +7,7 @@ from itertools import islice
 import pytest
 from click.testing import CliRunner
 
-from clickhouse_sim.verify import verification
+from clickhouse_sim.verify import experiment, verification
 from clickhouse_sim.verify.judging.judgement import PASSED, Judgement
 from clickhouse_sim.verify.report import Cause, Verdict
 from tests.verdicts import command
@@ -44,7 +44,7 @@ def test_a_sample_has_true_verdicts(loader):
 )
 def test_a_wrong_judgement_is_counted(monkeypatch, name, judgement, outcome):
     runs = verification.runs
-    monkeypatch.setattr(verification, "judge_fault", lambda *_: judgement)
+    monkeypatch.setattr(experiment, "judge_fault", lambda *_: judgement)
     monkeypatch.setattr(verification, "runs", lambda given, sql: runs(replace(given, faults=("lost-response",)), sql))
     assert measure(Loader.named(name), schedules=0).outcome == outcome
 
