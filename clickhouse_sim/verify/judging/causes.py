@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.judging.retries import repeated_inserts, retry_of
-from clickhouse_sim.verify.judging.statement_causes import RETRY_OR_EXIT
+from clickhouse_sim.verify.judging.statement_causes import RETRY_OR_EXIT, swapped_between
 from clickhouse_sim.verify.report import Cause, Difference
 from clickhouse_sim.verify.run.attempts import Attempt
 from clickhouse_sim.verify.run.observation import Observation
@@ -31,6 +31,8 @@ _TOKEN_FROM_INPUT = (
     "Give each batch an insert_deduplication_token that a restart computes again, such as its source and offsets, "
     "and cut the input into the same batches in every start."
 )
+_BY_ACKNOWLEDGEMENT = "Count progress by acknowledged batches, not by attempts or by the rows that a SELECT finds."
+_AFTER_A_PART = (Point.AFTER_COMMIT, Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW)
 _SURVIVES_RESTART = ("changed-value", "changed-token", "changed-order", "rebuilt-batch")
 
 
@@ -101,6 +103,19 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
         )
     for cause, _ in dropped_inserts(seen, retries_expected=True):
         return cause
+    following = seen.history.statements[hit.statement.number :]
+    is_resent = any(map(target.has_rows_of, seen.attempts[target.number :]))
+    if (
+        target.last_point in _AFTER_A_PART
+        and not is_resent
+        and any(each.is_read and each.reads for each in following)
+    ):
+        return Cause(
+            "skipped-insert",
+            f"After {insert} had failed, the program read the table and did not send the batch again. A failed "
+            "insert can be stored in only some of its partitions or views.",
+            _BY_ACKNOWLEDGEMENT,
+        )
     is_repeated = any(
         each.sql == hit.statement.sql and not each.error for each in seen.history.repetitions(hit.statement)
     )
@@ -112,7 +127,7 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
         return Cause(
             "skipped-insert",
             f"The program repeated {insert}, but then left out other rows that it sends without the fault.",
-            "Count progress by acknowledged batches, not by attempts or by the rows that a SELECT finds.",
+            _BY_ACKNOWLEDGEMENT,
         )
     if effect is Effect.KILL_PROGRAM or seen.exit.restarts:
         return Cause(
@@ -155,6 +170,8 @@ def cause_of_duplicates(
 def _cause_in_retry(
     seen: Observation, target: Attempt, retry: Attempt, effect: Effect, tables: set[str]
 ) -> Cause | None:
+    if cause := swapped_between(seen, target, retry):
+        return cause
     if cause := _deduplication_off(seen, target, retry, tables) or _changed_retry(target, retry):
         return cause
     if effect is Effect.EVICT_IDS:

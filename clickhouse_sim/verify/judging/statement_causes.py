@@ -13,7 +13,9 @@ from clickhouse_sim.verify.run.observation import Observation
 from clickhouse_sim.verify.run.trial import Hit
 from replica.api.commands import (
     AlterTable,
+    CreateTable,
     CreateView,
+    DropPartition,
     DropTable,
     InsertStatus,
     Mutate,
@@ -27,6 +29,12 @@ from replica.api.fault_points import Point
 RETRY_OR_EXIT = "until it succeeds, or exit with an error."
 
 _SYNC = "SYSTEM SYNC REPLICA ON CLUSTER '{{cluster}}' {}"
+_START_OVER = (
+    "After an error, start over: create the staging table again with CREATE OR REPLACE … ON CLUSTER "
+    "and {uuid} in its ZooKeeper path, fill it and swap. "
+    "Or copy it with ALTER TABLE … REPLACE PARTITION, which can be repeated, after "
+    f"{_SYNC.format('TABLE')}."
+)
 
 
 def may_be_stale(history: History) -> bool:
@@ -107,6 +115,17 @@ def repeated_statement(seen: Observation, clean: Observation, *, is_changed: boo
     return None
 
 
+def swapped_between(seen: Observation, original: Attempt, retry: Attempt) -> Cause | None:
+    """Find a swap after which the program filled the staging table again without emptying it."""
+    for each in reversed(seen.history.statements[original.statement : retry.statement - 1]):
+        if any(isinstance(one, DropPartition | DropTable | CreateTable) for one in each.commands):
+            return None
+        if any(isinstance(one, RenameTable) for one in each.commands):
+            why = f"Insert {retry.number} repeated insert {original.number} after {each.label}, so it was added to"
+            return Cause("repeated-exchange", f"{why} the rows of the table that had been swapped out.", _START_OVER)
+    return None
+
+
 def _repeated(first: Statement, again: Statement, *, is_changed: bool) -> Cause | None:
     got = f"although the program got {first.error}" if first.error else "and acknowledged"
     what = f"{_first(first)} was executed, {got}. Statement {again.number} repeated it"
@@ -115,10 +134,7 @@ def _repeated(first: Statement, again: Statement, *, is_changed: bool) -> Cause 
             return Cause(
                 "repeated-exchange",
                 f"{what}, which swapped the tables back.",
-                "After an error, start over: create the staging table again with CREATE OR REPLACE … ON CLUSTER "
-                "and {uuid} in its ZooKeeper path, fill it and swap. "
-                "Or copy it with ALTER TABLE … REPLACE PARTITION, which can be repeated, after "
-                f"{_SYNC.format('TABLE')}.",
+                _START_OVER,
             )
         if isinstance(command, Mutate) and is_changed:
             return Cause(

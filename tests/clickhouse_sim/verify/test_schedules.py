@@ -130,6 +130,26 @@ def test_a_program_that_survives_no_failure_does_not_pass(verify):
     assert finding(result) == ("gave up", "gave-up")
 
 
+def test_a_watermark_skips_the_partitions_that_a_failed_insert_did_not_reach(verify):
+    program = """
+def load():
+    once("SYSTEM SYNC REPLICA events")
+    watermark = int(once("SELECT max(id) FROM events"))
+    if watermark < 3: once(values("events", range(watermark + 1, 4)))
+attempts(load)
+"""
+    schema = STAGING.replace("ORDER", "PARTITION BY id % 2 ORDER")
+    assert finding(verify("--faults kill-after-commit", PIPELINE + program, schema)) == ("lost", "skipped-insert")
+
+
+def test_a_job_that_starts_over_fills_the_table_that_it_has_swapped_out(verify):
+    swap = "'EXCHANGE TABLES stage AND events ON CLUSTER default'"
+    program = f"attempts(lambda: [once(each) for each in (values('stage', [1]), {swap}, 'TRUNCATE stage')])"
+    schema = STAGING + "INSERT INTO events VALUES (7, 'old')"
+    result = verify("--faults lost-request --statement 3", PIPELINE + program, schema)
+    assert finding(result) == ("duplicated", "repeated-exchange")
+
+
 def test_a_mutation_of_a_non_replicated_table_is_held_too(verify):
     result = verify("--faults lag", PIPELINE + DELETES + "run(COPY)", STAGING.replace("Replicated", ""))
     assert finding(result) == ("duplicated", "unfinished-mutation")
