@@ -1,4 +1,4 @@
-"""The examples with several kinds of statements, each under the faults that tell it from its fix."""
+"""The examples with several kinds of statements, each under the faults that show its bug."""
 
 import json
 
