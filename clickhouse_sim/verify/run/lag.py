@@ -68,6 +68,7 @@ class Lag:
         self._late_ddl: dict[str, list[Command]] = defaultdict(list)
         self._waiters: list[tuple[object, Copy | None]] = []  # None stands for all copies
         self._polls: dict[str, _Polls] = {}
+        self._writers: set[Statement] = set()
         self._changed = asyncio.Event()
 
     def begin(self) -> None:
@@ -134,8 +135,7 @@ class Lag:
             if len(missing) >= _MOST_WRITES or (self._staleness is Staleness.LAST_WRITE and not self.is_visible):
                 await self._catch_up(copy)
             self._missing[copy].append(statement)
-        for polls in self._polls.values():
-            polls.patience.failed = polls.rounds = 0
+        self._writers.add(statement)
 
     async def mutating_by_subquery(self, statement: Statement, table: str, sources: dict[str, str]) -> None:
         """Call before `writing`. `sources` are the identities of the tables that the subquery reads, by name.
@@ -160,6 +160,10 @@ class Lag:
         self._open(statement, copy)
 
     async def ended(self, statement: Statement) -> None:
+        has_written = statement in self._writers or any(each.is_unconfirmed for each in statement.attempts)
+        if has_written and not statement.refusal:
+            for polls in self._polls.values():  # a program that makes progress is not waiting
+                polls.patience.failed = polls.rounds = 0
         if not statement.error:
             awaited = {copy for waiter, copy in self._waiters if waiter is statement and copy}
             await asyncio.gather(*(self._catch_up(each, starts_mutations=False) for each in sorted(awaited)))

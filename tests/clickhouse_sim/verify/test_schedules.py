@@ -29,6 +29,11 @@ WAITS = {
     "sequential consistency": (AT_THE_COPY, QUORUM.format(2) + "run(COPY, select_sequential_consistency=1)", PASSED),
     "polling": (AT_THE_SECOND, STAGED + POLLS.format(99), PASSED),
     "too few polls": (AT_THE_SECOND, STAGED + POLLS.format(5), STALE),
+    "a refused write is no progress": (
+        "--faults lost-request --statement 2 --outage-seconds 600",
+        "put('stage', 1); attempts(lambda: once('ALTER TABLE events REPLACE PARTITION tuple() FROM stage'), 15)",
+        PASSED,
+    ),
     "polling for a mutation": (
         "--faults lag",
         DELETES + "while run('SELECT count() FROM system.mutations WHERE NOT is_done') != '0': pass\nrun(COPY)",
