@@ -10,10 +10,8 @@ from clickhouse_sim.verify.judging.judgement import Judgement, judge_fault, loss
 from clickhouse_sim.verify.judging.keys import attempt_columns
 from clickhouse_sim.verify.judging.statement_causes import may_be_stale, stale_cause
 from clickhouse_sim.verify.report import Verdict
-from clickhouse_sim.verify.run.lag import Staleness
 from clickhouse_sim.verify.run.observation import Observation
-from clickhouse_sim.verify.run.schedule import Schedule
-from clickhouse_sim.verify.run.trial import Conditions
+from clickhouse_sim.verify.run.schedule import Conditions, Schedule, Staleness
 from clickhouse_sim.verify.tables.comparison import Keys
 from replica.api.commands import Mutate, RowSource
 
@@ -45,7 +43,7 @@ class Experiment:
         seen, judgement = self._run(schedule, Staleness.ALL_WRITES if has_lag else Staleness.LAST_WRITE)
         if judgement.passed and not has_lag and _may_read_older_writes(seen):
             seen, judgement = self._run(schedule, Staleness.ALL_WRITES)
-        if not may_be_stale(seen.history) or (judgement.passed and not seen.trial.hits):
+        if not may_be_stale(seen.history) or (judgement.passed and not seen.trial.faults.hits):
             return seen, judgement
         fresh = self._run(schedule, Staleness.NONE)
         if not fresh[1].passed and _severity(fresh[1]) >= _severity(judgement):
@@ -54,7 +52,7 @@ class Experiment:
 
     def _run(self, schedule: Schedule, staleness: Staleness) -> Outcome:
         seen = self.observe(replace(self.conditions, schedule=schedule, staleness=staleness, routing=self.routing))
-        self.no_failover = self.no_failover or seen.trial.no_failover
+        self.no_failover = self.no_failover or seen.trial.faults.no_failover
         judgement = judge_fault(seen, self.clean, self._compared_columns(seen))
         if judgement.passed or not (self.longest_backoff and _may_be_backing_off(seen)):
             return seen, judgement
@@ -80,7 +78,7 @@ class Experiment:
 
     def _may_be_wrong(self, seen: Observation) -> bool:
         """Return True if a new value may be the fault's damage, and not the number of an attempt."""
-        hits = seen.trial.hits
+        hits = seen.trial.faults.hits
         if may_be_stale(seen.history) or any(isinstance(c, Mutate) for hit in hits for c in hit.statement.commands):
             return True
         statements = seen.history.statements
@@ -98,7 +96,7 @@ def _severity(judgement: Judgement) -> int:
 def _due_to_lag(seen: Observation, judgement: Judgement) -> Judgement:
     if judgement.is_unfinished:
         return replace(judgement, is_due_to_lag=True)
-    has_data = any(hit.attempt and hit.attempt.options.row_source is RowSource.DATA for hit in seen.trial.hits)
+    has_data = any(hit.attempt and hit.attempt.options.row_source is RowSource.DATA for hit in seen.trial.faults.hits)
     if has_data and judgement.kind in _CHANGED_RETRY:
         return judgement  # a retry that is deduplicated needs no fresh read
     verdict = {"changed-rows": Verdict.LOST}.get(judgement.kind, judgement.verdict)
@@ -108,7 +106,7 @@ def _due_to_lag(seen: Observation, judgement: Judgement) -> Judgement:
 def _may_read_older_writes(seen: Observation) -> bool:
     """Return True if a statement read a table after the fault, so that more lag could change the result."""
     statements = seen.history.statements
-    first = seen.trial.hits[0].statement.number if seen.trial.hits else len(statements)
+    first = seen.trial.faults.hits[0].statement.number if seen.trial.faults.hits else len(statements)
     return sum(not each.is_read for each in statements[:first]) > 1 and any(each.reads for each in statements[first:])
 
 

@@ -20,8 +20,7 @@ from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan import Planner, smaller_schedules
 from clickhouse_sim.verify.report import Report, Run
 from clickhouse_sim.verify.run.observation import Observation, observe
-from clickhouse_sim.verify.run.schedule import Injection, Schedule, parse_schedule
-from clickhouse_sim.verify.run.trial import Conditions
+from clickhouse_sim.verify.run.schedule import Conditions, Injection, Schedule, parse_schedule
 from clickhouse_sim.verify.tables.comparison import differences, resolved_keys
 from clickhouse_sim.verify.tables.expectations import check_options
 from replica.metadata.releases import CURRENT
@@ -198,7 +197,7 @@ class _Verification:
         self._add(seen, judgement, schedule, is_advisory=is_advisory)
         if seen.exit.status is None and not (is_advisory or judgement.is_due_to_lag):  # the verdict is no pass
             finished.add(schedule[0].fault)
-        elif judgement.passed and seen.trial.outwaited:
+        elif judgement.passed and seen.trial.faults.outwaited:
             finished.add(schedule[0].fault)
             self._note(
                 f"The program waited {self._options.delay:g} s for the slow response, so that fault did not run at "
@@ -220,7 +219,7 @@ class _Verification:
     def _explore(self, schedule: Schedule) -> None:
         """Run a random schedule. Reduce the first failure of each kind to the fewest faults that still fail."""
         seen, judgement = self._experiment.outcome(schedule)
-        fired = [hit.injection for hit in seen.trial.hits]
+        fired = [hit.injection for hit in seen.trial.faults.hits]
         schedule = tuple(each for each in schedule if each.is_lag or each in fired) or schedule
         is_known = any(run.schedule and run.cause and run.cause.kind == judgement.kind for run in self.report.runs)
         if not (judgement.passed or judgement.is_unfinished or is_known):

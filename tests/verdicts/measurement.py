@@ -134,7 +134,7 @@ def _audited() -> Iterator[_Audit]:
         audit.runs += 1
         is_comparable = conditions.deduplicates and seen.exit.status is not None
         if is_comparable and (wrong := _wrong_rows(seen.tables, has_finished=seen.exit.status == 0)):
-            fired = [hit.injection for hit in seen.trial.hits]
+            fired = [hit.injection for hit in seen.trial.faults.hits]
             audit.wrong.append((tuple(each for each in conditions.schedule if each.is_lag or each in fired), wrong))
         return seen
 

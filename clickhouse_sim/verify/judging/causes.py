@@ -10,8 +10,8 @@ from clickhouse_sim.verify.judging.retries import repeated_inserts, retry_of
 from clickhouse_sim.verify.judging.statement_causes import RETRY_OR_EXIT, swapped_between
 from clickhouse_sim.verify.report import Cause, Difference
 from clickhouse_sim.verify.run.attempts import Attempt
+from clickhouse_sim.verify.run.firing import Hit
 from clickhouse_sim.verify.run.observation import Observation
-from clickhouse_sim.verify.run.trial import Hit
 from clickhouse_sim.verify.tables.comparison import SAMPLE_ROWS
 from replica.api.commands import DeduplicateInsert, DeduplicateInsertSelect, InsertStatus, RowSource
 from replica.api.errors import UnknownStatusOfInsert
@@ -150,13 +150,13 @@ def cause_of_duplicates(
     seen: Observation, clean: Observation, tables: set[str], *, only_stored: bool = False
 ) -> Cause | None:
     """`tables` are those that have duplicates. With `only_stored`, the retry of a failed write is no cause."""
-    for hit in seen.trial.hits:
+    for hit in seen.trial.faults.hits:
         target = hit.attempt
         pairs = [each for each in repeated_inserts(seen, clean, hit.inserts, tables) if each[0] is not target]
         retry = retry_of(target, seen, clean) if target else None
         if target and retry and tables & seen.tables_written([target, retry]):
             was_stored = any(point in (Point.AFTER_COMMIT, Point.BEFORE_RESPONSE) for point, _ in target.points)
-            if was_stored or (hit is seen.trial.hits[-1] and not only_stored):
+            if was_stored or (hit is seen.trial.faults.hits[-1] and not only_stored):
                 pairs.insert(0 if was_stored else len(pairs), (target, retry))
         for original, again in pairs:
             if cause := _cause_in_retry(seen, original, again, hit.injection.fault.effect, tables):

@@ -79,7 +79,7 @@ def judge_fault(seen: Observation, clean: Observation, keys: Keys) -> Judgement:
         return stuck
     found = list(differences(clean.tables, seen.tables, keys))
     found += [each for each in seen.stated.differences if each.table not in {other.table for other in found}]
-    if not (found or seen.trial.hits or any(each.is_lag for each in seen.trial.conditions.schedule)):
+    if not (found or seen.trial.faults.hits or any(each.is_lag for each in seen.trial.conditions.schedule)):
         why = "The fault did not fire, because the program's statements differed from those without faults."
         return inconclusive(
             "not-fired", why, "Make the program send the same batches in the same order in every run."
@@ -171,7 +171,7 @@ def loss_after_faults(
     """Return how a fault made the program leave something out. With `found`, it must fit these differences."""
     if cause := unconfirmed_loss(seen.attempts):
         return cause
-    for hit in seen.trial.hits:
+    for hit in seen.trial.faults.hits:
         if hit.attempt and found is not None:
             own = seen.tables_written([hit.attempt]) | clean.tables_written(
                 clean.attempts[hit.inserts - 1 : hit.inserts]
@@ -192,7 +192,7 @@ def _judge_equal_tables(seen: Observation, clean: Observation, keys: Keys) -> Ju
         return inconclusive(
             "unchecked-total", why, "Add a column that counts the rows, or make the total repeatable."
         )
-    relied = next(filter(None, (reliance(seen.history, hit) for hit in seen.trial.hits)), None)
+    relied = next(filter(None, (reliance(seen.history, hit) for hit in seen.trial.faults.hits)), None)
     return Judgement(Verdict.INCONCLUSIVE, relied) if relied else PASSED
 
 
@@ -201,7 +201,7 @@ def _gave_up(seen: Observation) -> Cause:
     failed = [each for each in seen.history.statements if each.error]
     if failed and failed[-1].refusal:
         why += f" after the server refused {failed[-1].label}: {failed[-1].summary().error} ({failed[-1].error})"
-    elif hits := seen.trial.hits:
+    elif hits := seen.trial.faults.hits:
         why += f" after {hits[-1].statement.error or 'the fault'} at {hits[-1].place}"
     if seen.exit.restarts:
         remedy = "Make each statement safe to repeat, as with IF NOT EXISTS, so that a restart can finish the work."

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.report import Cause
+from clickhouse_sim.verify.run.firing import Hit
 from clickhouse_sim.verify.run.history import History
-from clickhouse_sim.verify.run.trial import Hit
 from replica.api.commands import (
     Command,
     CreateTable,

@@ -37,7 +37,7 @@ class SideWrites:
 
 
 def side_writes(seen: Observation, clean: Observation, found: Sequence[Difference], keys: Keys) -> SideWrites:
-    if not (hits := seen.trial.hits):
+    if not (hits := seen.trial.faults.hits):
         return SideWrites()
     targets = [hit.attempt for hit in hits if hit.attempt]
     own = seen.tables_written(targets) | clean.tables_written(

@@ -8,9 +8,9 @@ from itertools import takewhile
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.run.attempts import Attempt
+from clickhouse_sim.verify.run.firing import Hit
 from clickhouse_sim.verify.run.history import History, Statement
 from clickhouse_sim.verify.run.observation import Observation
-from clickhouse_sim.verify.run.trial import Hit
 from replica.api.commands import (
     AlterTable,
     CreateTable,
@@ -154,7 +154,7 @@ def _repeated(first: Statement, again: Statement, *, is_changed: bool) -> Cause 
 
 def repeated_update(seen: Observation) -> Cause | None:
     """Find a stored insert whose retry was computed from the table that already had it."""
-    for hit in seen.trial.hits:
+    for hit in seen.trial.faults.hits:
         if not (hit.attempt and any(point is Point.AFTER_COMMIT for point, _ in hit.attempt.points)):
             continue
         retry = next((each for each in seen.history.repetitions(hit.statement) if not each.error), None)
@@ -274,7 +274,7 @@ def _local_view(seen: Observation) -> Cause | None:
 
 
 def _late_ddl(seen: Observation) -> Cause | None:
-    for hit in (each for each in seen.trial.hits if each.injection.fault.effect is Effect.DELAY_DDL):
+    for hit in (each for each in seen.trial.faults.hits if each.injection.fault.effect is Effect.DELAY_DDL):
         following = seen.history.statements[hit.statement.number :]
         for each in takewhile(lambda each: not each.is_distributed_ddl, following):
             if each.replica != hit.statement.replica:
@@ -297,7 +297,7 @@ def _local_table(seen: Observation) -> Cause | None:
             is_volatile = (Point.AFTER_COMMIT, "") not in attempt.points  # a Memory table
             is_killed = any(
                 hit.statement is later and hit.injection.fault.effect is Effect.KILL_REPLICA
-                for hit in seen.trial.hits
+                for hit in seen.trial.faults.hits
             )
             if later.replica != attempt.replica or (is_volatile and is_killed):
                 what = (

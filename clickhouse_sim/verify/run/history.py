@@ -106,6 +106,17 @@ class History:
         self.statements.append(statement)
         return statement
 
+    def add_step(
+        self,
+        statement: Statement,
+        source: str,
+        target: str,
+        text: str,
+        kind: str = "request",
+        insert: Attempt | None = None,
+    ) -> None:
+        self.steps.append(Step(source, target, text, kind, insert.number if insert else 0, statement.number))
+
     def keep_common_words(self, other: History) -> None:
         """Compute the shapes again from the words that occur in both runs."""
         ours, theirs = (

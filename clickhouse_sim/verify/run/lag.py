@@ -12,11 +12,10 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from enum import Enum, auto
 
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.run.history import Statement
-from clickhouse_sim.verify.run.schedule import Outage
+from clickhouse_sim.verify.run.schedule import Outage, Staleness
 from coordinator.api import CoordinationError
 from replica.api.commands import Action, AlterTable, Command, Mutate, OptimizeTable
 from replica.api.errors import ClickHouseError, TableIsReadOnly
@@ -32,14 +31,6 @@ _STOP_REPLICATION = (Action.FETCHES, Action.REPLICATION_QUEUES, Action.PULLING_R
 
 Copy = tuple[str, str]
 """A server, and the `identity` of a table."""
-
-
-class Staleness(Enum):
-    """What the other replicas lack when the first fault fires. Afterwards they lack every write, except with NONE."""
-
-    NONE = auto()
-    LAST_WRITE = auto()  # of each table
-    ALL_WRITES = auto()
 
 
 @dataclass(slots=True)

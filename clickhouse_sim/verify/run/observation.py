@@ -15,7 +15,8 @@ from clickhouse_sim.verify.run.daemon import stop_condition
 from clickhouse_sim.verify.run.history import History
 from clickhouse_sim.verify.run.program import Exit, Program
 from clickhouse_sim.verify.run.recording import RecordingServer, observed
-from clickhouse_sim.verify.run.trial import Conditions, Trial
+from clickhouse_sim.verify.run.schedule import Conditions
+from clickhouse_sim.verify.run.trial import Trial
 from clickhouse_sim.verify.tables.contents import Tables, read_tables
 from clickhouse_sim.verify.tables.expectations import Stated, check_stated
 from clickhouse_sim.verify.tables.table_choice import selected, without_scratch

@@ -80,8 +80,10 @@ class _Observer(StatementObserver):
 
     def executed(self) -> None:
         assert self.statement is not None
-        if self._trial.has_fault_for(self.statement):  # otherwise the response leaves even if the replica has ended
-            self._host.on_loop(self._trial.executed(self.statement, self._parsed.context), _HOOK_SECONDS)
+        if self._trial.faults.is_armed_for(
+            self.statement
+        ):  # otherwise the response leaves even if the replica has ended
+            self._host.on_loop(self._trial.faults.executed(self.statement, self._parsed.context), _HOOK_SECONDS)
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,10 +1,12 @@
-"""The faults of one run, and how long one that persists outlasts the program's attempts."""
+"""The faults and lag of one run, and how long a fault that persists outlasts the program's attempts."""
 
 from __future__ import annotations
 
 import re
 import time
+from collections.abc import Set
 from dataclasses import dataclass, field
+from enum import Enum, auto
 
 from clickhouse_sim.faults.catalog import Effect, Fault, fault_named
 from clickhouse_sim.verify.options import BadOptions
@@ -38,6 +40,32 @@ class Injection:
 
 
 Schedule = tuple[Injection, ...]
+
+
+class Staleness(Enum):
+    """What the other replicas lack when the first fault fires. Afterwards they lack every write, except with NONE."""
+
+    NONE = auto()
+    LAST_WRITE = auto()  # of each table
+    ALL_WRITES = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Conditions:
+    """With `next_second`, a fault waits for the clock to advance, so that a timestamp in a retry has changed.
+
+    Without `deduplicates`, every block is stored. A daemon gets at least `backoff` seconds for a retry.
+    See `History` for `vocabulary` and `only_created`.
+    """
+
+    schedule: Schedule = ()
+    staleness: Staleness = Staleness.NONE
+    routing: str = "sticky"
+    next_second: bool = False
+    deduplicates: bool = True
+    backoff: float = 0.0
+    vocabulary: Set[str] | None = None
+    only_created: Set[str] = frozenset()
 
 
 def parse_schedule(text: str) -> Schedule:

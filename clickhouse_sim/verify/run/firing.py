@@ -1,0 +1,217 @@
+"""Fire the faults of a schedule as the program reaches their places. Runs on the cluster's event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import Counter
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+from clickhouse_sim.faults.catalog import Effect, Fault
+from clickhouse_sim.faults.injector import can_fire
+from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.query_settings import amount
+from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.run.attempts import Attempt
+from clickhouse_sim.verify.run.history import History, Statement
+from clickhouse_sim.verify.run.lag import Lag
+from clickhouse_sim.verify.run.schedule import Conditions, Injection, Outage
+from replica.api.errors import TimeoutExceeded
+from replica.api.fault_points import Point
+
+_BEFORE_STORING = (Point.INSERT_RECEIVED, Point.BEFORE_ASYNC_FLUSH, Point.BEFORE_WRITE, Point.BEFORE_COMMIT)
+
+
+@dataclass(frozen=True, slots=True)
+class Hit:
+    """A fault that fired. `inserts` is the number of inserts until then, including its `attempt`.
+
+    `table` is the one that the attempt was writing to at that moment.
+    """
+
+    injection: Injection
+    statement: Statement
+    attempt: Attempt | None
+    inserts: int
+    table: str
+
+    @property
+    def place(self) -> str:
+        return f"insert {self.attempt.number}" if self.attempt else self.statement.label
+
+
+class Faults:
+    """Statements and inserts are numbered as in a run without faults: what a fault has failed does not count."""
+
+    def __init__(
+        self,
+        options: Options,
+        conditions: Conditions,
+        history: History,
+        replicas: ReplicaSet,
+        lag: Lag,
+        kill_program: Callable[[], None],
+    ) -> None:
+        self._options = options
+        self._conditions = conditions
+        self._history = history
+        self._replicas = replicas
+        self._lag = lag
+        self._kill_program = kill_program
+        self.hits: list[Hit] = []
+        self.late: set[Statement] = set()  # those that the other servers execute later
+        self.outwaited = False  # the program waited for the slow response
+        self.no_failover = ""  # why the load balancer stayed on its replica after a fault
+        self._pending = [each for each in conditions.schedule if not each.is_lag]
+        self._armed: dict[Statement | Attempt, Injection] = {}
+        self._inserts = 0
+        self._shapes: Counter[str] = Counter()
+        self._outages: list[tuple[Fault, str, Outage]] = []  # each with its table
+        self._delayed: dict[Statement, asyncio.Event] = {}
+
+    def end(self) -> None:
+        self._pending.clear()
+        self._outages.clear()
+        for each in self._delayed.values():
+            each.set()
+
+    # --- places --------------------------------------------------------------------------------------------------
+
+    def received(self, statement: Statement) -> None:
+        self._shapes[statement.shape] += 1
+        place = (0, statement.shape, self._shapes[statement.shape])
+        self._arm(statement, lambda each: (each.position, each.shape, each.occurrence) == place)
+
+    async def before(self, statement: Statement) -> None:
+        if not statement.is_insert:
+            await self._continue_outage(statement, Point.INSERT_RECEIVED, "")
+        await self._statement_point(statement, Point.INSERT_RECEIVED)
+
+    async def distributing(self, statement: Statement, context: Context) -> None:
+        if (armed := self._armed.get(statement)) and armed.fault.effect is Effect.DELAY_DDL:
+            self.late.add(statement)
+            await self._hit(armed, statement, None, "", is_error=_reports_timeout(context))
+
+    def inserting(self, statement: Statement, attempt: Attempt) -> None:
+        for delayed, is_retried in self._delayed.items():
+            if any(map(attempt.has_rows_of, delayed.attempts)) and delayed is not statement:
+                is_retried.set()
+        self._inserts += 1
+        self._arm(attempt, lambda each: each.position == self._inserts)
+
+    async def reached(
+        self, attempts: Sequence[tuple[Attempt, Statement]], point: Point, table: str, zookeeper_path: str
+    ) -> None:
+        await self._continue_outage(attempts[0][1], point, table)
+        for attempt, statement in attempts:
+            if (armed := self._armed.get(attempt)) and can_fire(armed.fault, point, zookeeper_path):
+                await self._hit(armed, statement, attempt, table)
+
+    def is_armed_for(self, statement: Statement) -> bool:
+        return statement in self._armed or statement in self.late
+
+    async def executed(self, statement: Statement, context: Context) -> None:
+        if statement in self.late and _reports_timeout(context):
+            raise TimeoutExceeded(
+                "The distributed DDL task is not finished on the other hosts within distributed_ddl_task_timeout. "
+                "They are going to execute it in the background (injected fault)"
+            )
+        await self._statement_point(statement, Point.BEFORE_RESPONSE)
+
+    def ended(self, statement: Statement) -> None:
+        if statement.error and statement.fault:
+            self._inserts -= len(statement.attempts)
+            self._shapes[statement.shape] -= 1
+
+    # --- firing --------------------------------------------------------------------------------------------------
+
+    def _arm(self, target: Statement | Attempt, is_due: Callable[[Injection], bool]) -> None:
+        if due := next(filter(is_due, self._pending), None):
+            self._armed[target] = due
+
+    async def _statement_point(self, statement: Statement, point: Point) -> None:
+        if (armed := self._armed.get(statement)) and armed.fault.point is point:
+            await self._hit(armed, statement, None, "")
+
+    async def _hit(
+        self,
+        injection: Injection,
+        statement: Statement,
+        attempt: Attempt | None,
+        table: str,
+        *,
+        is_error: bool = True,
+    ) -> None:
+        fault, replicas = injection.fault, self._replicas
+        del self._armed[attempt or statement]
+        if injection not in self._pending:
+            return None
+        self._pending.remove(injection)
+        self.hits.append(
+            Hit(injection, statement, attempt, attempt.number if attempt else len(self._history.attempts), table)
+        )
+        self._mark(statement, fault, attempt)
+        self._lag.begin()
+        if self._conditions.next_second and not (attempt and fault.point in _BEFORE_STORING):
+            await asyncio.sleep(1 - time.time() % 1)
+        if fault.effect is Effect.DELAY:
+            return await self._delay(statement)
+        if is_error and self._conditions.routing == "failover" and statement.replica == replicas.primary:
+            if reason := await self._why_single_server(statement.replica):
+                self.no_failover = reason if self._history.attempts else ""  # until then, no rows can be stale
+            else:
+                replicas.fail_over()
+        if fault.lasts:
+            self._outages.append(
+                (fault, table, Outage(self._options.outage_attempts, self._options.outage_seconds, 1))
+            )
+        if fault.effect is Effect.KILL_PROGRAM:
+            self._kill_program()
+        return await replicas.host(statement.replica).injector.fire(fault, table, 0)
+
+    async def _continue_outage(self, statement: Statement, point: Point, table: str) -> None:
+        for fault, affected, outage in self._outages:
+            is_affected = fault.point is point and (fault.in_statements or affected == table)
+            if is_affected and outage.fails_attempt():
+                self._mark(statement, fault, None)
+                await self._replicas.host(statement.replica).injector.fire(fault, table, 0)
+
+    async def _delay(self, statement: Statement) -> None:
+        """Respond after `--delay`, or as soon as the program has retried or ended."""
+        is_retried = self._delayed[statement] = asyncio.Event()
+        inserts = len(self._history.attempts)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(is_retried.wait(), self._options.delay)
+        self.outwaited = len(self._history.attempts) == inserts and not is_retried.is_set()
+
+    async def _why_single_server(self, replica: str) -> str:
+        """Return why the program cannot work behind a load balancer, if its tables show that."""
+        replicas = self._replicas
+        tables = {name: await replicas.tables(host) for name, host in replicas.running.items()}
+        if not any(each["engine"].startswith("Replicated") for each in tables[replica]):
+            return "no table is replicated"
+        for each in tables[replica]:
+            is_needed = each["name"] not in self._conditions.only_created and not each["name"].startswith(".inner")
+            if is_needed and any(each not in others for others in tables.values()):
+                return f"it uses {each['database']}.{each['name']}, which not all servers have"
+        return ""
+
+    def _mark(self, statement: Statement, fault: Fault, attempt: Attempt | None) -> None:
+        statement.fault = fault.name
+        text = f"{fault.name}: {fault.description}"
+        self._history.add_step(statement, statement.replica, statement.replica, text, "fault", attempt)
+
+
+def _reports_timeout(context: Context) -> bool:
+    """Return whether ON CLUSTER fails if some hosts are late (DDLOnClusterQueryStatusSource.cpp)."""
+    settings = context.effective_settings
+    waits = amount(settings.get("distributed_ddl_task_timeout", "180").lstrip("-")) > 0
+    return waits and settings.get("distributed_ddl_output_mode", "throw") in (
+        "throw",
+        "none",
+        "throw_only_active",
+        "none_only_active",
+    )
