@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from functools import partial
 
 from coordinator.api import CoordinationError, NoNode, SessionLost
 from replica.api.commands import Action
@@ -84,11 +83,17 @@ class Executor:
         kind = queued.entry.type
         return kind in INSERT_TYPES or (kind in MERGE_TYPES and becomes_fetch(self._state, queued))
 
+    def _why_not_yet(self, queued: QueuedEntry) -> str | None:
+        state = self._state
+        if state.environment.fault_points.holds(state.znodes.table.root, queued.entry):
+            return f"Not executing log entry {queued.znode_name} because of injected replication lag."
+        return why_out_of_sequence(state, queued)
+
     def _limits(self) -> Limits:
         settings, merges = self._state.structure.settings, self._pools.merges_mutations
         return Limits(
             is_fetch=self._is_fetch,
-            why_out_of_sequence=partial(why_out_of_sequence, self._state),
+            why_out_of_sequence=self._why_not_yet,
             fetches_executing=self._pools.fetches.running,
             max_fetches=self._pools.fetches.capacity,
             fetches_blocked=self._state.blockers.is_stopped(Action.FETCHES),

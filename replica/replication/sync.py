@@ -15,7 +15,7 @@ from replica.protocol.log_entry import EntryType
 from replica.scheduling.queue import ReplicationQueue
 from replica.state.replicated import TableState
 
-_LIGHTWEIGHT_TYPES = frozenset(
+LIGHTWEIGHT_TYPES = frozenset(
     (EntryType.GET_PART, EntryType.ATTACH_PART, EntryType.DROP_RANGE, EntryType.DROP_PART, EntryType.REPLACE_RANGE)
 )
 _NAMED_IN_ERRORS = 5
@@ -61,5 +61,5 @@ def everything(queue: ReplicationQueue) -> Callable[[], list[str]]:
 def those_of_now(queue: ReplicationQueue, mode: SyncMode) -> Callable[[], list[str]]:
     """What to wait for of the entries that are in the queue at this call; later ones do not count."""
     light = mode is SyncMode.LIGHTWEIGHT
-    names = [queued.znode_name for queued in queue if not light or queued.entry.type in _LIGHTWEIGHT_TYPES]
+    names = [queued.znode_name for queued in queue if not light or queued.entry.type in LIGHTWEIGHT_TYPES]
     return lambda: [name for name in names if name in queue]

@@ -46,6 +46,11 @@ class Effects:
     writes: dict[str, bool] = field(default_factory=dict)
 
 
+def is_detach(command: Command) -> bool:
+    """Each replica detaches the parts that it has by then, and cancels its other fetches (executeDropRange)."""
+    return isinstance(command, DropPartition | DropPart) and command.detach
+
+
 def effects_of(command: Command, server: Server) -> Effects:
     effects = Effects()
     if not isinstance(command, _Write):
@@ -56,7 +61,7 @@ def effects_of(command: Command, server: Server) -> Effects:
         read = [(command.from_database, command.from_table)]
     elif isinstance(command, MovePartition):
         read, written = [own], [own, (command.to_database, command.to_table)]
-    elif isinstance(command, OptimizeTable):
+    elif isinstance(command, OptimizeTable | AttachPartition) or is_detach(command):
         read = [own]
     elif isinstance(command, Mutate):
         with suppress(ClickHouseError):  # the server reports it

@@ -14,7 +14,7 @@ from clickhouse_sim.sql.script import tokens
 from clickhouse_sim.verify.report import StatementSummary, Step
 from clickhouse_sim.verify.reports.excerpt import one_line
 from clickhouse_sim.verify.run.attempts import Attempt
-from replica.api.commands import Command, Definition, DropTable, InsertStatus
+from replica.api.commands import Command, Definition, DropTable, InsertStatus, RowSource
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 
@@ -49,8 +49,10 @@ class Statement:
     servers: set[str] = field(default_factory=set)  # those that it sent requests to
     is_distributed_ddl: bool = False
     has_subquery: bool = False  # it is a mutation that reads other tables
+    changes_session: bool = False  # SET, USE or a write to a temporary table
     inspects: set[str] = field(default_factory=set)  # the system tables about replication that it read
     commands: list[Command] = field(default_factory=list)
+    last_command: Command | None = None  # on any server
     attempts: list[Attempt] = field(default_factory=list)
     reads: set[str] = field(default_factory=set)
     stale: dict[str, list[Statement]] = field(default_factory=dict)
@@ -70,7 +72,7 @@ class Statement:
 
     @property
     def outcome(self) -> str:
-        if self.error or not self.is_insert:
+        if self.error or self.changes_session or not self.is_insert:
             return self.error or "OK"
         if not any(each.block.num_rows for each in self.attempts):
             return "OK, no rows"
@@ -79,6 +81,18 @@ class Statement:
             return "OK, deduplicated" if is_whole else "OK, partly deduplicated"
         rows = counted(sum(each.block.num_rows for each in self.attempts), "row")
         return f"OK, {rows}" + " queued" * any(each.is_unconfirmed for each in self.attempts)
+
+    def repeats(self, other: Statement) -> bool:
+        """Return True if this is certainly a retry of the other one. A retry with other rows is not recognized."""
+        if not (sent := [each for each in other.attempts if each.options.row_source is RowSource.DATA]):
+            return self.shape == other.shape if other.is_read else self.sql == other.sql
+        return all(
+            any(
+                each.table == one.table and ((each.token and each.token == one.token) or each.has_rows_of(one))
+                for each in self.attempts
+            )
+            for one in sent
+        )
 
     def summary(self) -> StatementSummary:
         inserts = tuple(each.number for each in self.attempts)

@@ -17,16 +17,18 @@ from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.run.history import Statement
 from clickhouse_sim.verify.run.schedule import Outage, Staleness
 from coordinator.api import CoordinationError
-from replica.api.commands import Action, AlterTable, Command, Mutate, OptimizeTable
+from replica.api.commands import Action, AlterTable, Command, Mutate, OptimizeTable, SyncMode, SyncReplica
 from replica.api.errors import ClickHouseError, TableIsReadOnly
 from replica.mutations.loading import load_mutations
-from replica.protocol.log_entry import MERGE_TYPES, EntryType
+from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType, LogEntry
+from replica.replication.sync import LIGHTWEIGHT_TYPES
 from replica.state.replicated import TableState
 from replica.state.stored_table import StoredTable
 
 _CATCH_UP_SECONDS = 30.0
 _POLL_SECONDS = 0.002
 _MOST_WRITES = 200  # a table that waits executes no merges, and must not reach parts_to_delay_insert
+_RANGE_TYPES = (EntryType.DROP_RANGE, EntryType.DROP_PART, EntryType.REPLACE_RANGE)
 _STOP_REPLICATION = (Action.FETCHES, Action.REPLICATION_QUEUES, Action.PULLING_REPLICATION_LOG)
 
 Copy = tuple[str, str]
@@ -69,6 +71,33 @@ class Lag:
         """Return when the table may execute its queue on that server."""
         while self._missing.get(copy) and not any(awaited in (None, copy) for _, awaited in self._waiters):
             await self._changed.wait()
+
+    def holds_entry(self, copy: Copy, entry: LogEntry) -> bool:
+        """A queue is not executed in order, so a statement that waits for one entry says nothing about the others."""
+        return bool(self._missing.get(copy)) and not any(
+            awaited is None
+            or (awaited == copy and (not isinstance(each, Statement) or self._needs(each, copy, entry)))
+            for each, awaited in self._waiters
+        )
+
+    def _needs(self, statement: Statement, copy: Copy, entry: LogEntry) -> bool:
+        """Return True if the statement may be unable to end before the copy has executed the entry."""
+        match statement.last_command:
+            case SyncReplica(mode=mode):
+                return mode is not SyncMode.LIGHTWEIGHT or entry.type in LIGHTWEIGHT_TYPES
+            case OptimizeTable():
+                return entry.type in MERGE_TYPES
+            case Mutate() | AlterTable():
+                return entry.type in (EntryType.MUTATE_PART, EntryType.ALTER_METADATA) or any(
+                    table.mutations.pending_for(part)
+                    for table in self._replicated(copy)
+                    for part in entry.virtual_parts
+                )
+            case _ if statement.attempts:
+                return bool(entry.quorum)
+            case _:  # a partition command
+                own = {table.znodes.name for name in statement.servers for table in self._replicated((name, copy[1]))}
+                return entry.type in _RANGE_TYPES and entry.source_replica in own
 
     async def hold_mutations(self, table: str) -> None:
         """Return when the table's mutations may enter its log. Until then, SYNC REPLICA does not wait for them."""
@@ -146,7 +175,7 @@ class Lag:
 
     async def awaiting(self, statement: Statement, copy: Copy | None) -> None:
         """Let a copy, or all of them, execute its queue until the statement ends."""
-        if copy is None or any(isinstance(each, Mutate | AlterTable | OptimizeTable) for each in statement.commands):
+        if copy is None or isinstance(statement.last_command, Mutate | AlterTable | OptimizeTable):
             await self._start_mutations(copy[1] if copy else None)
         self._open(statement, copy)
 
@@ -157,8 +186,20 @@ class Lag:
                 polls.patience.failed = polls.rounds = 0
         if not statement.error:
             awaited = {copy for waiter, copy in self._waiters if waiter is statement and copy}
-            await asyncio.gather(*(self._catch_up(each, starts_mutations=False) for each in sorted(awaited)))
+            await asyncio.gather(*(self._finish_wait(statement, each) for each in sorted(awaited)))
         self._waiters = [each for each in self._waiters if each[0] is not statement]
+
+    async def _finish_wait(self, statement: Statement, copy: Copy) -> None:
+        """The copy has the statement's own effect, and all others unless its queue has entries that were held."""
+        if all(
+            self._needs(statement, copy, each.entry)
+            or (each.entry.type in INSERT_TYPES and each.entry.source_replica == table.znodes.name)
+            for table in self._replicated(copy)
+            for each in table.queue
+        ):
+            await self._catch_up(copy, starts_mutations=False)
+        elif rest := [each for each in self._missing[copy] if each is not statement]:
+            self._missing[copy] = rest
 
     # --- catching up ---------------------------------------------------------------------------------------------
 
@@ -230,6 +271,14 @@ class Lag:
     def _open(self, waiter: object, copy: Copy | None) -> None:
         self._waiters.append((waiter, copy))
         self._notify()
+        for each in [copy] if copy else self._missing:
+            for table in self._replicated(each):
+                table.queue_changed.set()
+
+    def _replicated(self, copy: Copy) -> list[TableState]:
+        host = self._replicas.running.get(copy[0])
+        tables = host.server.stored_tables() if host else ()
+        return [each for each in tables if isinstance(each, TableState) and identity(each) == copy[1]]
 
     def _notify(self) -> None:
         changed, self._changed = self._changed, asyncio.Event()

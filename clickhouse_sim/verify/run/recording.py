@@ -12,11 +12,15 @@ from typing import Any, TypeVar
 import pyarrow as pa
 
 from clickhouse_sim.endpoints.servers import LocalReplica, OnLoop
+from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.dispatch import is_read_only
 from clickhouse_sim.sql.insert import InsertStatement
 from clickhouse_sim.sql.request import StatementObserver
 from clickhouse_sim.sql.servers import Member, Replica, Servers
+from clickhouse_sim.sql.session import ContextChange
 from clickhouse_sim.sql.statements import Parsed
+from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
+from clickhouse_sim.sql.temporary.routing import is_temporary
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.testing.replica_host import ReplicaHost
 from clickhouse_sim.verify.run.attempts import Attempt
@@ -26,6 +30,7 @@ from replica.api.commands import BlockOutcome, Command, InsertOptions, InsertSta
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ConnectionDropped, Point
 from replica.dedup.tokens import SourceToken
+from replica.protocol.log_entry import LogEntry
 from replica.runtime.environment import Environment
 from replica.runtime.fault_points import FaultPoints
 from replica.service.server import Server, ServerConfig
@@ -75,6 +80,7 @@ class _Observer(StatementObserver):
         self._parsed = statement
         self.statement.is_read = is_read_only(statement)
         self.statement.is_insert = any(isinstance(step, InsertStatement) for step in statement.steps)
+        self.statement.changes_session = _changes_session(statement)
         self._host.on_loop(self._trial.starting(self.statement, statement), _HOOK_SECONDS)
         return _StatementServers(servers, self.statement)
 
@@ -84,6 +90,15 @@ class _Observer(StatementObserver):
             self.statement
         ):  # otherwise the response leaves even if the replica has ended
             self._host.on_loop(self._trial.faults.executed(self.statement, self._parsed.context), _HOOK_SECONDS)
+
+
+def _changes_session(statement: Parsed) -> bool:
+    return any(
+        isinstance(step, ContextChange)
+        or (is_temporary(step) and not is_read_only(statement))
+        or (isinstance(step, DerivedCreate) and step.tree.get("database") == TEMPORARY_DATABASE)
+        for step in statement.steps
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,6 +159,9 @@ class _ObservedPoints(FaultPoints):
                 await self._trial.awaiting(statement, copy)
         elif attempts := _ATTEMPTS.get():
             await self._trial.reached(attempts, point, table, zookeeper_path)
+
+    def holds(self, zookeeper_path: str, entry: LogEntry) -> bool:
+        return self._trial.holds_queues and self._trial.lag.holds_entry((self._replica, zookeeper_path), entry)
 
 
 class RecordingServer(Server):

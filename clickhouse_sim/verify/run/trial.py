@@ -17,7 +17,7 @@ from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.report import COORDINATOR, PROGRAM
 from clickhouse_sim.verify.run.attempts import Attempt
-from clickhouse_sim.verify.run.effects import REPLICATION_TABLES, effects_of
+from clickhouse_sim.verify.run.effects import REPLICATION_TABLES, effects_of, is_detach
 from clickhouse_sim.verify.run.firing import Faults
 from clickhouse_sim.verify.run.history import NO_RESPONSE, History, Statement
 from clickhouse_sim.verify.run.lag import Copy, Lag, identity
@@ -70,8 +70,12 @@ class Trial:
         await self._replicas.heal()
         await self.lag.end()
 
+    @property
+    def holds_queues(self) -> bool:
+        return self.is_recording and self.conditions.staleness is not Staleness.NONE
+
     async def hold(self, point: Point, copy: Copy) -> None:
-        if self.is_recording and self.conditions.staleness is not Staleness.NONE:
+        if self.holds_queues:
             await (self.lag.hold_queue(copy) if point is Point.BEFORE_QUEUE else self.lag.hold_mutations(copy[1]))
 
     def statement_of(self, attempt: Attempt) -> Statement | None:
@@ -100,6 +104,7 @@ class Trial:
         """Return False if the server must not execute the command now."""
         if isinstance(command, Question):
             return True
+        statement.last_command = command
         if server == statement.replica:
             statement.commands.append(command)
         else:
@@ -110,7 +115,8 @@ class Trial:
                 return False
         effects = effects_of(command, self._replicas.host(server).server)
         for name, table in effects.reads.items():
-            await self.lag.reading(statement, (server, table), name)
+            for reader in self._replicas.names if is_detach(command) else [server]:
+                await self.lag.reading(statement, (reader, table), name)
         for table, is_replicated in effects.writes.items():
             if effects.subquery_reads:
                 await self.lag.mutating_by_subquery(statement, table, effects.subquery_reads)

@@ -97,6 +97,47 @@ def test_replicas_lag_until_the_program_waits(verify, options, program, expected
     assert finding(verify(options, PIPELINE + program, STAGING)) == expected
 
 
+OTHER_WAITS = {
+    "a partition command": ("run('ALTER TABLE stage DROP PARTITION 0')", STALE),
+    "a new column": ("run('ALTER TABLE stage ADD COLUMN IF NOT EXISTS x UInt8', alter_sync=2)", STALE),
+    "a merge": ("run('OPTIMIZE TABLE stage PARTITION 0 FINAL', alter_sync=2)", STALE),
+    "a later quorum": ("put('stage', 4, insert_quorum=3)", STALE),
+    "a mutation of another partition": ("run('DELETE FROM stage IN PARTITION 0 WHERE id = 9')", STALE),
+    "a mutation of the table": ("run('DELETE FROM stage WHERE id = 9')", PASSED),
+}
+
+
+@pytest.mark.parametrize(("wait", "expected"), OTHER_WAITS.values(), ids=OTHER_WAITS)
+def test_a_wait_executes_only_the_entries_that_it_needs(verify, wait, expected):
+    program = f"put('stage', 2, insert_quorum=3); put('stage', 1); run('SELECT 1'); {wait}\n"
+    program += "run(COPY.replace('* FROM stage', 'id, name FROM stage WHERE id = 1')); put('events', 9)"
+    schema = STAGING.replace("ORDER", "PARTITION BY id % 2 ORDER")
+    result = verify("--faults lost-request --statement 3", PIPELINE + program, schema)
+    assert finding(result) == expected
+
+
+@pytest.mark.parametrize(
+    ("removal", "wait"),
+    [
+        ("'TRUNCATE stage'", "put('stage', 2, insert_quorum=3)"),
+        ("'DELETE FROM stage WHERE 1', lightweight_deletes_sync=1", "run('SYSTEM SYNC REPLICA stage LIGHTWEIGHT')"),
+    ],
+)
+def test_a_wait_does_not_execute_an_earlier_removal(verify, removal, wait):
+    program = f"put('events', 9); put('stage', 1, insert_quorum=3); run({removal}); {wait}; run(COPY)"
+    fault = "--position 4" if "quorum" in wait else "--statement 4"
+    assert finding(verify(f"--faults lost-request {fault}", PIPELINE + program, STAGING)) == (
+        "duplicated",
+        "stale-read",
+    )
+
+
+def test_a_statement_that_a_stale_replica_refuses_gets_the_remedy_for_lag(verify):
+    program = "put('stage', 1); once('ALTER TABLE events REPLACE PARTITION tuple() FROM stage')"
+    (run,) = failures(verify("--schedule lost-response@insert:1", PIPELINE + program, STAGING))
+    assert (run["verdict"], "SYSTEM SYNC REPLICA" in run["cause"]["remedy"]) == ("gave up", True)
+
+
 def test_a_copy_beside_an_uncertain_part_does_not_pass_unless_the_table_is_filled_again(verify):
     options = "--faults session-lost-before-commit --position 1 --routing sticky"
     result = verify(options, PIPELINE + "put('stage', 1); run(COPY)", STAGING)
