@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.judging.judgement import Judgement, judge_fault, loss_after_faults
 from clickhouse_sim.verify.judging.keys import attempt_columns
 from clickhouse_sim.verify.judging.statement_causes import may_be_stale, stale_cause
 from clickhouse_sim.verify.report import Verdict
+from clickhouse_sim.verify.run.daemon import retries
 from clickhouse_sim.verify.run.observation import Observation
 from clickhouse_sim.verify.run.schedule import Conditions, Schedule, Staleness
 from clickhouse_sim.verify.tables.comparison import Keys
@@ -24,7 +25,8 @@ _CHANGED_RETRY = ("changed-token", "changed-value", "changed-order", "changed-co
 class Experiment:
     """`given` are the keys of `--key`, and `keys` all columns to compare.
 
-    `longest_backoff` is how long a daemon may be given for a retry; it becomes 0 once that has been tried.
+    A daemon that was stopped before a retry gets `longest_backoff` seconds in a second run. If it uses them, so do
+    all later runs. If not, this is tried only once among the runs that pass and once among the others.
     """
 
     observe: Callable[[Conditions], Observation]
@@ -36,6 +38,7 @@ class Experiment:
     longest_backoff: float
     note: Callable[[str], None]
     no_failover: str = ""
+    _waited_in_vain: set[bool] = field(default_factory=set)
 
     def outcome(self, schedule: Schedule) -> Outcome:
         """Try each degree of lag that can change the result. Lag can cause a failure, but it can also hide one."""
@@ -54,14 +57,15 @@ class Experiment:
         seen = self.observe(replace(self.conditions, schedule=schedule, staleness=staleness, routing=self.routing))
         self.no_failover = self.no_failover or seen.trial.faults.no_failover
         judgement = judge_fault(seen, self.clean, self._compared_columns(seen))
-        if judgement.passed or not (self.longest_backoff and _may_be_backing_off(seen)):
+        usual, passed = self.conditions, judgement.passed
+        if usual.backoff or passed in self._waited_in_vain or not _may_be_backing_off(seen):
             return seen, judgement
-        usual, self.conditions = self.conditions, replace(self.conditions, backoff=self.longest_backoff)
-        self.longest_backoff = 0
+        self.conditions = replace(usual, backoff=self.longest_backoff)
         seen, judgement = self._run(schedule, staleness)
-        if _may_be_backing_off(seen):  # it does not retry at all, so waiting in other runs would be in vain
-            self.note(f"The daemon did not retry a failed write within {self.conditions.backoff:.0f} s.")
+        if _may_be_backing_off(seen) and judgement.passed == passed:
+            self.note(f"The daemon did not repeat a failed statement within {self.longest_backoff:.0f} s.")
             self.conditions = usual
+            self._waited_in_vain.add(passed)
         return seen, judgement
 
     def _compared_columns(self, seen: Observation) -> Keys:
@@ -111,6 +115,5 @@ def _may_read_older_writes(seen: Observation) -> bool:
 
 
 def _may_be_backing_off(seen: Observation) -> bool:
-    writes = [each for each in seen.history.statements if not each.is_read]
-    is_idle = seen.exit.was_stopped and not seen.exit.never_reached
-    return is_idle and any(each.error for each in (*writes[-1:], *seen.history.statements[-1:]))
+    is_open = (ended < seen.exit.stopped_at and retry is None for ended, retry in retries(seen.history.statements))
+    return not seen.exit.never_reached and any(is_open)

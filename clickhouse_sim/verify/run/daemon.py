@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from numbers import Number
 from typing import TYPE_CHECKING
 
@@ -111,11 +111,12 @@ class _Finished:
         now, statements = time.monotonic(), list(self._statements)
         self._first_start = min(self._first_start, started)
         writes = [each for each in statements if not each.is_read]
-        if not writes or now < max(_retry_deadline(each, self._backoff) for each in (statements[-2:], writes)):
+        if not writes or now < _retry_deadline(statements, self._backoff):
             return False
         last_write = max(now if each.ended is None else each.ended for each in writes)
-        if writes[-1].started < started:  # restarted: allow twice the time that the first start took
-            last_write = max(last_write, started + 2 * (writes[0].started - self._first_start))
+        inserts = [each for each in writes if each.is_insert] or writes
+        if inserts[-1].started < started:  # restarted: allow twice the time that the first start took to insert
+            last_write = max(last_write, started + 2 * (inserts[0].started - self._first_start))
             if now < last_write + _QUIET_SECONDS:
                 return False
         if self._idle_seconds is not None and now >= last_write + self._idle_seconds:
@@ -125,19 +126,41 @@ class _Finished:
         self._goal.check(now, last_write)
         since = self._goal.holds_since
         # A write may have begun or failed during the query. Writes that always overlap must not prevent the stop.
-        now, writes = time.monotonic(), [each for each in self._statements if not each.is_read]
+        now, statements = time.monotonic(), list(self._statements)
+        writes = [each for each in statements if not each.is_read]
         is_waiting = any(each.ended is None and each.started < since + _BACKOFF_SECONDS for each in writes)
-        return since <= now and not is_waiting and now >= _retry_deadline(writes, self._backoff)
+        # A retry may be only the first statement of a step that is repeated.
+        return since <= now and not is_waiting and now >= _retry_deadline(statements, self._backoff, _QUIET_SECONDS)
 
 
-def _retry_deadline(statements: Sequence[Statement], backoff: float) -> float:
-    """Return the time until which the latest failure may be retried, unless a statement begun after it succeeded."""
-    ends = sorted(each.ended for each in statements if each.error and each.ended is not None)
-    succeeded = max((each.started for each in statements if each.ended is not None and not each.error), default=0.0)
-    if not (ends := [each for each in ends if each > succeeded]):
-        return -math.inf
-    last_backoff = ends[-1] - ends[-2:][0]
-    return ends[-1] + max(backoff, 2 * last_backoff + _QUIET_SECONDS)
+def retries(statements: Sequence[Statement]) -> Iterator[tuple[float, Statement | None]]:
+    """Yield the end of each failed statement, with the successful one after which no retry is expected any more.
+
+    From the first fault on, only a repetition counts: a daemon may queue the batch, log the error and continue.
+    A statement that the server also refuses without a fault, such as a probe, is usually not repeated.
+    """
+    succeeded = [each for each in statements if each.ended is not None and not each.error]
+    had_fault = False
+    for failed in statements:
+        had_fault |= bool(failed.fault)
+        if failed.error and failed.ended is not None:
+            if failed.fault or (had_fault and not failed.is_read):
+                later = (each for each in succeeded if each.started > failed.started and each.repeats(failed))
+            else:
+                later = (
+                    each for each in succeeded if each.started > failed.ended and (failed.is_read or not each.is_read)
+                )
+            yield failed.ended, next(later, None)
+
+
+def _retry_deadline(statements: Sequence[Statement], backoff: float, afterwards: float = 0.0) -> float:
+    """Return the time until which a failure may still be retried, or `afterwards` seconds after its retry."""
+    found = list(retries(statements))
+    deadlines = [retry.started + afterwards for _, retry in found if retry]
+    if ends := sorted(ended for ended, retry in found if retry is None):
+        last_backoff = ends[-1] - ends[-2:][0]
+        deadlines.append(ends[-1] + max(backoff, 2 * last_backoff + _QUIET_SECONDS))
+    return max(deadlines, default=-math.inf)
 
 
 def _invalid(error: errors.ClickHouseError) -> BadOptions:

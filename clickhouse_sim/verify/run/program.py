@@ -41,7 +41,7 @@ class Exit:
     """`status` is None after a timeout. `output` is the end of stdout and stderr.
 
     `left_running` names the processes that outlived the first one until the timeout. `restarts` includes those after
-    a kill. A daemon that got SIGTERM `was_stopped`; with `never_reached`, only because its time was up.
+    a kill. A daemon got SIGTERM at the time.monotonic() `stopped_at`; with `never_reached`, because its time was up.
     """
 
     status: int | None
@@ -49,7 +49,7 @@ class Exit:
     output: str = ""
     left_running: tuple[str, ...] = ()
     restarts: int = 0
-    was_stopped: bool = False
+    stopped_at: float = 0.0
     never_reached: bool = False
 
 
@@ -181,8 +181,9 @@ class _Start:
             if is_met or time.monotonic() > started + self.timeout:
                 if not is_met and not should_stop.has_goal:
                     return Exit(None)
+                now = time.monotonic()
                 self.finder.terminate(self.process.pid)
-                return replace(self.wait(_TERMINATED), was_stopped=True, never_reached=not is_met)
+                return replace(self.wait(_TERMINATED), stopped_at=now, never_reached=not is_met)
             time.sleep(_POLL_SECONDS)
         return Exit(status)
 

@@ -8,7 +8,7 @@ from clickhouse_sim.testing import verify
 from clickhouse_sim.verify.run import daemon
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PRELUDE
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
 
 SERVE = "\ntime.sleep(600)"
 ALL_ROWS = "SELECT uniqExact(id) = 6 FROM events"
@@ -41,10 +41,16 @@ retry(EVENTS[:2])
     assert outcome(program + SERVE, until_idle=0.2, faults="lost-response", **options) == ("exactly once", 0, 2)
 
 
-@pytest.mark.parametrize(("retries", "verdict"), [("time.sleep(2); retry(EVENTS)", "exactly once"), ("pass", "lost")])
-def test_a_daemon_that_backs_off_is_not_taken_for_one_that_drops_its_batch(monkeypatch, retries, verdict):
+@pytest.mark.parametrize(
+    ("fault", "retries", "verdict"),
+    [
+        ("lost-request", "time.sleep(1); retry(EVENTS)", "exactly once"),
+        ("lost-request", "pass", "lost"),
+        ("lost-response", "time.sleep(1); retry(EVENTS, insert_deduplication_token=1)", "duplicated"),
+    ],
+)
+def test_a_daemon_that_backs_off_is_not_taken_for_one_that_never_retries(monkeypatch, fault, retries, verdict):
     monkeypatch.setattr(daemon, "_BACKOFF_SECONDS", 0.1)
+    monkeypatch.setattr(daemon, "_QUIET_SECONDS", 0.1)
     program = f"if insert(EVENTS): {retries}" + SERVE
-    assert (
-        outcome(program, until_idle=0.2, faults="lost-request", timeout=60 if "sleep" in retries else 9)[0] == verdict
-    )
+    assert outcome(program, until_idle=0.2, faults=fault, timeout=60 if "sleep" in retries else 9)[0] == verdict

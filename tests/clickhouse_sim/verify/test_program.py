@@ -90,7 +90,7 @@ def test_a_failed_setup_is_a_usage_error(setup, timeout, message):
 def test_a_daemon_gets_sigterm_and_time_to_flush(tmp_path, script, status, flushed):
     exit = shell(script, should_stop=WhenReady(tmp_path / "ready"), folder=tmp_path).run()
     assert (exit.status, exit.output.count("flushed")) == (status, flushed)
-    assert (exit.was_stopped, exit.never_reached) == (True, False)
+    assert (bool(exit.stopped_at), exit.never_reached) == (True, False)
 
 
 def test_ignoring_sigterm_is_a_timeout(tmp_path):
@@ -100,19 +100,19 @@ def test_ignoring_sigterm_is_a_timeout(tmp_path):
         return True
 
     exit = shell(f"trap '' TERM; touch ready; {FOREVER}", 0.1, should_stop=should_stop, folder=tmp_path).run()
-    assert (exit.status, exit.was_stopped) == (None, True)
+    assert (exit.status, bool(exit.stopped_at)) == (None, True)
 
 
 @pytest.mark.parametrize(("has_goal", "expected"), [(True, (0, True, True)), (False, (None, False, False))])
 def test_only_a_daemon_with_a_goal_is_judged_at_the_timeout(tmp_path, has_goal, expected):
     exit = Program(["sleep", "60"], {}, 0.5, should_stop=WhenReady(tmp_path / "never", has_goal)).run()
-    assert (exit.status, exit.was_stopped, exit.never_reached) == expected
+    assert (exit.status, bool(exit.stopped_at), exit.never_reached) == expected
 
 
 @pytest.mark.parametrize("status", [0, 143])
 def test_a_daemon_that_exits_is_an_ordinary_program(tmp_path, status):
     exit = shell(f"exit {status}", should_stop=WhenReady(tmp_path / "never")).run()
-    assert (exit.status, exit.was_stopped) == (status, False)
+    assert (exit.status, bool(exit.stopped_at)) == (status, False)
 
 
 def test_long_output_keeps_whole_lines_from_its_end():

@@ -1,25 +1,37 @@
 """When `--until-idle` and `--until` stop a daemon, on a virtual clock."""
 
 import time
+from dataclasses import replace
 from types import SimpleNamespace
 
+import pyarrow as pa
 import pytest
 
 from clickhouse_sim.testing import ThrowawayCluster
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.run import daemon
+from clickhouse_sim.verify.run.attempts import Attempt
+from clickhouse_sim.verify.run.history import Statement
+from replica.api.commands import InsertOptions
+
+FAULT = {"error": "a closed connection", "fault": "lost-response"}
 
 
-def write(started, ended=None, error="", is_read=False):
-    return SimpleNamespace(started=started, ended=ended or started, error=error, is_read=is_read)
+def other(started, sql, ended=None, **fields):
+    return Statement(0, "r1", sql, sql, started, ended or started, **fields)
 
 
-def read(at, error=""):
-    return write(at, error=error, is_read=True)
+def write(started, ended=None, *, rows=(1,), token="", table="t", **fields):
+    attempt = Attempt(0, "r1", table, InsertOptions(insert_deduplication_token=token), pa.table({"id": list(rows)}))
+    return other(started, "INSERT", ended, is_insert=True, attempts=[attempt], **fields)
 
 
-def failed(at):
-    return write(at, error="a closed connection")
+def read(at, **fields):
+    return other(at, "SELECT", is_read=True, **fields)
+
+
+def failed(at, **fields):
+    return write(at, **FAULT, **fields)
 
 
 @pytest.fixture
@@ -39,7 +51,7 @@ def stops_at(monkeypatch):
         should_stop = daemon.stop_condition(options, cluster, statements, lambda: catch_ups.append(clock.now))
         for clock.now in range(60):
             statements[:] = [
-                each if each.ended <= clock.now else SimpleNamespace(**vars(each) | {"ended": None, "error": ""})
+                each if each.ended <= clock.now else replace(each, ended=None, error="")
                 for each in history
                 if each.started <= clock.now
             ]
@@ -57,7 +69,14 @@ IDLE = {
     "slow write": ([write(1, 30), write(2)], 32),
     "backoff": ([failed(1), read(2)], 11),
     "retry": ([failed(1), write(8)], 10),
-    "failed read": ([write(1), read(2, "error")], 12),
+    "failed read": ([write(1), read(2, error="error")], 12),
+    "a refused probe is not repeated": ([other(1, "CREATE", error="error"), write(2)], 4),
+    "the next batch is no retry": ([failed(1), write(2, rows=(2,))], 11),
+    "an error log is no retry": ([failed(1), write(2, table="errors")], 11),
+    "DDL at a restart is no retry": ([failed(1), other(2, "CREATE"), write(8)], 10),
+    "other polls are no retry": ([write(1), other(2, "MAX", is_read=True, **FAULT), *map(read, range(3, 50))], 12),
+    "a refusal after a fault": ([failed(1), write(2), other(3, "ALTER", error="error"), write(4)], 13),
+    "a retry with the same token": ([failed(1, token="a"), write(2, rows=(2,), token="a")], 4),
     "another thread's earlier write": ([write(1, 3), failed(2)], 12),
     "growing backoff": ([*map(failed, (1, 2, 4, 8, 16)), write(32)], 34),
 }
@@ -70,7 +89,8 @@ def test_idle(stops_at, history, expected):
 
 UNTIL = {
     "true on one replica": ([write(1)], 1, (1, [])),
-    "a lost response is retried first": ([failed(1), write(6)], 1, (6, [])),
+    "a lost response is retried first": ([failed(1), write(6)], 1, (7, [])),
+    "a queued retry is awaited": ([failed(1), write(2, rows=(2,)), write(6)], 1, (7, [])),
     "a slow response is awaited": ([write(1, 6)], 1, (6, [])),
     "writes always overlap": ([write(at, at + 2) for at in range(1, 60)], 5, (16, [])),
     "one catch-up for each quiet period": ([write(1), write(5)], 9, (9, [2, 6])),
@@ -90,7 +110,7 @@ def test_the_first_of_both_conditions_stops_it(stops_at, true_from, expected):
 
 @pytest.mark.parametrize(("options", "expected"), [({"until_idle": 2}, 19), ({"true_from": 7}, 18)])
 def test_a_restarted_daemon_gets_time_to_start(stops_at, options, expected):
-    assert stops_at([write(5), write(6)], restart=7, **options)[0] == expected
+    assert stops_at([write(5), write(6), other(7, "CREATE")], restart=7, **options)[0] == expected
 
 
 def test_a_write_that_fails_during_the_query_is_retried_first():
