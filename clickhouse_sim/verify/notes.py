@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from clickhouse_sim.faults.catalog import FAULTS, Fault
+from clickhouse_sim.verify.judging.statement_causes import staging_tables
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.report import Report
 from clickhouse_sim.verify.run.attempts import Attempt
@@ -17,6 +18,7 @@ _NAMED = 3
 def notes_on_clean_run(clean: Observation) -> Iterator[str]:
     written = {clean.tables.shown(name) for each in clean.attempts for name, _ in each.parts()}
     is_read = {clean.tables.shown(name) for each in clean.history.statements for name in each.reads}
+    is_read |= staging_tables(clean)
     for table, each in clean.tables.contents.items():
         if table in written - is_read and not (each.unmerged or each).rows:
             yield f"{table} is empty when the program ends, so the rows that passed through it were not compared."

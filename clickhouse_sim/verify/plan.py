@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator, Sequence
-from itertools import combinations
+from itertools import combinations, islice
 
 from clickhouse_sim.faults.catalog import FAULTS, Effect, Fault
 from clickhouse_sim.faults.injector import can_fire
@@ -17,6 +17,7 @@ from replica.api.fault_points import Point
 from replica.protocol.plurals import counted
 
 _MOST_FAULTS = 4
+_DRAWS = 4  # for each schedule, since some are equal
 _SHARE_WITH_LAG = _SHARE_AT_A_RETRY = 0.4
 
 
@@ -72,12 +73,16 @@ class Planner:
         return tuple(schedule)
 
     def random_schedules(self) -> Iterator[Schedule]:
-        """Yield `--explore` schedules of several faults each. A slow response is included only on request."""
+        """Yield `--explore` different schedules of several faults each, or fewer if there are few to choose from."""
+        return islice(dict.fromkeys(self._drawn_schedules()), self._options.explore)
+
+    def _drawn_schedules(self) -> Iterator[Schedule]:
+        """A slow response is included only on request."""
         chance = random.Random(f"explore {self._options.seed}")
         faults = [each for each in self.faults if each.effect is not Effect.DELAY or self._options.faults]
         places = [found for each in faults if each.effect is not Effect.LAG and (found := self.candidates(each))]
         lag = [found for each in faults if each.effect is Effect.LAG for found in self.candidates(each)]
-        for _ in range(self._options.explore if places else 0):
+        for _ in range(_DRAWS * self._options.explore if places else 0):
             chosen = [chance.choice(chance.choice(places))]
             for _ in range(chance.randrange(1, _MOST_FAULTS)):
                 at_retry = [each for found in places for each in found if each.statement == chosen[-1].statement]

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import codecs
 import difflib
+import keyword
 import os
 import tomllib
 from collections.abc import Mapping, Sequence
@@ -66,7 +67,8 @@ def defaults_of(values: Mapping[str, Any], parameters: Sequence[click.Parameter]
     for key, value in values.items():
         if (parameter := known.get(key.replace("_", "-"))) is None:
             similar = difflib.get_close_matches(key.lower().replace("_", "-"), known, 1)
-            advice = f"Did you mean {similar[0]!r}?" if similar else "See chsim verify --help."
+            similar += [known[each].name or "" for each in similar if keyword.iskeyword(each)]
+            advice = f"Did you mean {' or '.join(map(repr, similar))}?" if similar else "See chsim verify --help."
             raise click.UsageError(f"Unknown option {key!r}. {advice}")
         if parameter.name in defaults:
             raise click.UsageError(f"{key!r} is also set under another name. Keep one of them.")

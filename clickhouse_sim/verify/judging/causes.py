@@ -7,7 +7,12 @@ from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.judging.retries import repeated_inserts, retry_of
-from clickhouse_sim.verify.judging.statement_causes import RETRY_OR_EXIT, swapped_between
+from clickhouse_sim.verify.judging.statement_causes import (
+    RETRY_OR_EXIT,
+    lost_session,
+    swapped_between,
+    was_emptied_between,
+)
 from clickhouse_sim.verify.report import Cause, Difference
 from clickhouse_sim.verify.run.attempts import Attempt
 from clickhouse_sim.verify.run.firing import Hit
@@ -67,7 +72,8 @@ def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tu
         lost = sum(part.removed_rows or part.rows for name, part in parts if name == table)
         rows = sum(part.rows for name, part in attempt.parts() if name == table)
         columns, sample = tuple(attempt.block.column_names), attempt.sample(SAMPLE_ROWS)
-        remedy = _OWN_TOKEN + " If one copy is intended, state the rows with --expect." * (kind == "equal-batches")
+        remedy = _TOKEN_FROM_INPUT if seen.exit.restarts else _OWN_TOKEN
+        remedy += " If one copy is intended, state the rows with --expect." * (kind == "equal-batches")
         yield (
             Cause(kind, f"Insert {attempt.number} was acknowledged but dropped: {why}.", remedy),
             Difference(seen.tables.shown(table), (), columns, rows, rows - lost, lost, missing_sample=sample),
@@ -171,6 +177,10 @@ def _cause_in_retry(
     seen: Observation, target: Attempt, retry: Attempt, effect: Effect, tables: set[str]
 ) -> Cause | None:
     if cause := swapped_between(seen, target, retry):
+        return cause
+    if was_emptied_between(seen, target, retry):
+        return None
+    if retry.options != target.options and (cause := lost_session(seen)):
         return cause
     if cause := _deduplication_off(seen, target, retry, tables) or _changed_retry(target, retry):
         return cause

@@ -16,6 +16,8 @@ from clickhouse_sim.verify.judging.statement_causes import (
     repeated_statement,
     repeated_update,
     staging_tables,
+    stale_cause,
+    started_over,
 )
 from clickhouse_sim.verify.report import Cause, Difference, Verdict
 from clickhouse_sim.verify.run.observation import Observation
@@ -24,7 +26,7 @@ from clickhouse_sim.verify.tables.contents import Tables
 
 _UNEXPLAINED = Cause(
     "unexplained",
-    "The program sent other statements after the fault than without it.",
+    "The rows differ from those of the run without faults, and no known cause fits.",
     "Compare the statements of this run with the sample rows. --html and --format json list all of them.",
 )
 _ABANDONED = ("ignored-error", "unknown-status", "dropped-in-outage", "gave-up")
@@ -140,13 +142,12 @@ def _judge_differences(seen: Observation, clean: Observation, keys: Keys, found:
     lost = {each.table for each in found if each.lost}
     repeated = repeated_statement(seen, clean, is_changed=any(each.changed for each in found))
     loss = loss_after_faults(seen, clean, found)
+    otherwise = left_behind(seen) or started_over(seen, clean) or _UNEXPLAINED
     if lost or (loss and not duplicated):
         cause = deleted_before_retry(seen, lost) or repeated or loss or deleted_before_retry(seen)
-        return Judgement(Verdict.LOST, cause or left_behind(seen) or _UNEXPLAINED, found)
+        return Judgement(Verdict.LOST, cause or otherwise, found)
     if duplicated:
-        return Judgement(
-            Verdict.DUPLICATED, repeated or duplication or loss or left_behind(seen) or _UNEXPLAINED, found
-        )
+        return Judgement(Verdict.DUPLICATED, repeated or duplication or loss or otherwise, found)
     if repeated:
         return Judgement(
             Verdict.DUPLICATED if repeated.kind == "repeated-mutation" else Verdict.LOST, repeated, found
@@ -203,6 +204,9 @@ def _gave_up(seen: Observation) -> Cause:
         why += f" after the server refused {failed[-1].label}: {failed[-1].summary().error} ({failed[-1].error})"
     elif hits := seen.trial.faults.hits:
         why += f" after {hits[-1].statement.error or 'the fault'} at {hits[-1].place}"
+    if failed and failed[-1].refusal and failed[-1].stale:
+        stale = stale_cause(seen)
+        return Cause("gave-up", f"{why}. {stale.explanation}", stale.remedy)
     if seen.exit.restarts:
         remedy = "Make each statement safe to repeat, as with IF NOT EXISTS, so that a restart can finish the work."
         return Cause("gave-up", f"{why}, and restarts did not help.", remedy)

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Set
+from collections import Counter
+from collections.abc import Iterator, Set
 from itertools import takewhile
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.run.attempts import Attempt
+from clickhouse_sim.verify.run.effects import is_detach
 from clickhouse_sim.verify.run.firing import Hit
-from clickhouse_sim.verify.run.history import History, Statement
+from clickhouse_sim.verify.run.history import NO_RESPONSE, History, Statement
 from clickhouse_sim.verify.run.observation import Observation
 from replica.api.commands import (
     AlterTable,
@@ -18,6 +20,7 @@ from replica.api.commands import (
     DropPartition,
     DropTable,
     InsertStatus,
+    MovePartition,
     Mutate,
     PartitionCommand,
     RenameTable,
@@ -31,7 +34,7 @@ RETRY_OR_EXIT = "until it succeeds, or exit with an error."
 _SYNC = "SYSTEM SYNC REPLICA ON CLUSTER '{{cluster}}' {}"
 _START_OVER = (
     "After an error, start over: create the staging table again with CREATE OR REPLACE … ON CLUSTER "
-    "and {uuid} in its ZooKeeper path, fill it and swap. "
+    "and {uuid} in its ZooKeeper path, fill it, swap, and drop the table that was swapped out. "
     "Or copy it with ALTER TABLE … REPLACE PARTITION, which can be repeated, after "
     f"{_SYNC.format('TABLE')}."
 )
@@ -68,6 +71,13 @@ def _stale_read(statement: Statement, table: str, writes: list[Statement]) -> Ca
             f"{alters[-1].label}. Values for columns that a replica lacks can be skipped silently.",
             "Set alter_sync = 2 for the ALTER, so that it waits for every replica.",
         )
+    if any(map(is_detach, statement.commands)):
+        return Cause(
+            "stale-detach",
+            f"{_first(statement)} ran before every replica had replicated {writes[-1].label}. A replica detaches "
+            "only the parts that it has, so an ATTACH there does not find the others.",
+            f"Run {_SYNC.format(table)} before the DETACH, and again before every attempt of the ATTACH.",
+        )
     read = f"{_first(statement)} read {table} on {statement.replica}"
     if not any(map(_is_awaited, writes)):
         return Cause(
@@ -101,6 +111,29 @@ def _is_awaited(statement: Statement) -> bool:
 
 def repeated_statement(seen: Observation, clean: Observation, *, is_changed: bool) -> Cause | None:
     """Find a statement that is not idempotent and was executed twice. `is_changed` means rows with other values."""
+    pairs = _executed_twice(seen, clean, is_refilled=False)
+    return next(filter(None, (_repeated(*each, is_changed=is_changed) for each in pairs)), None)
+
+
+def started_over(seen: Observation, clean: Observation) -> Cause | None:
+    """Find a job that filled its staging table again after the rows had already reached their table."""
+    for first, again in _executed_twice(seen, clean, is_refilled=True):
+        if any(isinstance(each, RenameTable) for each in first.commands):
+            return Cause(
+                "swapped-out-table",
+                f"The program started over after {first.label} had been executed. Statement {again.number} therefore "
+                "swapped out the rows of the first attempt, not those from before the job.",
+                "Drop the swapped-out table after the swap. To keep the old rows, copy them once before the job.",
+            )
+        if cause := _repeated(first, again, is_changed=False):
+            return cause
+    return None
+
+
+def _executed_twice(
+    seen: Observation, clean: Observation, *, is_refilled: bool
+) -> Iterator[tuple[Statement, Statement]]:
+    """Yield statements with a repetition that only a fault caused. `is_refilled` means with inserts in between."""
     executed = [each for each in seen.history.statements if each.commands and not each.refusal]
     for first in executed:
         again = next((each for each in executed if each.number > first.number and each.sql == first.sql), None)
@@ -108,11 +141,18 @@ def repeated_statement(seen: Observation, clean: Observation, *, is_changed: boo
         if again is None or sum(each.shape == first.shape for each in executed) <= usual:
             continue
         between = seen.history.statements[first.number : again.number - 1]
-        if any(_is_stored(attempt) for each in between for attempt in each.attempts):
-            continue  # the program started over
-        if cause := _repeated(first, again, is_changed=is_changed):
-            return cause
-    return None
+        if any(_is_stored(attempt) for each in between for attempt in each.attempts) == is_refilled:
+            yield first, again
+
+
+def was_emptied_between(seen: Observation, original: Attempt, retry: Attempt) -> bool:
+    """Return True if the original's rows and ids may have left the table, so that the retry was rightly stored."""
+    return any(
+        isinstance(command, DropPartition | MovePartition | DropTable | CreateTable)
+        and f"{command.database}.{command.table}" == original.table
+        for each in seen.history.statements[original.statement : retry.statement - 1]
+        for command in each.commands
+    )
 
 
 def swapped_between(seen: Observation, original: Attempt, retry: Attempt) -> Cause | None:
@@ -143,11 +183,12 @@ def _repeated(first: Statement, again: Statement, *, is_changed: bool) -> Cause 
                 "Assign values that do not depend on the current ones, or add a condition that the first "
                 "execution makes false.",
             )
-        if isinstance(command, ReplacePartition) and not command.replace:
+        if isinstance(command, MovePartition) or (isinstance(command, ReplacePartition) and not command.replace):
             return Cause(
                 "repeated-statement",
                 f"{what}, which attached the parts a second time.",
-                "Use REPLACE PARTITION, or INSERT … SELECT with an insert_deduplication_token.",
+                "Use REPLACE PARTITION if the source has all rows of the partition, and otherwise INSERT … SELECT "
+                "with an insert_deduplication_token that is made from the input.",
             )
     return None
 
@@ -255,7 +296,26 @@ def staging_tables(seen: Observation) -> set[str]:
 
 def left_behind(seen: Observation) -> Cause | None:
     """Find a server that lacked something other than the entries of a replication log."""
-    return _late_ddl(seen) or _local_table(seen) or _local_view(seen)
+    return _late_ddl(seen) or _local_table(seen) or _local_view(seen) or lost_session(seen, only_tables=True)
+
+
+def lost_session(seen: Observation, *, only_tables: bool = False) -> Cause | None:
+    """Find a SET, USE or temporary table that the program did not restore after its connection had closed."""
+    statements = seen.history.statements
+    for closed in (each for each in statements if each.error == NO_RESPONSE):
+        earlier, later = statements[: closed.number - 1], statements[closed.number :]
+        changes = (each for each in earlier if each.changes_session and not (only_tables and each.is_read))
+        for sql, count in Counter(each.sql for each in changes).items():
+            if sum(each.sql == sql for each in later) < count + (closed.sql == sql):
+                first = next(each for each in earlier if each.sql == sql)
+                return Cause(
+                    "lost-session",
+                    f"The effect of {first.label} belonged to a session that ended at statement {closed.number}, "
+                    "when the connection closed. The program continued without it.",
+                    "Send settings with each statement instead of SET. Create and fill a temporary table again "
+                    "after every error.",
+                )
+    return None
 
 
 def _local_view(seen: Observation) -> Cause | None:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, STAGING, failures, finding
+from tests.clickhouse_sim.verify.programs import NATIVE, PASSED, PIPELINE, STAGING, failures, finding
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.usefixtures("no_clock_tick")
@@ -42,6 +42,22 @@ UPDATES = """
 run("INSERT INTO events SELECT number + 1, 'n' FROM numbers(4) ORDER BY ALL")
 run("SYSTEM SYNC REPLICA ON CLUSTER default events")
 run("INSERT INTO events SELECT id, name || toString(id) FROM events FINAL ORDER BY ALL"{})
+"""
+DETACH, ATTACH = (f"ALTER TABLE events {verb} PARTITION tuple()" for verb in ("DETACH", "ATTACH"))
+RECORDS = "[dict(id=n, name=f'n{n}') for n in (1, 2, 3, 4)]"
+REFILLS = "once('TRUNCATE stage'); once(values('stage', (1, 2, 3, 4)))\n"
+STARTS_OVER = (
+    "attempts(lambda: [once(each) for each in ('CREATE OR REPLACE TABLE stage ON CLUSTER default AS events', "
+    f"values('stage', (1, 2, 3, 4)), '{SWAP}', {{}})])"
+)
+DROP = "'DROP TABLE IF EXISTS stage ON CLUSTER default'"
+IN_A_SESSION = f"""{NATIVE}
+CREATE = "CREATE TEMPORARY TABLE IF NOT EXISTS t (id UInt64, name String)"
+FILL = "INSERT INTO t SELECT number + 1 AS n, 'n' || toString(n) FROM numbers(4)"
+def steps(*texts):
+    while True:
+        try: return list(map(client.execute, texts))
+        except (errors.Error, EOFError, OSError): pass
 """
 LOCAL_STAGE = "".join(STAGING.rsplit("Replicated", 1))
 MEMORY_STAGE = "Memory".join(STAGING.rsplit("ReplicatedMergeTree ORDER BY id", 1))
@@ -93,6 +109,48 @@ CASES = [
         f"attempts(lambda: (once(SYNC), once({MISSING!r})))",
     ),
     Case(
+        "stale-detach",
+        "--faults lost-response --position 1",
+        f"run({ALL}); run({DETACH!r}); attempts(lambda: (once('SYSTEM SYNC REPLICA events'), once({ATTACH!r})))",
+        "before the DETACH",
+        f"run({ALL}); run(SYNC); run({DETACH!r}); attempts(lambda: (once(SYNC), once({ATTACH!r})))",
+    ),
+    Case(
+        "stale-read",
+        "--faults lost-request --statement 3",
+        f"run({ALL}, insert_quorum=3); run({DETACH!r}); run({ATTACH!r})",
+        "again before every retry",
+        f"run({ALL}, insert_quorum=3); run({DETACH!r}); attempts(lambda: (once(SYNC), once({ATTACH!r})))",
+    ),
+    Case(
+        "lost-session",
+        "--faults lost-response",
+        NATIVE + f"client.execute(\"SET {TOKEN} = 'a'\")\nwhile insert({RECORDS}): pass",
+        "Send settings with each statement",
+        NATIVE + f"while insert({RECORDS}, {TOKEN}='a'): pass",
+    ),
+    Case(
+        "lost-session",
+        "--faults lost-request --position 1",
+        IN_A_SESSION + "steps(CREATE, FILL); steps(CREATE, COPY.replace('stage', 't'))",
+        "fill a temporary table again",
+        IN_A_SESSION + "steps(CREATE, FILL, COPY.replace('stage', 't'))",
+    ),
+    Case(
+        "swapped-out-table",
+        "--faults lost-response --statement 3",
+        STARTS_OVER.format(""),
+        "Drop the swapped-out table",
+        STARTS_OVER.format(DROP),
+    ),
+    Case(
+        "repeated-statement",
+        "--faults lost-response --statement 3 --restart",
+        REFILLS + "once('ALTER TABLE stage MOVE PARTITION tuple() TO TABLE events')",
+        "Use REPLACE PARTITION",
+        REFILLS + "once('ALTER TABLE events REPLACE PARTITION tuple() FROM stage')",
+    ),
+    Case(
         "stale-schema",
         "--faults lost-request --statement 2",
         ADDS_A_COLUMN.format(1),
@@ -133,9 +191,8 @@ CASES = [
         "repeated-exchange",
         "--faults lost-response,partial-on-cluster --statement 2",
         f"put('stage', 1, 2, 3, 4); run('{SWAP}')",
-        "start over",
-        "attempts(lambda: [once(each) for each in ('CREATE OR REPLACE TABLE stage ON CLUSTER default AS events', "
-        f"values('stage', (1, 2, 3, 4)), '{SWAP}', 'DROP TABLE IF EXISTS stage ON CLUSTER default')])",
+        "drop the table that was swapped out",
+        STARTS_OVER.format(DROP),
         fixed_options="--faults lost-response --statement 3",
     ),
     Case(
@@ -160,8 +217,7 @@ CASES = [
         "--faults partial-on-cluster --statement 3",
         f"attempts(lambda: [once(each) for each in ('TRUNCATE stage', values('stage', (1, 2, 3, 4)), '{SWAP}')])",
         "CREATE OR REPLACE",
-        "attempts(lambda: [once(each) for each in ('CREATE OR REPLACE TABLE stage ON CLUSTER default AS events', "
-        f"values('stage', (1, 2, 3, 4)), '{SWAP}', 'DROP TABLE IF EXISTS stage ON CLUSTER default')])",
+        STARTS_OVER.format(DROP),
     ),
     Case(
         "repeated-mutation",
