@@ -73,7 +73,9 @@ class Faults:
         self._delayed: dict[Statement, asyncio.Event] = {}
 
     def end(self) -> None:
-        self._pending.clear()
+        """End everything except the faults of queued inserts, whose flush can come after the program has exited."""
+        queued = [each for place, each in self._armed.items() if isinstance(place, Attempt) and place.is_unconfirmed]
+        self._pending = [each for each in self._pending if each in queued]
         self._outages.clear()
         for each in self._delayed.values():
             each.set()

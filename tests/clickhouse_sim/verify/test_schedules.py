@@ -138,6 +138,15 @@ def test_a_statement_that_a_stale_replica_refuses_gets_the_remedy_for_lag(verify
     assert (run["verdict"], "SYSTEM SYNC REPLICA" in run["cause"]["remedy"]) == ("gave up", True)
 
 
+@pytest.mark.parametrize("fault", ["kill-before-async-flush", "kill-before-commit"])
+def test_a_fault_also_hits_a_flush_after_the_program_has_exited(verify, fault):
+    settings = (
+        "wait_for_async_insert=0, async_insert_use_adaptive_busy_timeout=0, async_insert_busy_timeout_ms=600000"
+    )
+    result = verify(f"--faults {fault}", PIPELINE + f"put('events', 1, async_insert=1, {settings})", STAGING)
+    assert finding(result) == ("lost", "unconfirmed-insert")
+
+
 def test_a_copy_beside_an_uncertain_part_does_not_pass_unless_the_table_is_filled_again(verify):
     options = "--faults session-lost-before-commit --position 1 --routing sticky"
     result = verify(options, PIPELINE + "put('stage', 1); run(COPY)", STAGING)
