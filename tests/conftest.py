@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from clickhouse_sim.terminal.garbage import collect_less_often
 from replica.hashing.siphash import compile_kernel
 
 pytest_plugins = [
@@ -32,6 +33,8 @@ pytest_plugins = [
 settings.register_profile("unseeded", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=False)
 settings.register_profile("seeded", settings.get_profile("unseeded"), derandomize=True, database=None)
 settings.load_profile("seeded")
+
+collect_less_often()  # as in our own processes
 
 # Parallel clusters must not compete for port 8123.
 os.environ.update(CHSIM_HTTP_PORT="0", CHSIM_HTTP_R1="", CHSIM_HTTP_R2="", CHSIM_HTTP_R3="")

@@ -80,7 +80,7 @@ def _simulate(mutant: ProtocolMutant, seeds: range) -> Result:
 
     prepare()
     others: Counter[str] = Counter()
-    for seed in seeds:
+    for seed in sorted(seeds, key=lambda each: str(each) != mutant.seed):
         verdict = judge(seed, ALL_PLANS[mutant.plan], tape=SteeredTape(seed) if fixed else None)
         found = verdict.property or str(verdict.ending)
         where = f"plan {mutant.plan}, seed {seed}: {found}: {verdict.message[:200]}"

@@ -42,6 +42,7 @@ class ProtocolMutant:
     evidence: str = ""
     frequency: str = "common"
     choices: str = ""
+    seed: str = ""
 
     @classmethod
     def read(cls, path: Path) -> ProtocolMutant:
