@@ -22,7 +22,7 @@ from tests.verdicts.measurement import Outcome, Result, measure
 @click.option("--loaders", "count", type=click.IntRange(1), default=200, show_default=True, help="How many.")
 @click.option("--seed", type=int, default=0, show_default=True, help="Chooses the loaders and the schedules.")
 @click.option(
-    "--explore", type=click.IntRange(0), default=10, show_default=True, help="Schedules for a loader that passes."
+    "--explore", type=click.IntRange(0), default=30, show_default=True, help="Schedules for a loader that passes."
 )
 @click.option("--jobs", type=click.IntRange(1), default=2, show_default=True, help="Worker processes.")
 @click.option(
