@@ -149,6 +149,7 @@ def was_emptied_between(seen: Observation, original: Attempt, retry: Attempt) ->
     """Return True if the original's rows and ids may have left the table, so that the retry was rightly stored."""
     return any(
         isinstance(command, DropPartition | MovePartition | DropTable | CreateTable)
+        and not (isinstance(command, CreateTable) and command.if_not_exists)
         and f"{command.database}.{command.table}" == original.table
         for each in seen.history.statements[original.statement : retry.statement - 1]
         for command in each.commands

@@ -147,6 +147,13 @@ def test_a_fault_also_hits_a_flush_after_the_program_has_exited(verify, fault):
     assert finding(result) == ("lost", "unconfirmed-insert")
 
 
+def test_creating_a_table_that_exists_does_not_hide_the_cause(verify):
+    program = "once('CREATE TABLE IF NOT EXISTS events ON CLUSTER default AS stage')\n"
+    program += "once(values('events', [1]), insert_deduplication_token=uuid.uuid4())"
+    result = verify("--faults lost-response --position 1 --restart", PIPELINE + program, STAGING)
+    assert finding(result) == ("duplicated", "changed-token")
+
+
 def test_a_copy_beside_an_uncertain_part_does_not_pass_unless_the_table_is_filled_again(verify):
     options = "--faults session-lost-before-commit --position 1 --routing sticky"
     result = verify(options, PIPELINE + "put('stage', 1); run(COPY)", STAGING)
