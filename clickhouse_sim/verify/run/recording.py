@@ -86,9 +86,8 @@ class _Observer(StatementObserver):
 
     def executed(self) -> None:
         assert self.statement is not None
-        if self._trial.faults.is_armed_for(
-            self.statement
-        ):  # otherwise the response leaves even if the replica has ended
+        # Without a fault, the response leaves even if the replica has ended.
+        if self._trial.faults.is_armed_for(self.statement):
             self._host.on_loop(self._trial.faults.executed(self.statement, self._parsed.context), _HOOK_SECONDS)
 
 

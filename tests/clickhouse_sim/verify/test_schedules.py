@@ -154,6 +154,15 @@ def test_creating_a_table_that_exists_does_not_hide_the_cause(verify):
     assert finding(result) == ("duplicated", "changed-token")
 
 
+def test_a_detach_is_stale_if_any_replica_lacks_the_parts(verify):
+    program = """
+run("SELECT 1"); put("events", 1); run("ALTER TABLE events DETACH PARTITION tuple()")
+attempts(lambda: (once("SYSTEM SYNC REPLICA events"), once("ALTER TABLE events ATTACH PARTITION tuple()")))
+"""
+    result = verify("--schedule lost-request@statement:1,lost-request@statement:4", PIPELINE + program, STAGING)
+    assert finding(result) == ("lost", "stale-detach")
+
+
 def test_a_copy_beside_an_uncertain_part_does_not_pass_unless_the_table_is_filled_again(verify):
     options = "--faults session-lost-before-commit --position 1 --routing sticky"
     result = verify(options, PIPELINE + "put('stage', 1); run(COPY)", STAGING)
