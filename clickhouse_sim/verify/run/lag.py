@@ -133,9 +133,10 @@ class Lag:
                 if poll.inspects != {"mutations"} or table.mutations.unfinished():
                     yield server, identity(table)
 
-    async def reading(self, statement: Statement, copy: Copy, name: str) -> None:
+    async def reading(self, statement: Statement, copy: Copy, name: str, *, reaches_program: bool = True) -> None:
+        """Before the first fault, a copy catches up only if the program would otherwise notice its lag."""
         statement.reads.add(name)
-        if not self.is_visible:
+        if not self.is_visible and (reaches_program or self._staleness is Staleness.NONE):
             await self._catch_up(copy)
         elif missing := [each for each in self._missing.get(copy, ()) if each is not statement]:
             statement.stale[name] = missing

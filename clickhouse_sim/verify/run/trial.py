@@ -116,7 +116,7 @@ class Trial:
         effects = effects_of(command, self._replicas.host(server).server)
         for name, table in effects.reads.items():
             for reader in self._replicas.names if is_detach(command) else [server]:
-                await self.lag.reading(statement, (reader, table), name)
+                await self.lag.reading(statement, (reader, table), name, reaches_program=reader == server)
         for table, is_replicated in effects.writes.items():
             if effects.subquery_reads:
                 await self.lag.mutating_by_subquery(statement, table, effects.subquery_reads)

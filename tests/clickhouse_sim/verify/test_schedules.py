@@ -154,12 +154,13 @@ def test_creating_a_table_that_exists_does_not_hide_the_cause(verify):
     assert finding(result) == ("duplicated", "changed-token")
 
 
-def test_a_detach_is_stale_if_any_replica_lacks_the_parts(verify):
+@pytest.mark.parametrize("earlier", ["", "lost-request@statement:1,"])
+def test_a_detach_is_stale_if_any_replica_lacks_the_parts(verify, earlier):
     program = """
 run("SELECT 1"); put("events", 1); run("ALTER TABLE events DETACH PARTITION tuple()")
 attempts(lambda: (once("SYSTEM SYNC REPLICA events"), once("ALTER TABLE events ATTACH PARTITION tuple()")))
 """
-    result = verify("--schedule lost-request@statement:1,lost-request@statement:4", PIPELINE + program, STAGING)
+    result = verify(f"--schedule {earlier}lost-request@statement:4", PIPELINE + program, STAGING)
     assert finding(result) == ("lost", "stale-detach")
 
 
