@@ -1,6 +1,6 @@
 """Generate the command reference from the click declarations.
 
-Writes `docs/cli.md` below its marker, and the file that `chsim --help` prints without importing click.
+Writes `docs/reference/cli.md` below its marker, and the file that `chsim --help` prints without importing click.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def help_page(command: click.Command, path: tuple[str, ...], width: int = _WIDTH
 
 
 def reference(main: click.Command) -> str:
-    """The part of `docs/cli.md` that is made here."""
+    """The part of `docs/reference/cli.md` that is made here."""
     pages = ((" ".join(path), help_page(each, path)) for path, each in commands(main, ("chsim",)))
     return "\n".join(f"### {name}\n\n```\n{page}```\n" for name, page in pages)
 
@@ -49,7 +49,7 @@ def documents() -> dict[Path, str]:
     from clickhouse_sim.cli.entry import HELP_PAGE
     from clickhouse_sim.cli.main import main
 
-    guide = ROOT / "docs" / "cli.md"
+    guide = ROOT / "docs" / "reference" / "cli.md"
     by_hand, mark, _ = guide.read_text().partition(MARK)
     return {guide: f"{by_hand}{mark or MARK}\n{reference(main)}", Path(HELP_PAGE): help_page(main, ("chsim",), 80)}
 

@@ -1,7 +1,8 @@
 """Decide from its headers whether an HTTP request may be served. Independent of the HTTP framework.
 
 A web page can make a browser send requests to a local port, either across origins or by pointing its own DNS name
-at that port (DNS rebinding). The origin check stops the first and the Host check the second. See docs/security.md.
+at that port (DNS rebinding). The origin check stops the first and the Host check the second.
+See docs/reference/security.md.
 """
 
 from __future__ import annotations

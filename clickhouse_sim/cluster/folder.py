@@ -75,7 +75,7 @@ class ClusterFolder:
         except (ValueError, OSError) as problem:
             raise ClusterError(
                 f"{path} cannot be read ({problem}). Correct the file or restore it from a backup; "
-                "docs/compatibility.md lists its keys"
+                "docs/reference/compatibility.md lists its keys"
             ) from None
 
     @property

@@ -1,4 +1,4 @@
-"""Settings under ClickHouse's names and, unless `docs/differences.md` says otherwise, with its defaults.
+"""Settings under ClickHouse's names and, unless `docs/reference/differences.md` says otherwise, with its defaults.
 
 These are the settings that the model acts on. `stored_settings` decides about ClickHouse's other table settings.
 """
@@ -263,7 +263,7 @@ def is_table_setting(name: str) -> bool:
 def nearest(name: str) -> str:
     """What to say of a name that is no setting."""
     near = difflib.get_close_matches(name, SETTINGS, n=1, cutoff=0.0)
-    return f"the closest supported setting is {near[0]} (docs/settings.md)"
+    return f"the closest supported setting is {near[0]} (docs/reference/settings.md)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -305,7 +305,7 @@ class ServerSettings:
                 near = difflib.get_close_matches(name, known, n=1, cutoff=0.0)
                 raise UnknownSetting(
                     f"Unknown server setting {name}: the closest supported setting is {near[0]} "
-                    "(docs/server-settings.md)"
+                    "(docs/reference/server-settings.md)"
                 )
             if name == "clickhouse_version":
                 if text not in RELEASES:

@@ -1,4 +1,4 @@
-"""Mutants: deliberate bugs that are patched into a module while it is imported. See docs/mutants.md."""
+"""Mutants: deliberate bugs that are patched into a module while it is imported. See docs/internals/mutants.md."""
 
 from __future__ import annotations
 
@@ -56,7 +56,9 @@ class ProtocolMutant:
             description, *fields = head.strip().splitlines()
             return cls(path.stem, description, tuple(edits), **dict(line.split(": ", 1) for line in fields))
         except (TypeError, ValueError) as problem:
-            raise InvalidMutant(f"{path.name} has an invalid header ({problem}); see docs/mutants.md") from None
+            raise InvalidMutant(
+                f"{path.name} has an invalid header ({problem}); see docs/internals/mutants.md"
+            ) from None
 
 
 @dataclass(frozen=True)

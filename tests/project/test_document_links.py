@@ -1,4 +1,4 @@
-"""Links between documentation pages and the paths in docs/architecture.md point to things that exist."""
+"""Links between documentation pages and the paths in docs/internals/architecture.md point to things that exist."""
 
 import re
 
@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.paths import ROOT
 
-DOCS = sorted((ROOT / "docs").glob("*.md"))
+DOCS = sorted((ROOT / "docs").rglob("*.md"))
 
 
 def anchors(page):
@@ -24,11 +24,11 @@ def test_links_resolve(page):
 
 def test_the_readme_lists_every_page():
     readme = (ROOT / "README.md").read_text()
-    assert [page.name for page in DOCS if f"(docs/{page.name})" not in readme] == []
+    assert [page.name for page in DOCS if f"({page.relative_to(ROOT)})" not in readme] == []
 
 
 def test_architecture_paths_exist():
-    for section in (ROOT / "docs" / "architecture.md").read_text().split("\n## ")[1:]:
+    for section in (ROOT / "docs" / "internals" / "architecture.md").read_text().split("\n## ")[1:]:
         package = ROOT / section.partition("\n")[0]
         for path in re.findall(r"`([\w/]+(?:/|\.py))`", section):
             assert (package / path).exists() or (ROOT / path).exists()

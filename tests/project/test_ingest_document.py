@@ -1,4 +1,4 @@
-"""docs/ingest.md, done as a reader would do it."""
+"""docs/guides/ingest.md, done as a reader would do it."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ _BLOCK = re.compile(r"^```(python|console)\n(.*?)^```$", re.DOTALL | re.MULTILIN
 
 
 def blocks(kind: str) -> list[str]:
-    return [text for of, text in _BLOCK.findall((ROOT / "docs" / "ingest.md").read_text()) if of == kind]
+    return [text for of, text in _BLOCK.findall((ROOT / "docs" / "guides" / "ingest.md").read_text()) if of == kind]
 
 
 def test_the_programs_run_one_after_another(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     names: dict[str, object] = {}
     for text in blocks("python"):
-        exec(compile(text, "docs/ingest.md", "exec"), names)
+        exec(compile(text, "docs/guides/ingest.md", "exec"), names)
 
 
 def test_the_commands_print_what_is_shown(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""docs/partition-log.md: its programs run, its tables are complete."""
+"""docs/guides/partition-log.md: its programs run, its tables are complete."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from clickhouse_sim.ingest.partition_log.defaults import DEFAULT_URL
 from tests.clickhouse_sim.ingest.test_broker_process import Process
 from tests.support.paths import ROOT
 
-PAGE = (ROOT / "docs" / "partition-log.md").read_text()
+PAGE = (ROOT / "docs" / "guides" / "partition-log.md").read_text()
 
 
 def test_the_programs_run_one_after_another(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -23,7 +23,7 @@ def test_the_programs_run_one_after_another(tmp_path: Path, monkeypatch: pytest.
     names: dict[str, object] = {}
     try:
         for text in re.findall(r"^```python\n(.*?)^```$", page, re.DOTALL | re.MULTILINE):
-            exec(compile(text, "docs/partition-log.md", "exec"), names)
+            exec(compile(text, "docs/guides/partition-log.md", "exec"), names)
     finally:
         broker.end()
 

@@ -1,4 +1,4 @@
-"""docs/settings.md lists the table settings that there are, in their order, with their defaults and descriptions."""
+"""docs/reference/settings.md lists every table setting, in order, with defaults and descriptions."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from dataclasses import fields
 from replica.metadata.settings import SETTINGS, ServerSettings
 from tests.support.paths import ROOT
 
-SERVER_DOCUMENT = ROOT / "docs" / "server-settings.md"
-DOCUMENT = ROOT / "docs" / "settings.md"
+SERVER_DOCUMENT = ROOT / "docs" / "reference" / "server-settings.md"
+DOCUMENT = ROOT / "docs" / "reference" / "settings.md"
 
 
 def test_the_document_lists_every_setting_with_its_default_and_description() -> None:

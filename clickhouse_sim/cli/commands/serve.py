@@ -56,7 +56,7 @@ server_settings = click.option(
     "settings",
     type=_ServerSetting(),
     multiple=True,
-    help="A server setting, such as background_fetches_pool_size=4 (docs/server-settings.md). Repeatable.",
+    help="A server setting, such as background_fetches_pool_size=4 (docs/reference/server-settings.md). Repeatable.",
 )
 
 

@@ -7,8 +7,8 @@ Usable by itself, without a cluster:
     gateway = DedupeGateway(preset="standard")
     fresh = [event for event in events if gateway.filter(event)]
 
-It follows @causal-order/dedupe 1.2.1, whose names it takes in Python's spelling; docs/ingest.md says where it is
-stricter.
+It follows @causal-order/dedupe 1.2.1, whose names it takes in Python's spelling; docs/guides/ingest.md says
+where it is stricter.
 """
 
 from clickhouse_sim.ingest.gateway.config_file import (

@@ -7,7 +7,7 @@ Usable by itself, without a cluster:
     log = open_log("events.sqlite")
     receipts = log.push([PushItem("orders", "order-1", {"amount": 3})])
 
-It follows the deduplication of Queen MQ; docs/partition-log.md says what it promises, and where it is stricter.
+It follows the deduplication of Queen MQ; docs/guides/partition-log.md lists its guarantees and differences.
 """
 
 from clickhouse_sim.ingest.partition_log.errors import (

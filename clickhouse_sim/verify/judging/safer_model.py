@@ -1,4 +1,4 @@
-"""Detect a run that passed only where this model is safer than ClickHouse (docs/differences.md).
+"""Detect a run that passed only where this model is safer than ClickHouse (docs/reference/differences.md).
 
 No fault cuts the power, so no run depends on the model's default of `fsync_after_insert = 1`.
 """

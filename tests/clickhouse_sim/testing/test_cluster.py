@@ -112,7 +112,7 @@ def test_an_earlier_release_does_not_deduplicate_in_views(version):
 
 def test_the_example_in_the_manual(chsim_cluster):  # noqa: F811
     names = {}
-    exec((ROOT / "docs/testing.md").read_text().split("```")[1].removeprefix("python"), names)
+    exec((ROOT / "docs/guides/testing.md").read_text().split("```")[1].removeprefix("python"), names)
     names["test_a_lost_response_is_stored_once"](chsim_cluster)
     assert chsim_cluster.pending_faults() == []
 

@@ -116,7 +116,7 @@ INSERT_TIMES = {
 
 
 def without_carried_time(write: tuple[Change, ...]) -> tuple[Change, ...]:
-    """A pull that overtakes the removal of an entry also writes that removal's time; see docs/differences.md."""
+    """A pull that overtakes an entry's removal also writes that removal's time (docs/reference/differences.md)."""
     if ("setData", "/replicas/R/log_pointer") not in write:
         return write
     return tuple(each for each in write if each != ("setData", "/replicas/R/max_processed_insert_time"))

@@ -1,6 +1,6 @@
 """What is said of the window of deduplication, sentence by sentence: each is true here, of both kinds of tables.
 
-Where a sentence says it less exactly than it is, docs/replication.md has it, and a test beside.
+Where a sentence says it less exactly than it is, docs/concepts/replication.md has it, and a test beside.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """What is said of the insert path, from the block number to the conflict, sentence by sentence: each is true here.
 
-Where a sentence says it less exactly than it is, docs/replication.md has it, and a test beside.
+Where a sentence says it less exactly than it is, docs/concepts/replication.md has it, and a test beside.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """What is said of the log, the queues and the quorum, sentence by sentence: each is true here.
 
-Where a sentence says it less exactly than it is, docs/replication.md has it, and a test beside.
+Where a sentence says it less exactly than it is, docs/concepts/replication.md has it, and a test beside.
 """
 
 from __future__ import annotations

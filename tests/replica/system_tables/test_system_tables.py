@@ -36,10 +36,10 @@ SETTINGS_COLUMNS = (
     *("name", "value", "default", "changed", "description", "min", "max", "disallowed_values", "readonly", "type"),
     *("is_obsolete", "tier"),
 )
-# docs/differences.md: settings of a table here, of a server or a release there.
+# docs/reference/differences.md: settings of a table here, of a server or a release there.
 OF_THE_MODEL = {"insert_deduplication_version", "max_log_entry_format_version"}
 OTHER_DEFAULTS = {
-    "fsync_after_insert",  # docs/differences.md
+    "fsync_after_insert",  # docs/reference/differences.md
     # The data come from the engine as a library, which has a pool and a disk of another kind than a server.
     "old_parts_lifetime",
     "number_of_free_entries_in_pool_to_lower_max_size_of_merge",
@@ -111,7 +111,7 @@ def test_columns_of_the_logs(table: str, text: str) -> None:
 
 
 def test_columns_and_types_of_the_settings() -> None:
-    """Types as in 26.9, and its defaults but for those that docs/differences.md names."""
+    """Types as in 26.9, and its defaults but for those that docs/reference/differences.md names."""
     theirs = {name: (default, type) for name, default, type in CLICKHOUSE_SETTINGS}
     ours = {each.name: (str(each.default), each.type) for each in SETTINGS.values() if each.name not in OF_THE_MODEL}
     assert {name for name in ours if ours[name][1] != theirs[name][1]} == set()
