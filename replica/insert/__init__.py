@@ -1,1 +1,5 @@
-"""The life of an insert: `sink` splits and writes, `block_number` takes a number, `commit` makes it count."""
+"""The insert path.
+
+`sink` validates a block, `piece` splits it into one unnamed part per partition, and `commit` (replicated tables) or
+`local_commit` makes each part active. Block numbers come from `replica.keeper.block_number`.
+"""

@@ -1,4 +1,4 @@
-"""What became of each of the inserts that were put together in one block."""
+"""Split the outcome of an asynchronous batch into one outcome per insert."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ def shares_of(
     deduplicated: bool,
     stored: pa.Table,
 ) -> tuple[tuple[PartOutcome, ...], ...]:
-    """For each token, in order, how its rows ended in each partition where it has some. A pure job for the workers.
+    """Return each token's outcomes, in token order: one per partition in which it has rows. A pure worker job.
 
-    Of equal inserts in one block the first is stored, and the others are its duplicates. If a part is unknown or not
-    stored, the quorum of earlier duplicates was not awaited, so they are not guaranteed either.
+    Of identical inserts in one batch, the first is stored and the others are its duplicates. If a part is unknown or
+    not stored, its duplicates of earlier parts are unknown too, because their quorum was not awaited.
     """
     by_partition = {part.partition_id: part for part in parts}
     shares: list[list[PartOutcome]] = [[] for _ in info.tokens]
@@ -41,7 +41,7 @@ def shares_of(
 
 
 def _share(part: PartOutcome, rows: int, ids: Sequence[str], *, repeated: bool) -> PartOutcome:
-    """What one insert has of the outcome of a part."""
+    """Return one insert's share of a part's outcome."""
     known = {block_id: part.known_ids[block_id] for block_id in ids if block_id in part.known_ids}
     names = ", ".join(dict.fromkeys(filter(None, known.values())))
     share = replace(part, rows=rows, block_id=",".join(ids), known_ids=known, duplicate_of=names, removed_rows=0)

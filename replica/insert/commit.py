@@ -1,9 +1,10 @@
-"""The commit of one part of an insert, through conflicts and lost sessions, to an end that is known.
+"""Commit one part of an insert into a replicated table, handling conflicts and lost sessions.
 
-ClickHouse: ReplicatedMergeTreeSink.cpp, `commitPart`. Two round trips when nothing conflicts: the block number, then
-one multi that writes the log entry, frees the number's lock, creates the deduplication ids (the real guard: two
-replicas can both have passed the first check) and the part's own znode. If an id exists, the part is rewritten
-without its token's rows and tried again, until nothing conflicts or nothing is left.
+ClickHouse: ReplicatedMergeTreeSink.cpp, `commitPart`. Without a conflict, this takes two round trips. The first
+checks the deduplication ids and allocates a block number. The second is one multi that appends the log entry,
+releases the number's lock, and creates the ids and the part's znode. Creating the ids is the real guard, because two
+replicas can both pass the first check. If an id exists, the part is rewritten without that token's rows and retried,
+until no id conflicts or no row is left.
 """
 
 from __future__ import annotations
@@ -44,16 +45,16 @@ from replica.state.replicated import TableState
 from replica.storage.part_store import PartState, StoredPart, TemporaryPart
 from replica.telemetry.part_log import error_code
 
-# Where the quorum's operations begin among those of the commit; the ids follow.
+# Index of the first quorum operation in the commit's multi. The ids follow the quorum operations.
 _FIRST_OF_QUORUM = 2
 
 
 class _TryAgain(CoordinationError):
-    """Nothing of this attempt remains; another one may succeed."""
+    """The attempt left nothing behind, and a retry may succeed."""
 
 
 class PartCommit(PieceCommit):
-    """Brings one written piece of a replicated table to its end."""
+    """Commit one partition's part, retrying until it is stored, duplicate, failed or unknown."""
 
     def __init__(
         self,
@@ -68,13 +69,13 @@ class PartCommit(PieceCommit):
         self._quorum = quorum
         self._terms: QuorumTerms | None = None
         self._retries = KeeperRetries(state.server.settings, retries)
-        # A part from detached/ is nowhere else, so a crash must not find it among what is temporary.
+        # A part from detached/ may be the only copy, so it never gets a temporary name, which startup would delete.
         self._folder_again = temporary.folder if piece.detached_folder else ""
 
     async def run(self) -> PartOutcome:
-        """Try until the piece is stored, known as a duplicate, or the retries are used up.
+        """Retry until the part is stored or a duplicate, an error is permanent, or the retries are exhausted.
 
-        Whatever the outcome, nothing temporary stays behind.
+        No temporary part remains, whatever the outcome.
         """
         while True:
             try:
@@ -97,7 +98,7 @@ class PartCommit(PieceCommit):
                 return await self._not_stored(str(problem))
 
     async def _attempt(self) -> PartOutcome | None:
-        """One try: how it ended, or None when a smaller part is to be tried at once."""
+        """Make one attempt. Return the outcome, or None to retry at once with a rewritten part."""
         state, piece = self._state, self.piece
         session = state.writable_session()
         if self._quorum is not None:
@@ -164,7 +165,7 @@ class PartCommit(PieceCommit):
     async def _refused(
         self, session: ServerSession, lock: BlockNumberLock, failure: MultiFailed, quorum_operations: int
     ) -> PartOutcome | None:
-        """The commit was answered with no: the part has lost its name again, the lock is still there."""
+        """Handle a rejected commit. The part is temporary again; its block number lock has not been released."""
         hashes, first_id = self.piece.hashes, _FIRST_OF_QUORUM + quorum_operations
         if first_id <= failure.index < first_id + len(hashes) and isinstance(failure.error, NodeExists):
             await lock.release()
@@ -182,11 +183,12 @@ class PartCommit(PieceCommit):
         ) from failure
 
     async def _find_out(self, part: StoredPart, lock: BlockNumberLock) -> PartOutcome:
-        """The session died with the commit on its way: ask under a later one, which rules out a late arrival.
+        """Determine whether a commit that was in flight when the session ended was applied.
 
-        With a quorum the others may have decided that it has failed. Those who begin the replica's next life put the
-        part away then (`replica.quorum.failure`); one that is still here when they are through has failed because it
-        was dropped, and counts until that entry comes.
+        The check runs in a later session, which rules out that the commit is applied afterwards. Meanwhile, other
+        replicas may have marked the part's quorum as failed (`replica.quorum.failure`). Session recovery then moves
+        the part to `detached/`, so wait until the table is writable. A failed part that is still here by then failed
+        because it was dropped, and it is active until the drop's log entry is executed.
         """
         while True:
             session = self._state.server.sessions.current
@@ -203,7 +205,7 @@ class PartCommit(PieceCommit):
             if not await self._retries.wait():
                 return self._unknown(part)
         if part.state is not PartState.PRE_ACTIVE:
-            return await self._stored(part, lock)  # the replica became a clone, and has seen that it was committed
+            return await self._stored(part, lock)  # recovery of a lost replica already confirmed the commit
         if self._quorum is not None and self._state.store.pre_active(part.name) is not part:
             self.error_code = UnknownStatusOfInsert.code
             return self._outcome(
@@ -214,16 +216,16 @@ class PartCommit(PieceCommit):
         self._temporary = await self._state.store.withdraw(part, self.piece.image, self._folder_again)
         raise _TryAgain("the session was lost before the commit was applied")
 
-    # --- ids that are there already ----------------------------------------------------------------------------
+    # --- existing ids ------------------------------------------------------------------------------------------
 
     def _paths(self, hashes: Sequence[DeduplicationHash]) -> list[str]:
         table = self._state.znodes.table
         return [f"{table.deduplication_directory(each.kind)}/{each.block_id}" for each in hashes]
 
     async def _known_by_hint(self, session: ServerSession) -> dict[DeduplicationHash, Known]:
-        """The ids that are there, if some are thought to be: one look may spare attempts that must fail.
+        """Return the ids that exist, if the cache of recent ids suggests any. One read can save failed attempts.
 
-        Only an asynchronous insert looks, as in ClickHouse: a block of it has many ids, and conflicts come singly.
+        As in ClickHouse, only asynchronous inserts do this: a batch has many ids, and a multi reports one conflict.
         """
         if self.piece.is_async and self._state.recent_ids.known(self._paths(self.piece.hashes)):
             # A lagging follower may still show the ids of dropped rows, and the block would pass for a duplicate.
@@ -232,7 +234,7 @@ class PartCommit(PieceCommit):
         return {}
 
     async def _look(self, session: ServerSession) -> dict[DeduplicationHash, Known]:
-        """Which of the ids are there at this moment, in one round trip."""
+        """Return the part's ids that exist now, in one round trip."""
         hashes = self.piece.hashes
         paths = self._paths(hashes)
         known: dict[DeduplicationHash, Known] = {}
@@ -248,13 +250,13 @@ class PartCommit(PieceCommit):
     async def _resolve(self, session: ServerSession) -> PartOutcome | None:
         """Handle an id that already exists. A multi reports only its first conflict, so check the other ids too.
 
-        One that is gone by now makes no duplicate: it may have gone with a failed quorum, and its rows with it.
+        An id that has since been removed is no duplicate: a failed quorum may have removed both the id and its rows.
         """
         if known := await self._look(session):
             return await self._without(known)
         raise _TryAgain("a conflicting deduplication id was removed before it could be read")
 
-    # --- the ends --------------------------------------------------------------------------------------------
+    # --- outcomes --------------------------------------------------------------------------------------------
 
     async def _stored(self, part: StoredPart, lock: BlockNumberLock) -> PartOutcome:
         if part.state is PartState.PRE_ACTIVE:
@@ -273,8 +275,7 @@ class PartCommit(PieceCommit):
         return outcome
 
     async def _wait_for_duplicates(self) -> str:
-        """Wait until the originals of duplicates have this insert's quorum. Return "", or why the status is
-        unknown."""
+        """Wait until the original parts have this insert's quorum. Return "", or why the status is unknown."""
         if self._quorum is None:
             return await self._unsettled_duplicates()
         return await self._wait_for_quorum(self._duplicate_names(), repeated=True)
@@ -291,8 +292,9 @@ class PartCommit(PieceCommit):
         return ""
 
     async def _unsettled_duplicates(self) -> str:
-        """An insert without a quorum does not wait for that of others, but a duplicate of a part that may still be
-        removed is no success. Return "", or why the status is unknown.
+        """Check the original parts for an insert without a quorum. Return "", or why the status is unknown.
+
+        It does not wait for their quorum, but cannot succeed as the duplicate of a part that may still be removed.
         """
         names = list(filter(None, map(PartName.try_parse, self._duplicate_names())))
         if not names:
@@ -309,7 +311,7 @@ class PartCommit(PieceCommit):
         return ""
 
     def _unknown(self, part: StoredPart) -> PartOutcome:
-        # The only copy stays: if the commit was applied, its ids would refuse the rows for ever.
+        # Keep the only copy: if the commit was applied, its ids make every retry a duplicate.
         self._state.uncertain_parts.add(part.name, only_copy=True)
         return self._outcome(
             InsertStatus.UNKNOWN,

@@ -1,7 +1,7 @@
-"""The tables that an insert reaches through materialized views, and what its rows go through on the way.
+"""The tables that an insert reaches through materialized views, and the views on the way to each.
 
-ClickHouse: InsertDependenciesBuilder.cpp. A target never sees what another table has stored: what goes into it is
-made of the inserted block, so that it can be made again without the rows of a token that is known already.
+ClickHouse: InsertDependenciesBuilder.cpp. A target's rows are computed from the inserted block, never from what
+another table stored. They can therefore be recomputed without the rows of a duplicate token.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ from replica.state.stored_table import StoredTable
 
 @dataclass(frozen=True, slots=True)
 class Passage:
-    """One view on the way: from whole rows of its source to whole rows of its target.
+    """One view in a chain: maps complete rows of its source to complete rows of its target.
 
-    `through_alias`: the view writes into an Alias of the target. What comes out there counts as a block of its own,
-    whose rows cannot be followed back. `others` are the joined tables as they were when the block arrived.
+    With `through_alias`, the view writes to an Alias of the target. Its output is then treated as a new block, whose
+    rows cannot be traced back to the source. `others` holds the joined tables as they were when the block arrived.
     """
 
     engine: QueryEngine
@@ -38,7 +38,7 @@ class Passage:
     settings: tuple[tuple[str, str], ...] = ()
 
     def rows(self, rows: pa.Table) -> pa.Table:
-        """Raises the ClickHouseError of the SELECT or of a value that does not fit, naming the view."""
+        """Run the view. Raises ClickHouseError, naming the view, if the SELECT fails or a value does not fit."""
         if not rows.num_rows:
             return self.target_schema.stored.arrow_schema.empty_table()
         try:
@@ -46,7 +46,7 @@ class Passage:
             selected = self.engine.select(
                 self.select, self.source, rows, self.source_schema, self.target_schema, **extras
             )
-            # A target that was recreated may have fewer columns: the others are left out, if any remains.
+            # A recreated target may have fewer columns. Omit the extra ones, unless none would remain.
             kept = [name for name in selected.column_names if name in self.target_schema] or selected.column_names
             return rows_to_store(conform(selected.select(kept), self.target_schema), self.target_schema)
         except ClickHouseError as problem:
@@ -55,11 +55,11 @@ class Passage:
 
 @dataclass(frozen=True, slots=True)
 class Dependent:
-    """The target of the last view of a chain."""
+    """The target of the last view in a chain."""
 
     state: StoredTable | MemoryTable
     passages: tuple[Passage, ...]
-    structure: TableStructure | None = None  # a stored table's, which the passages fit even after an ALTER
+    structure: TableStructure | None = None  # of a stored table; matches the passages even after an ALTER
 
     @property
     def views(self) -> tuple[str, ...]:
@@ -68,9 +68,9 @@ class Dependent:
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """What follows when a block goes into a table: the targets behind views, in order.
+    """The view targets that a block reaches after its table, in order.
 
-    `source_id` is the UUID of the view when the INSERT names a view, whose target the table then is.
+    If the INSERT names a view, the table is that view's target and `source_id` is the view's UUID.
     """
 
     dependents: tuple[Dependent, ...] = ()

@@ -1,7 +1,7 @@
-"""The commit of one part of an insert into a table that is not replicated.
+"""Commit one part of an insert into a non-replicated table.
 
-ClickHouse: MergeTreeSink.cpp. A number is taken first, so a block that turns out to be a duplicate leaves a gap. The
-part counts before its ids are in the log: of a crash in between, a retry is not recognised.
+ClickHouse: MergeTreeSink.cpp. The block number is allocated first, so a duplicate leaves a gap. The part becomes
+active before its ids are logged. After a crash in between, a retry is stored again.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from replica.telemetry.part_log import error_code
 
 
 class LocalCommit(PieceCommit):
-    """Brings one written piece to its end, by the table's own log."""
+    """Commit one partition's part, deduplicating against the table's local log."""
 
     def __init__(self, state: PlainState, piece: Piece, temporary: TemporaryPart) -> None:
         super().__init__(state, piece, temporary)
@@ -35,7 +35,7 @@ class LocalCommit(PieceCommit):
         return outcome
 
     async def _attempt(self) -> PartOutcome | None:
-        """One try: how it ended, or None when a smaller part is to be tried at once."""
+        """Make one attempt. Return the outcome, or None to retry at once with a rewritten part."""
         state, piece = self._state, self.piece
         async with state.committing:
             name = PartName.inserted(piece.partition_id, state.next_block_number(), piece.level)

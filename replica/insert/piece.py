@@ -1,4 +1,4 @@
-"""The rows of one partition of an inserted block, as a part without a name, and the ids they are known by."""
+"""Split an inserted block into pieces: one unnamed part per partition, with its deduplication ids."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ from replica.storage.part_files import PartImage
 
 @dataclass(frozen=True, slots=True)
 class Recipe:
-    """How an inserted block becomes parts of a table.
+    """How to turn an inserted block into parts of a table.
 
-    `derive` makes the stored rows of the inserted ones: DEFAULTs are filled in, or a view's SELECT is run. With
-    `row_by_row` the n-th row comes of the n-th. `optimize` is the setting `optimize_on_insert`.
+    `derive` computes the stored rows from the inserted ones, by filling in DEFAULTs or running a view's SELECT. With
+    `row_by_row`, output row n comes from input row n. `optimize` is the setting `optimize_on_insert`.
     """
 
     structure: TableStructure
@@ -36,7 +36,7 @@ class Recipe:
 
     @staticmethod
     def of_table(structure: TableStructure, codec: PartCodec, *, optimize: bool = True) -> Recipe:
-        """The recipe for what is inserted into the table itself."""
+        """Return the recipe for a direct insert into the table."""
         return Recipe(structure, codec, lambda block: complete(block, structure.schema), optimize=optimize)
 
     @property
@@ -55,7 +55,7 @@ class Recipe:
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """The block that a piece was made of, and how. `rows` is the block with its defaults filled in."""
+    """The block and recipe from which a piece was built. `rows` is the block with its defaults filled in."""
 
     recipe: Recipe
     info: DeduplicationInfo
@@ -69,10 +69,10 @@ class Origin:
 
 @dataclass(frozen=True, slots=True)
 class Piece:
-    """A part to be, without a name.
+    """One partition's part of an insert, before it has a name.
 
-    `claims` are its ids, each with the token of the block that it stands for; none when the insert is not
-    deduplicated. Without an `origin` the part was there before, and is known as a whole. `removed_rows` were
+    `claims` pairs each deduplication id with the index of its token in the block, and is empty without deduplication.
+    A piece without an `origin` is an existing part, which is deduplicated as a whole. `removed_rows` were
     deduplicated, and `merged_rows` were eliminated by `optimize_on_insert`. A part from `detached/` returns to
     `detached_folder` unless it is stored.
     """
@@ -88,7 +88,7 @@ class Piece:
 
     @staticmethod
     def of_part(partition_id: str, image: PartImage, block_id: str, detached_folder: str = "") -> Piece:
-        """A part that comes again; not twice if it has an id."""
+        """Wrap an existing part for reinsertion. With a block id, it is deduplicated."""
         claims = ((0, DeduplicationHash(HashKind.UNIFIED, block_id)),) if block_id else ()
         return Piece(partition_id, image, claims, detached_folder=detached_folder)
 
@@ -106,13 +106,13 @@ class Piece:
 
     @property
     def rows(self) -> int:
-        """The rows of this partition in the block as it was inserted."""
+        """The number of rows in this partition before deduplication and merging."""
         return self.image.rows + self.merged_rows + self.removed_rows
 
     def without(self, known: Collection[DeduplicationHash]) -> Piece | None:
-        """Return a copy without the rows of the tokens that have one of these ids; None when nothing is left.
+        """Return a copy without the rows of the tokens that have one of these ids, or None if no row is left.
 
-        Raises NotImplementedInModel as `DeduplicationInfo.without`. A pure job for the workers.
+        Raises NotImplementedInModel like `DeduplicationInfo.without`. A pure worker job.
         """
         gone = {offset for offset, claimed in self.claims if claimed in known}
         if gone >= {offset for offset, _ in self.claims}:
@@ -120,7 +120,7 @@ class Piece:
         return self._without_tokens(gone)
 
     def without_repetitions(self) -> Piece:
-        """The piece with the first only of tokens that are known by the same id."""
+        """Return the piece with only the first of any tokens that share an id."""
         gone = repeated(self.claims)
         return (gone and self._without_tokens(gone)) or self
 
@@ -139,7 +139,7 @@ def pieces_of(
     max_partitions: int = 0,
     rows: pa.Table | None = None,
 ) -> list[Piece]:
-    """Return a block's parts, one per partition, in order of first appearance. A pure job for the workers.
+    """Return a block's parts, one per partition, in order of first appearance. A pure worker job.
 
     `rows` is the block with its defaults already filled in, so that a rewrite does not evaluate now() again.
     """
@@ -164,7 +164,7 @@ def _pieces(
 
 
 def _tokens_in(recipe: Recipe, info: DeduplicationInfo, row_numbers: np.ndarray) -> tuple[int, ...]:
-    """The tokens that have rows in a partition; all of them where rows cannot be followed back to their tokens."""
+    """Return the tokens that have rows in a partition, or all tokens if rows cannot be traced back to them."""
     if recipe.row_by_row and info.describes_block:
         return info.tokens_of(row_numbers)
     return tuple(range(len(info.tokens)))
@@ -178,6 +178,6 @@ def _claims(
 
 
 def data_files_hash(image: PartImage) -> tuple[int, int]:
-    """What the older generation of ids knows a part by."""
+    """Return the hash of a part's data files, from which legacy block ids are computed."""
     first, second = struct.unpack("<QQ", image.header.uncompressed_hash_of_compressed_files)
     return first, second

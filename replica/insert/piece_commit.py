@@ -1,7 +1,6 @@
-"""One written piece of an insert on its way to its end, in a table of either kind.
+"""The commit steps that replicated and non-replicated tables share.
 
-If an id exists, the part is rewritten without its token's rows and tried again, until nothing conflicts or nothing is
-left.
+If an id exists, the part is rewritten without that token's rows and retried, until no id conflicts or no row is left.
 """
 
 from __future__ import annotations
@@ -28,10 +27,10 @@ class Known:
 
 
 class PieceCommit(ABC):
-    """Brings one written piece to its end.
+    """Commit one piece that has been written as a temporary part.
 
-    `piece` is what is tried at present: the whole one, or what is left of it after conflicts. `error_code` is the
-    number in ErrorCodes.cpp of what hindered the last attempt, 0 if nothing did.
+    `piece` is the one being attempted: the original, or what remains of it after conflicts. `error_code` is the code
+    (ErrorCodes.cpp) of the last attempt's error, or 0 if it had none.
     """
 
     def __init__(self, table: StoredTable, piece: Piece, temporary: TemporaryPart) -> None:
@@ -44,7 +43,7 @@ class PieceCommit(ABC):
 
     @abstractmethod
     async def run(self) -> PartOutcome:
-        """Try until it is known how the piece ends. Whatever the outcome, nothing temporary stays behind."""
+        """Retry until the piece has an outcome. No temporary part remains, whatever the outcome."""
 
     async def _without(self, known: dict[DeduplicationHash, Known]) -> PartOutcome | None:
         """Remove the rows of these ids. Return the outcome if none is left."""
@@ -61,7 +60,7 @@ class PieceCommit(ABC):
         return None
 
     async def _put_away(self) -> None:
-        """What becomes of a piece that is not stored."""
+        """Delete a part that was not stored, or return it to `detached/` if it came from there."""
         store, detached_folder = self._table.store, self.piece.detached_folder
         if detached_folder:
             await store.detached.take_in(self._temporary.folder, detached_folder)

@@ -8,7 +8,7 @@ from replica.metadata.settings import ServerSettings
 
 
 class KeeperRetries:
-    """The budget of one insert: `insert_keeper_max_retries` waits, each twice as long as the one before."""
+    """A retry budget: `insert_keeper_max_retries` waits, with a backoff that doubles up to its maximum."""
 
     def __init__(self, settings: ServerSettings, retries: int | None = None) -> None:
         self._left = settings.insert_keeper_max_retries if retries is None else retries
@@ -16,7 +16,7 @@ class KeeperRetries:
         self._longest_wait_ms = settings.insert_keeper_retry_max_backoff_ms
 
     async def wait(self) -> bool:
-        """Wait before the next try; False, at once, when the budget is used up."""
+        """Wait before the next attempt. Return False immediately if no retry is left."""
         if self._left == 0:
             return False
         self._left -= 1

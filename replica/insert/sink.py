@@ -1,7 +1,7 @@
-"""One inserted block: checked, split by partition, hashed once, written, and committed piece by piece.
+"""Insert one block: validate it, split it by partition, hash it once, then write and commit each part.
 
-ClickHouse: ReplicatedMergeTreeSink.cpp and MergeTreeSink.cpp, `consume`. A block is not atomic over its partitions:
-pieces are committed one after another, and the first that fails ends the block. Deduplication makes the retry safe.
+ClickHouse: ReplicatedMergeTreeSink.cpp and MergeTreeSink.cpp, `consume`. A block is not atomic across partitions: its
+parts are committed in order, and the first failure skips the rest. Deduplication makes a retry safe.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ from replica.telemetry.profile_events import ProfileEvent
 
 @dataclass(frozen=True, slots=True)
 class PreparedBlock:
-    """A block as parts without names; `computations` is how often data were hashed for that."""
+    """A block as unnamed parts. `computations` counts the data hashes that were computed for their ids."""
 
     info: DeduplicationInfo
     pieces: tuple[Piece, ...]
@@ -58,11 +58,11 @@ async def insert_block(
     block: pa.Table,
     route: Route = DIRECT,
 ) -> BlockOutcome:
-    """Insert the block, the `source_number`-th (from 0) of its INSERT, and what views make of it.
+    """Insert block `source_number` (from 0) of an INSERT, and push it to the materialized views.
 
-    Before anything is written, raises TooManyParts, DeduplicationIsNotPossible, for a quorum TooFewLiveReplicas and
-    UnsatisfiedQuorumForPreviousWrite, and the ClickHouseError of settings or a block that do not fit. Later errors
-    are reported in the outcome, per partition.
+    Before anything is written, raises TooManyParts, DeduplicationIsNotPossible, ClickHouseError for invalid settings
+    or data, and with a quorum TooFewLiveReplicas or UnsatisfiedQuorumForPreviousWrite. Later errors are reported in
+    the outcome, per partition.
     """
     token = SourceToken(
         block.num_rows, options.insert_deduplication_token, source_number, chunk_number=chunk_number(block)
@@ -79,9 +79,9 @@ async def insert_tokens(
     *,
     is_async: bool = False,
 ) -> BlockOutcome:
-    """Insert a block that several inserts have put together, each with its token, in the order of their rows.
+    """Insert a block that combines several inserts. `tokens` has one token per insert, in the order of their rows.
 
-    Raises as `insert_block`.
+    Raises like `insert_block`.
     """
     structure = table.structure  # the whole block uses one schema, even if an ALTER intervenes
     tokens = [replace(token, source_id=route.source_id) for token in tokens]
@@ -112,7 +112,7 @@ async def insert_tokens(
     parts = with_partition_warning(await table.requests.run_to_its_end(storing), options)
     outcome = BlockOutcome(source_number, block.num_rows, parts, str(deduplication), prepared.computations)
     if is_async and block.num_rows:
-        told = partial(
+        split = partial(
             shares_of,
             prepared.info,
             structure,
@@ -120,14 +120,14 @@ async def insert_tokens(
             deduplicated=deduplication.enabled,
             stored=prepared.stored,
         )
-        outcome = replace(outcome, inserts=await environment.workers.run("tell inserts apart", told))
+        outcome = replace(outcome, inserts=await environment.workers.run("tell inserts apart", split))
     if not (route.dependents and block.num_rows):
         return outcome
     return await push_to_views(outcome, route.dependents, prepared.info, prepared.stored, options)
 
 
 def refuse_too_many_parts(table: StoredTable) -> None:
-    """An INSERT does not begin while a partition has `parts_to_throw_insert` parts; one that has begun continues."""
+    """Reject a new INSERT while a partition has `parts_to_throw_insert` parts. A running INSERT continues."""
     limit = table.structure.settings.parts_to_throw_insert
     count, partition_id = table.store.most_active_parts()
     if limit and count >= limit and table.merges_in_background:
@@ -149,7 +149,7 @@ def prepare_block(
     optimize: bool = True,
     memory_mib: float = math.inf,
 ) -> PreparedBlock:
-    """Return the block's parts, one per partition, without names. A pure job for the workers.
+    """Return the block's unnamed parts, one per partition. A pure worker job.
 
     Raises MemoryLimitExceeded if the block, with its defaults, needs more than `memory_mib`.
     """
@@ -170,7 +170,7 @@ def prepare_block(
     return PreparedBlock(info, tuple(pieces), info.computations, stored)
 
 
-# --- the tables behind views ---------------------------------------------------------------------------------
+# --- materialized views --------------------------------------------------------------------------------------
 
 
 async def push_to_views(
@@ -180,11 +180,11 @@ async def push_to_views(
     stored: pa.Table,
     options: InsertOptions,
 ) -> BlockOutcome:
-    """The outcome of an inserted block, with what becomes of it behind the views.
+    """Push a block to its table's materialized views, and return `outcome` with their outcomes added.
 
-    Every target decides by its own ids, whether the block was a duplicate before it or not: so a retry completes what
-    a failure has left out. A block that is not known to be in a table goes no further from there; a view that fails
-    does not hinder those beside it.
+    Each target deduplicates by its own ids, even if the block was a duplicate upstream, so a retry completes the
+    views that a failure skipped. If a table may not have the block, the views that read from it are skipped. A failed
+    view does not affect its siblings.
     """
     views: list[ViewOutcome] = []
     produced = Produced(stored)
@@ -257,7 +257,7 @@ async def _push(
 async def _store(
     table: StoredTable, pieces: Sequence[Piece], started: float, quorum: InsertQuorum | None, options: InsertOptions
 ) -> tuple[PartOutcome, ...]:
-    """Write all pieces, then commit one after the other."""
+    """Write all pieces as temporary parts, then commit them in order."""
     try:
         written = await _write(table, pieces)
     except OSError as problem:
@@ -279,12 +279,12 @@ async def _store(
                 await table.environment.fault_points.reach(Point.BETWEEN_PARTITIONS, table.full_name)
             commit = commit_of(table, piece, temporary, quorum, options.insert_keeper_max_retries)
             outcomes.append(await commit.run())
-            tell_part_log(table, commit, outcomes[-1], started)
+            record_in_part_log(table, commit, outcomes[-1], started)
     return tuple(outcomes)
 
 
 async def _write(table: StoredTable, pieces: Sequence[Piece]) -> list[tuple[Piece, TemporaryPart]]:
-    """All pieces or none: raises OSError with nothing left on the disk."""
+    """Write all pieces or none. Raises OSError after deleting the parts already written."""
     written: list[tuple[Piece, TemporaryPart]] = []
     try:
         for piece in pieces:
@@ -300,7 +300,7 @@ def _not_stored(piece: Piece, error: str, code: int) -> PartOutcome:
     return PartOutcome(piece.partition_id, InsertStatus.NOT_STORED, piece.rows, error=error, error_code=code)
 
 
-def tell_part_log(table: StoredTable, commit: PieceCommit, outcome: PartOutcome, started: float) -> None:
+def record_in_part_log(table: StoredTable, commit: PieceCommit, outcome: PartOutcome, started: float) -> None:
     """Record the outcome in the part log."""
     piece = commit.piece
     error, exception = {
@@ -320,3 +320,6 @@ def tell_part_log(table: StoredTable, commit: PieceCommit, outcome: PartOutcome,
         error=error,
         exception=exception,
     )
+
+
+tell_part_log = record_in_part_log  # the released name

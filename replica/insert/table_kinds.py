@@ -1,4 +1,4 @@
-"""What an insert does otherwise in a replicated table and in one that is not: its quorum and its commit."""
+"""The two insert steps that differ between replicated and non-replicated tables: the quorum and the commit."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from replica.storage.part_store import TemporaryPart
 
 
 async def begin_quorum(table: StoredTable, options: InsertOptions, *, is_async: bool) -> InsertQuorum | None:
-    """What an insert waits for besides its own commit; it can be had at this moment, as far as is known.
+    """Return the quorum that the insert must wait for, if any, after checking that it is currently reachable.
 
-    A non-replicated table has no quorum. Raises BadArguments, TooFewLiveReplicas and
-    UnsatisfiedQuorumForPreviousWrite.
+    A non-replicated table has no quorum. Without a session, the check is left to the commit. Raises BadArguments,
+    TooFewLiveReplicas and UnsatisfiedQuorumForPreviousWrite.
     """
     quorum = asked_quorum(table, options, is_async=is_async) if isinstance(table, TableState) else None
     if quorum is not None:
@@ -34,7 +34,7 @@ def commit_of(
     quorum: InsertQuorum | None = None,
     retries: int | None = None,
 ) -> PieceCommit:
-    """What brings a written piece to its end."""
+    """Return the commit of a written piece for this kind of table."""
     match table:
         case TableState():
             return PartCommit(table, piece, temporary, quorum, retries)

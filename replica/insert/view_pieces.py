@@ -1,4 +1,4 @@
-"""The parts that an inserted block makes in the target of a materialized view."""
+"""Build the parts that an inserted block produces in the target of a materialized view."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from replica.runtime.insert_memory import BLOCK_COPIES, require_memory
 
 
 class Produced:
-    """The rows of one block after each chain of views; the empty chain has those of the table itself.
+    """One block's rows after each chain of views. The empty chain holds the rows of the table itself.
 
-    A view runs once for the same input, so a later view sees the now() or rand() that its source table stored.
+    A view runs only once per input, so a later view sees the now() or rand() that its source table stored.
     """
 
     def __init__(self, stored: pa.Table) -> None:
@@ -38,7 +38,7 @@ class Produced:
 
 
 def view_rows(dependent: Dependent, produced: Produced) -> pa.Table:
-    """Return the rows that the whole block gives to a view's target, and add them to `produced`."""
+    """Return the rows that the whole block produces in a view's target, and add them to `produced`."""
     produced.rows[dependent.views] = rows = produced.through(dependent, 0, produced.rows[()])
     return rows
 
@@ -55,7 +55,7 @@ def view_pieces(
     optimize: bool = True,
     memory_mib: float = math.inf,
 ) -> list[Piece]:
-    """Return the parts as `pieces_of` does, and add to `produced`. Raises as `Passage.rows` and `require_memory`."""
+    """Return the parts like `pieces_of`, and update `produced`. Raises like `Passage.rows` and `require_memory`."""
     require_memory(BLOCK_COPIES * view_rows(dependent, produced).nbytes, memory_mib)
     views, anchor = dependent.views, 0
     for length, passage in enumerate(dependent.passages, start=1):

@@ -16,7 +16,7 @@ from replica.api.errors import (
     UnknownStatusOfInsert,
 )
 from replica.insert.piece import Piece
-from replica.insert.sink import tell_part_log
+from replica.insert.sink import record_in_part_log
 from replica.insert.table_kinds import commit_of
 from replica.partition_commands.meant_partition import meant_partition
 from replica.protocol.part_name import PartName
@@ -82,7 +82,7 @@ async def _attach(table: StoredTable, name: PartName) -> None:
         piece = replace(piece, level=1)  # its rows are already merged
     commit = commit_of(table, piece, TemporaryPart(folder, image))
     outcome = await table.requests.run_to_its_end(commit.run())
-    tell_part_log(table, commit, outcome, started)
+    record_in_part_log(table, commit, outcome, started)
     if outcome.status is InsertStatus.UNKNOWN:
         raise UnknownStatusOfInsert(
             f"Part {name} was either attached as {outcome.part_name} or lost: {outcome.error}"

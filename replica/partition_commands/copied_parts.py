@@ -160,7 +160,7 @@ class CopiedParts:
             raise problem.error from problem
         self._locks.clear()
         activate_all(state, published, entry.drop_range)
-        self._tell_part_log(published)
+        self._record_in_part_log(published)
         return Logged.made(entry, results[-1])
 
     def _registrations(self, published: Sequence[StoredPart]) -> list[Operation]:
@@ -172,7 +172,7 @@ class CopiedParts:
             operations.append(Delete(lock.path))
         return operations
 
-    def _tell_part_log(self, published: Sequence[StoredPart]) -> None:
+    def _record_in_part_log(self, published: Sequence[StoredPart]) -> None:
         for part in published:
             self.state.part_log.add(
                 PartEventType.NEW_PART,
