@@ -22,11 +22,10 @@ from replica.hashing.siphash import compile_kernel
 pytest_plugins = [
     "tests.support.cluster_fixtures",
     "tests.support.coordinators",
-    "tests.support.jitter",
     "tests.support.lag",
-    "tests.support.repeat",
     "tests.support.teardown_timeout",
-    "tests.support.toy_cluster",
+    "tests.support.virtual_time",
+    "tests.support.served_cluster",
 ]
 
 # No deadlines: the time that an example takes depends on the machine's load.

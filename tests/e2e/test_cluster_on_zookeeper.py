@@ -25,10 +25,10 @@ from tests.support.chsim import Chsim
 from tests.support.paths import ROOT
 
 if TYPE_CHECKING:
-    from tests.support.toy_cluster import ToyLoop
+    from tests.support.served_cluster import ServerLoop
 
 _ROOT = str(ROOT)
-_TOY = """
+_IDLE_MEMBER = """
 import sys, pathlib, signal
 sys.path.insert(0, sys.argv[2])
 from clickhouse_sim.cluster.folder import write_ready
@@ -37,17 +37,17 @@ signal.pause()
 """
 
 
-def toy_command(folder: ClusterFolder, settings: Settings, member: str) -> list[str]:
-    return [sys.executable, "-c", _TOY, str(folder.data(member)), _ROOT]
+def idle_command(folder: ClusterFolder, settings: Settings, member: str) -> list[str]:
+    return [sys.executable, "-c", _IDLE_MEMBER, str(folder.data(member)), _ROOT]
 
 
 @pytest.fixture
-def existing(tmp_path: Path, toy_loop: ToyLoop) -> Iterator[str]:
+def existing(tmp_path: Path, server_loop: ServerLoop) -> Iterator[str]:
     """The address of a service that is there already."""
     server = CoordinatorServer("127.0.0.1:0", tmp_path / "journal", tick_ms=500)
-    toy_loop.run(server.start())
+    server_loop.run(server.start())
     yield server.address
-    toy_loop.run(server.stop())
+    server_loop.run(server.stop())
 
 
 @pytest.fixture
@@ -60,7 +60,7 @@ def nobody() -> Iterator[str]:
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    cluster = Cluster(ClusterFolder(tmp_path / "cluster"), toy_command)
+    cluster = Cluster(ClusterFolder(tmp_path / "cluster"), idle_command)
     yield cluster
     if cluster.folder.has_cluster():
         cluster.down()

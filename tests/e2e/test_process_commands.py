@@ -10,7 +10,8 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -29,13 +30,13 @@ _CREATE = "CREATE TABLE t (id UInt64) ENGINE = ReplicatedMergeTree('/tables/t', 
 
 
 @pytest.fixture
-def sleeper(toy_cluster: Any, tmp_path: Path) -> Iterator[Any]:
-    """The toy cluster, whose r2 is a process of its own that does nothing."""
+def sleeper(served_cluster: Any, tmp_path: Path) -> Iterator[Any]:
+    """A cluster whose r2 is a process of its own that does nothing."""
     process = spawn([sys.executable, "-c", "import signal; signal.pause()"], tmp_path / "sleeper.log", {})
-    toy_cluster.folder.write_process("r2", process)
-    ready = toy_cluster.folder.data("r2") / "ready.json"
+    served_cluster.folder.write_process("r2", process)
+    ready = served_cluster.folder.data("r2") / "ready.json"
     ready.write_text(ready.read_text().replace(f'"pid": {os.getpid()}', f'"pid": {process.pid}'))
-    yield toy_cluster
+    yield served_cluster
     process.send(signal.SIGKILL)
     assert process.wait_gone(10)
 
@@ -63,11 +64,11 @@ def test_a_paused_member_is_told_and_not_asked(sleeper: Any) -> None:
     assert sleeper.chsim("resume", "r2").exit_code == 1
 
 
-def test_only_members_that_run_are_paused(toy_cluster: Any) -> None:
-    assert toy_cluster.chsim("pause", "r9").exit_code == 2
-    toy_cluster.bury("r2")
-    assert toy_cluster.chsim("pause", "r2").exit_code == 1
-    assert toy_cluster.chsim("resume", "r2").exit_code == 1
+def test_only_members_that_run_are_paused(served_cluster: Any) -> None:
+    assert served_cluster.chsim("pause", "r9").exit_code == 2
+    served_cluster.bury("r2")
+    assert served_cluster.chsim("pause", "r2").exit_code == 1
+    assert served_cluster.chsim("resume", "r2").exit_code == 1
 
 
 def test_a_paused_process_goes_down_by_its_own(sleeper: Any) -> None:
@@ -85,16 +86,16 @@ def test_a_paused_process_goes_down_by_its_own(sleeper: Any) -> None:
 # --- status --------------------------------------------------------------------------------------------------
 
 
-def test_status_tells_queue_and_why_a_table_is_read_only(toy_cluster: Any) -> None:
-    toy_cluster.records("sql", _CREATE)
-    toy_cluster.servers["r1"].readonly = "its session was lost"
-    row = toy_cluster.records("status")[1]
+def test_status_tells_queue_and_why_a_table_is_read_only(served_cluster: Any) -> None:
+    served_cluster.records("sql", _CREATE)
+    served_cluster.disconnect("r1")
+    row = served_cluster.records("status")[1]
     assert (row["tables"], row["queue_size"], row["lag"]) == (1, 0, None), "without a coordinator no lag is known"
     assert row["readonly"] == "t: its session was lost"
     assert row["endpoint"].startswith("127.0.0.1:")
 
 
-def test_status_is_answered_although_nobody_answers(toy_cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_is_answered_although_nobody_answers(served_cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """Coordinator and r1 accept connections and say nothing, as a process that is stuck would."""
     monkeypatch.setattr(cluster_status, "ANSWER_SECONDS", 0.3)
     with socket.socket() as mute:
@@ -107,57 +108,68 @@ def test_status_is_answered_although_nobody_answers(toy_cluster: Any, monkeypatc
             return system_rows(endpoint, table, seconds if endpoint == address else 60)
 
         monkeypatch.setattr(cluster_status, "system_rows", rows)
-        ready = toy_cluster.folder.data("r1") / "ready.json"
+        ready = served_cluster.folder.data("r1") / "ready.json"
         ready.write_text(f'{{"pid": {os.getpid()}, "addresses": {{"endpoint": "{address}"}}}}')
-        toy_cluster.folder.data(COORDINATOR).mkdir()
-        toy_cluster.folder.write_process(COORDINATOR, toy_cluster.folder.process("r1"))
-        (toy_cluster.folder.data(COORDINATOR) / "ready.json").write_text(ready.read_text())
+        served_cluster.folder.data(COORDINATOR).mkdir()
+        served_cluster.folder.write_process(COORDINATOR, served_cluster.folder.process("r1"))
+        (served_cluster.folder.data(COORDINATOR) / "ready.json").write_text(ready.read_text())
         silent = "does not answer"
-        assert states(toy_cluster) == {"coordinator": silent, "r1": silent, "r2": "serves"}
+        assert states(served_cluster) == {"coordinator": silent, "r1": silent, "r2": "serves"}
 
 
 # --- start ---------------------------------------------------------------------------------------------------
 
-_EARLIER_LIFE = "Replica /tables/t/replicas/r1 appears to be already active: another server, or a session"
 
-
-def recover_at_third_poll(server: Any, monkeypatch: pytest.MonkeyPatch) -> threading.Event:
-    """Make the server writable after two polls. The event is set once a poll has found it writable."""
-    reasons, found, recovered = writable._reasons, [], threading.Event()
+def recover_at_third_poll(recover: Callable[[], None], monkeypatch: pytest.MonkeyPatch) -> threading.Event:
+    """Call `recover` before the third poll for read-only tables. The event is set at the fourth."""
+    reasons, polls, polled_again = writable._reasons, count(1), threading.Event()
 
     def poll(address: str, *_: float) -> str:
-        if len(found) == 2:
-            server.readonly = ""
-        found.append(reasons(address, 60))
-        if not found[-1]:
-            recovered.set()
-        return found[-1]
+        if (number := next(polls)) == 3:
+            recover()
+        elif number == 4:
+            polled_again.set()
+        return reasons(address, 60)
 
     monkeypatch.setattr(writable, "_reasons", poll)
-    return recovered
+    for interval in ("_POLL_SECONDS", "_QUIET_SECONDS", "_LOOK_AGAIN_SECONDS"):
+        monkeypatch.setattr(writable, interval, 0.01)
+    return polled_again
+
+
+def hold_inserts_until(cluster: Any, event: threading.Event) -> None:
+    async def hold(source_number: int) -> None:
+        assert await asyncio.to_thread(event.wait, 60)
+
+    cluster.before_insert("r1", hold)
 
 
 def test_start_waits_until_the_tables_can_be_written(
-    toy_cluster: Any, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    served_cluster: Any, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    toy_cluster.records("sql", _CREATE)
-    server = toy_cluster.servers["r1"]
-    server.readonly = _EARLIER_LIFE
-    recover_at_third_poll(server, monkeypatch)
-    writable.wait_until_writable(Cluster(toy_cluster.folder), "r1")
+    served_cluster.records("sql", f"{_CREATE}; DETACH TABLE t", "--replica", "r1")
+    previous = served_cluster.session("r1")
+    served_cluster.run(previous.create("/tables/t/replicas/r1/is_active", ephemeral=True))
+    served_cluster.records("sql", "ATTACH TABLE t", "--replica", "r1")
+    served_cluster.run(served_cluster.servers["r1"].wait_for_stored_tables())
+
+    def expire() -> None:
+        served_cluster.run(previous.close())
+        served_cluster.reconnect("r1")
+
+    recover_at_third_poll(expire, monkeypatch)
+    writable.wait_until_writable(Cluster(served_cluster.folder), "r1")
     told = capsys.readouterr().err.splitlines()
     assert len(told) == 2
     assert "default.t: its previous session has not expired yet" in told[0]
     assert told[1] == "r1 is writable."
 
 
-def test_start_gives_up_at_last(toy_cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_start_gives_up_at_last(served_cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(writable, "_SLACK_SECONDS", 0.1)
-    toy_cluster.records("sql", _CREATE)
-    toy_cluster.servers["r1"].readonly = "it is broken"
     monkeypatch.setattr(writable, "_reasons", lambda address: "default.t: it is broken")
     with pytest.raises(ClusterError, match=r"still read-only after .* s: default\.t: it is broken"):
-        writable.wait_until_writable(Cluster(toy_cluster.folder), "r1")
+        writable.wait_until_writable(Cluster(served_cluster.folder), "r1")
 
 
 def test_read_only_tables_are_grouped_by_reason(monkeypatch):
@@ -170,19 +182,19 @@ def test_read_only_tables_are_grouped_by_reason(monkeypatch):
     assert writable._reasons("") == "db.a, db.c, db.d and 1 more: x; db.b: y"
 
 
-def test_a_stopped_cluster_is_started_with_up(toy_cluster):
+def test_a_stopped_cluster_is_started_with_up(served_cluster):
     for name in ("r1", "r2"):
-        toy_cluster.bury(name)
+        served_cluster.bury(name)
     for command in (["log"], ["sql", "SELECT 1"]):
-        result = toy_cluster.chsim(*command)
+        result = served_cluster.chsim(*command)
         assert result.exit_code == 69
         assert "with chsim up" in result.stderr
 
 
-def test_start_of_one_that_dies_again_is_told(toy_cluster: Any) -> None:
-    toy_cluster.bury("r1")
+def test_start_of_one_that_dies_again_is_told(served_cluster: Any) -> None:
+    served_cluster.bury("r1")
     with pytest.raises(ClusterUnreachable, match="chsim start r1"):
-        writable.wait_until_writable(Cluster(toy_cluster.folder), "r1")
+        writable.wait_until_writable(Cluster(served_cluster.folder), "r1")
 
 
 # --- an INSERT that waits ------------------------------------------------------------------------------------
@@ -190,24 +202,14 @@ def test_start_of_one_that_dies_again_is_told(toy_cluster: Any) -> None:
 
 @pytest.mark.parametrize("how", ["sql", "insert"])
 def test_an_insert_that_waits_says_why(
-    toy_cluster: Any, how: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    served_cluster: Any, how: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(writable, "_QUIET_SECONDS", 0.1)
-    monkeypatch.setattr(writable, "_LOOK_AGAIN_SECONDS", 0.1)
-    toy_cluster.records("sql", _CREATE)
-    server = toy_cluster.servers["r1"]
-    server.readonly = "its session was lost"
-    recovered, insert = recover_at_third_poll(server, monkeypatch), server.insert
-
-    async def insert_after_recovery(*arguments: Any) -> Any:
-        assert await asyncio.to_thread(recovered.wait, 60)
-        await asyncio.sleep(0.3)  # time for a message that must not come
-        return await insert(*arguments)
-
-    monkeypatch.setattr(server, "insert", insert_after_recovery)
+    served_cluster.records("sql", _CREATE)
+    served_cluster.disconnect("r1")
+    hold_inserts_until(served_cluster, recover_at_third_poll(lambda: served_cluster.reconnect("r1"), monkeypatch))
     (tmp_path / "t.csv").write_text("id\n1\n")
     command = ["sql", "INSERT INTO t VALUES (1)"] if how == "sql" else ["insert", "t", str(tmp_path / "t.csv")]
-    result = toy_cluster.chsim(*command)
+    result = served_cluster.chsim(*command)
     assert result.exit_code == 0
     told, *rest = result.stderr.splitlines()
     assert told.startswith("Still waiting")
@@ -217,28 +219,27 @@ def test_an_insert_that_waits_says_why(
     assert "chsim start coordinator" in told
 
 
-def test_an_insert_that_is_merely_slow_says_nothing(toy_cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(writable, "_QUIET_SECONDS", 0.1)
-    toy_cluster.records("sql", _CREATE)
-    toy_cluster.servers["r1"].delay = 0.5
-    assert toy_cluster.chsim("sql", "INSERT INTO t VALUES (1)").stderr == ""
+def test_an_insert_that_is_merely_slow_says_nothing(served_cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    served_cluster.records("sql", _CREATE)
+    hold_inserts_until(served_cluster, recover_at_third_poll(lambda: None, monkeypatch))
+    assert served_cluster.chsim("sql", "INSERT INTO t VALUES (1)").stderr == ""
 
 
 # --- logs ----------------------------------------------------------------------------------------------------
 
 
-def test_the_last_lines_of_a_log(toy_cluster: Any) -> None:
-    toy_cluster.folder.log("r1").write_text("".join(f"line {number}\n" for number in range(5)))
-    assert toy_cluster.chsim("logs", "r1", "-n", "2").stdout == "line 3\nline 4\n"
-    assert toy_cluster.chsim("logs", "r1").stdout.count("\n") == 5
-    assert toy_cluster.chsim("logs", "r2").exit_code == 1
-    assert toy_cluster.chsim("logs", "r9").exit_code == 2
+def test_the_last_lines_of_a_log(served_cluster: Any) -> None:
+    served_cluster.folder.log("r1").write_text("".join(f"line {number}\n" for number in range(5)))
+    assert served_cluster.chsim("logs", "r1", "-n", "2").stdout == "line 3\nline 4\n"
+    assert served_cluster.chsim("logs", "r1").stdout.count("\n") == 5
+    assert served_cluster.chsim("logs", "r2").exit_code == 1
+    assert served_cluster.chsim("logs", "r9").exit_code == 2
 
 
-def test_a_log_is_followed_until_ctrl_c(toy_cluster: Any) -> None:
-    log = toy_cluster.folder.log("r1")
+def test_a_log_is_followed_until_ctrl_c(served_cluster: Any) -> None:
+    log = served_cluster.folder.log("r1")
     log.write_text("old\n")
-    command = [sys.executable, "-m", "clickhouse_sim", "logs", "r1", "-f", "--dir", str(toy_cluster.folder.root)]
+    command = [sys.executable, "-m", "clickhouse_sim", "logs", "r1", "-f", "--dir", str(served_cluster.folder.root)]
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout is not None
@@ -284,16 +285,16 @@ def test_a_name_that_no_replica_can_have_is_refused_at_once(tmp_path: Path, name
     assert f"{name!r} is not a valid replica name" in done.stderr
 
 
-def test_a_replica_cannot_start_without_its_coordinator(toy_cluster: Any) -> None:
-    toy_cluster.bury("r2")
-    result = toy_cluster.chsim("start", "r2")
+def test_a_replica_cannot_start_without_its_coordinator(served_cluster: Any) -> None:
+    served_cluster.bury("r2")
+    result = served_cluster.chsim("start", "r2")
     assert result.exit_code == 69
     assert "chsim start coordinator" in result.stderr
 
 
-def test_up_says_what_of_the_cluster_is_down(toy_cluster: Any) -> None:
+def test_up_says_what_of_the_cluster_is_down(served_cluster: Any) -> None:
     """Its coordinator does not run."""
-    result = toy_cluster.chsim("up")
+    result = served_cluster.chsim("up")
     assert result.exit_code == 1
     assert (
         "r1, r2 are up, coordinator is down. Start the stopped members with: chsim start coordinator" in result.stderr

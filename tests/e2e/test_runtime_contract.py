@@ -1,4 +1,4 @@
-"""What holds whoever runs the members: processes with toys in them, or (marked docker) real members in containers."""
+"""What holds whoever runs the members: idle processes, or (marked docker) real members in containers."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from clickhouse_sim.cluster.settings import COORDINATOR, Backend, Settings
 from tests.support.paths import ROOT
 
 _ROOT = str(ROOT)
-_TOY = """
+_IDLE_MEMBER = """
 import sys, pathlib, signal
 sys.path.insert(0, sys.argv[2])
 from clickhouse_sim.cluster.folder import write_ready
@@ -56,7 +56,7 @@ class ProcessWorld:
 
         def command(folder: ClusterFolder, settings: Settings, member: str) -> list[str]:
             how = "good" if member == COORDINATOR else temper[0]
-            return [sys.executable, "-c", _TOY, str(folder.data(member)), _ROOT, how]
+            return [sys.executable, "-c", _IDLE_MEMBER, str(folder.data(member)), _ROOT, how]
 
         return cls(Cluster(ClusterFolder(folder), command), temper)
 

@@ -1,7 +1,8 @@
-"""`chsim sql` and `chsim insert` against toy servers behind real endpoints."""
+"""`chsim sql` and `chsim insert` against servers in this process."""
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import json
 import os
@@ -9,6 +10,7 @@ import pty
 import signal
 import subprocess
 import sys
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +18,6 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from replica.api.commands import InsertOptions
 from replica.api.errors import Aborted, KeeperException, NetworkError, TableIsReadOnly, TypeMismatch
 from tests.support.paths import ROOT
 
@@ -27,9 +28,9 @@ CREATE = (
 
 
 @pytest.fixture
-def cluster(toy_cluster: Any) -> Any:
-    assert toy_cluster.chsim("sql", CREATE).exit_code == 0
-    return toy_cluster
+def cluster(served_cluster: Any) -> Any:
+    assert served_cluster.chsim("sql", CREATE).exit_code == 0
+    return served_cluster
 
 
 @pytest.fixture
@@ -39,33 +40,41 @@ def three_rows(tmp_path: Path) -> Path:
     return path
 
 
-def test_ddl_runs_on_every_living_replica_with_one_uuid(toy_cluster: Any) -> None:
-    rows = toy_cluster.records("sql", CREATE)
+def fail_block(cluster: Any, number: int, error: Exception) -> None:
+    async def fail(source_number: int) -> None:
+        if source_number == number:
+            raise error
+
+    cluster.before_insert("r1", fail)
+
+
+def test_ddl_runs_on_every_living_replica_with_one_uuid(served_cluster: Any) -> None:
+    rows = served_cluster.records("sql", CREATE)
     assert [(row["replica"], row["error"]) for row in rows] == [("r1", ""), ("r2", "")]
-    made = [server.tables["t"] for server in toy_cluster.servers.values()]
+    made = [server.table("default", "t").definition for server in served_cluster.servers.values()]
     assert made[0] == made[1]
     assert made[0].uuid
     assert made[0].partition_by == "toYYYYMM(day)"
 
 
-def test_ddl_on_one_replica_leaves_the_other_alone(toy_cluster: Any) -> None:
-    toy_cluster.records("sql", CREATE, "--replica", "r2")
-    assert list(toy_cluster.servers["r1"].tables) == []
+def test_ddl_on_one_replica_leaves_the_other_alone(served_cluster: Any) -> None:
+    served_cluster.records("sql", CREATE, "--replica", "r2")
+    assert (served_cluster.tables("r1"), served_cluster.tables("r2")) == ([], ["t"])
 
 
-def test_ddl_says_which_replicas_were_not_running(toy_cluster: Any) -> None:
-    toy_cluster.bury("r2")
-    result = toy_cluster.chsim("sql", CREATE)
+def test_ddl_says_which_replicas_were_not_running(served_cluster: Any) -> None:
+    served_cluster.bury("r2")
+    result = served_cluster.chsim("sql", CREATE)
     assert result.exit_code == 0
     assert "r2" in result.stderr
 
 
-def test_ddl_that_fails_somewhere_fails_and_says_where(toy_cluster: Any) -> None:
-    toy_cluster.records("sql", CREATE, "--replica", "r2")
-    result = toy_cluster.chsim("sql", CREATE)
+def test_ddl_that_fails_somewhere_fails_and_says_where(served_cluster: Any) -> None:
+    served_cluster.records("sql", CREATE, "--replica", "r2")
+    result = served_cluster.chsim("sql", CREATE)
     assert result.exit_code == 1
     assert "r2" in result.stderr
-    assert "t" in toy_cluster.servers["r1"].tables
+    assert served_cluster.tables("r1") == ["t"]
 
 
 def test_ddl_that_fails_everywhere_is_one_sentence(cluster: Any) -> None:
@@ -74,22 +83,25 @@ def test_ddl_that_fails_everywhere_is_one_sentence(cluster: Any) -> None:
     assert result.stderr == "Error: Table t exists already (TABLE_ALREADY_EXISTS)\n"
 
 
-def test_statements_come_from_standard_input(toy_cluster: Any) -> None:
+def test_statements_come_from_standard_input(served_cluster: Any) -> None:
     for arguments in ([], ["-"], ["--file", "-"]):
-        assert toy_cluster.chsim("sql", *arguments, stdin="SELECT 1 AS one").stdout == '{"one": 1}\n'
+        assert served_cluster.chsim("sql", *arguments, stdin="SELECT 1 AS one").stdout == '{"one": 1}\n'
 
 
 def test_insert_values_and_select(cluster: Any) -> None:
+    cluster.records("sql", "SYSTEM STOP FETCHES t", "--replica", "r2")
     [outcome] = cluster.records("sql", "INSERT INTO t VALUES (1, 'one', '2024-01-01'), (2, NULL, '2024-02-01')")
-    assert (outcome["status"], outcome["rows"], outcome["parts"][0]["part_name"]) == ("stored", 2, "all_0_0_0")
+    assert (outcome["status"], outcome["rows"]) == ("stored", 2)
+    assert [part["part_name"] for part in outcome["parts"]] == ["202401_0_0_0", "202402_0_0_0"]
     rows = cluster.records("sql", "SELECT toYYYYMM(day), count() FROM t GROUP BY 1 ORDER BY 1")
     assert rows == [{"toYYYYMM(day)": 202401, "count()": 1}, {"toYYYYMM(day)": 202402, "count()": 1}]
     assert cluster.records("sql", "SELECT count() AS n FROM t", "--replica", "r2") == [{"n": 0}]
 
 
 def test_insert_values_passes_its_settings(cluster: Any) -> None:
-    cluster.records("sql", "INSERT INTO t (id) SETTINGS insert_deduplication_token = 'x' VALUES (1)")
-    assert cluster.servers["r1"].options == [InsertOptions(insert_deduplication_token="x")]
+    insert = "INSERT INTO t (id) SETTINGS insert_deduplication_token = '{}' VALUES ({})"
+    script = "; ".join(insert.format(*each) for each in (("x", 1), ("x", 2), ("y", 1)))
+    assert [each["status"] for each in cluster.records("sql", script)] == ["stored", "duplicate", "stored"]
 
 
 def test_statements_run_in_order_and_none_when_one_cannot_be_read(cluster: Any) -> None:
@@ -129,7 +141,7 @@ def test_an_answer_in_every_format(cluster: Any) -> None:
 
 def test_show_and_describe(cluster: Any) -> None:
     assert cluster.records("sql", "SHOW TABLES") == [{"name": "t"}]
-    assert cluster.records("sql", "SHOW TABLES FROM system") == [{"name": "parts"}]
+    assert {"name": "parts"} in cluster.records("sql", "SHOW TABLES FROM system")
     assert cluster.records("sql", "DESCRIBE TABLE t")[1]["type"] == "Nullable(String)"
 
 
@@ -148,8 +160,8 @@ def test_a_file_is_inserted_block_by_block_and_recognised_the_second_time(cluste
     ]
     second = cluster.chsim("insert", "t", str(three_rows), "--block-rows", "2", "--null", "NA", "--format", "pretty")
     assert [line.split(maxsplit=4)[4] for line in second.stdout.splitlines()] == [
-        "duplicate of all_0_0_0",
-        "duplicate of all_1_1_0",
+        "duplicate of 202401_0_0_0",
+        "duplicate of 202402_0_0_0",
     ]
     assert "2 duplicate" in second.stderr
     assert cluster.records("sql", "SELECT name FROM t ORDER BY id") == [
@@ -166,7 +178,9 @@ def test_a_parquet_file_and_a_token(cluster: Any, tmp_path: Path) -> None:
     )
     [block] = cluster.records("insert", "default.t", str(path), "--token", "load-1", "--replica", "r2")
     assert block["rows"] == 2
-    assert cluster.servers["r2"].options == [InsertOptions(insert_deduplication_token="load-1")]
+    assert cluster.records("sql", "SELECT count() AS n FROM t", "--replica", "r2") == [{"n": 2}]
+    [other] = cluster.records("sql", "INSERT INTO t (id) SETTINGS insert_deduplication_token = 'load-1' VALUES (9)")
+    assert other["status"] == "duplicate"
 
 
 def test_a_row_that_does_not_fit_is_named_and_earlier_blocks_stay(cluster: Any, tmp_path: Path) -> None:
@@ -193,7 +207,7 @@ def test_nothing_is_inserted_when_the_first_block_is_bad(cluster: Any, tmp_path:
 def test_an_error_of_the_server_in_the_middle(
     cluster: Any, three_rows: Path, error: Exception, exit_code: int
 ) -> None:
-    cluster.servers["r1"].refuse = lambda source_number: error if source_number == 1 else None
+    fail_block(cluster, 1, error)
     result = cluster.chsim("insert", "t", str(three_rows), "--block-rows", "2", "--null", "NA")
     assert result.exit_code == exit_code
     assert "Before that: 2 rows in 1 block" in result.stderr
@@ -204,7 +218,7 @@ def test_an_error_of_the_server_in_the_middle(
 
 
 def test_a_block_that_the_server_refuses_is_not_unknown(cluster: Any, three_rows: Path) -> None:
-    cluster.servers["r1"].refuse = lambda source_number: TypeMismatch("no") if source_number == 1 else None
+    fail_block(cluster, 1, TypeMismatch("no"))
     result = cluster.chsim("insert", "t", str(three_rows), "--block-rows", "2", "--null", "NA")
     assert result.exit_code == 1
     assert len(result.stdout.splitlines()) == 1
@@ -214,7 +228,14 @@ def test_a_block_that_the_server_refuses_is_not_unknown(cluster: Any, three_rows
 
 @pytest.mark.parametrize("command", ["insert", "sql"])
 def test_ctrl_c_says_what_is_known_and_that_a_retry_is_safe(cluster: Any, three_rows: Path, command: str) -> None:
-    cluster.servers["r1"].delay_from = (1 if command == "insert" else 0, 60.0)
+    hanging = threading.Event()
+
+    async def hang(source_number: int) -> None:
+        if source_number == (1 if command == "insert" else 0):
+            hanging.set()
+            await asyncio.Event().wait()
+
+    cluster.before_insert("r1", hang)
     arguments = {
         "insert": ["t", str(three_rows), "--block-rows", "2", "--null", "NA"],
         "sql": ["INSERT INTO t (id) VALUES (7)"],
@@ -227,7 +248,7 @@ def test_ctrl_c_says_what_is_known_and_that_a_retry_is_safe(cluster: Any, three_
         stderr=subprocess.PIPE,
         text=True,
     ) as process:
-        assert cluster.servers["r1"].delaying.wait(30)
+        assert hanging.wait(30)
         process.send_signal(signal.SIGINT)
         output, told = process.communicate(timeout=30)
     assert process.returncode == 130
@@ -259,9 +280,9 @@ def test_a_file_that_cannot_be_read_that_way_is_wrong_usage(
 
 
 def test_a_table_of_an_odd_name_needs_no_quotes(cluster: Any, three_rows: Path) -> None:
-    assert cluster.chsim("sql", CREATE.replace(" t ", " `my-events 1` ")).exit_code == 0
+    assert cluster.chsim("sql", CREATE.replace(" t ", " `my-events 1` ").replace("/t'", "/odd'")).exit_code == 0
     assert cluster.chsim("insert", "my-events 1", str(three_rows), "--null", "NA").exit_code == 0
-    assert len(cluster.records("parts", "my-events 1", "--replica", "r1")) == 1
+    assert [part["rows"] for part in cluster.records("parts", "my-events 1", "--replica", "r1")] == [2, 1]
 
 
 def test_a_failing_statement_is_named_and_so_are_those_that_did_not_run(cluster: Any) -> None:
@@ -277,8 +298,8 @@ def test_a_failing_statement_is_named_and_so_are_those_that_did_not_run(cluster:
 def test_what_fails_for_want_of_a_coordinator_is_unreachable(
     cluster: Any, three_rows: Path, error: Exception
 ) -> None:
-    """The toy cluster has no coordinator."""
-    cluster.servers["r1"].refuse = lambda source_number: error
+    """The cluster folder has no running coordinator."""
+    fail_block(cluster, 0, error)
     for command in (["sql", "INSERT INTO t (id) VALUES (1)"], ["insert", "t", str(three_rows), "--null", "NA"]):
         result = cluster.chsim(*command)
         assert result.exit_code == 69

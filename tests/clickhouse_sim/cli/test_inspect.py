@@ -30,13 +30,8 @@ _CREATE = "CREATE TABLE t (id UInt64) ENGINE = ReplicatedMergeTree('/tables/{tab
 
 @pytest.fixture
 def cluster(coordinated_cluster: Any) -> Any:
-    """Table t on both replicas, with its znodes; r1's memory has one entry, r2's znodes have two."""
+    """Table t on both replicas. In the znodes that `chsim` reads, r2's queue has two entries."""
     coordinated_cluster.records("sql", _CREATE)
-    coordinated_cluster.servers["r1"].queue = [
-        {"database": "default", "table": "t", "node_name": "queue-0000000000", "type": "MERGE_PARTS", "num_tries": 2}
-        | {"new_part_name": "all_0_1_1", "source_replica": "r1", "last_exception": "", "is_currently_executing": 0}
-        | {"num_postponed": 3, "postpone_reason": "another merge runs"}
-    ]
     znodes = {
         "/tables": "",
         "/tables/t": "",
@@ -69,16 +64,34 @@ def _write(cluster: Any, znodes: dict[str, str]) -> None:
     asyncio.run(write())
 
 
+def postpone_a_merge_on_r1(cluster: Any) -> None:
+    """Leave one entry in r1's queue, which it has postponed, and none in r2's."""
+    cluster.records("sql", "SYSTEM STOP MERGES t; INSERT INTO t VALUES (1); INSERT INTO t VALUES (2)")
+    optimize = "SYSTEM SYNC REPLICA t; OPTIMIZE TABLE t; SYSTEM SYNC REPLICA t"
+    cluster.records("sql", optimize, "--replica", "r2")
+    cluster.records("sql", "SYSTEM SYNC REPLICA t PULL")
+    state = cluster.servers["r1"].table("default", "t").state
+
+    async def postponed() -> None:
+        while not all(each.num_postponed for each in state.queue):
+            await asyncio.sleep(0)
+
+    cluster.run(postponed())
+
+
 def test_the_queue_of_a_living_replica_is_asked_of_it(cluster: Any) -> None:
+    postpone_a_merge_on_r1(cluster)
     [entry] = cluster.records("queue", "t")
     assert entry["replica"] == "r1"
     assert entry["table"] == "default.t"
     assert (entry["type"], entry["new_part_name"]) == ("MERGE_PARTS", "all_0_1_1")
-    assert (entry["num_tries"], entry["num_postponed"], entry["postpone_reason"]) == (2, 3, "another merge runs")
+    assert entry["num_tries"] == 0 < entry["num_postponed"]
+    assert "merges and mutations are cancelled now" in entry["postpone_reason"]
     assert entry["told_by"] == "replica"
 
 
 def test_the_queue_of_a_dead_replica_is_read_from_znodes_and_says_so(cluster: Any) -> None:
+    postpone_a_merge_on_r1(cluster)
     cluster.bury("r2")
     entries = cluster.records("queue", "t", "--replica", "r2")
     assert [(each["type"], each["new_part_name"]) for each in entries] == [
@@ -199,7 +212,7 @@ def test_a_table_that_is_not_replicated_has_parts_and_no_queue(cluster: Any) -> 
 
 
 def test_a_living_replica_that_lacks_a_table_is_told(cluster: Any) -> None:
-    del cluster.servers["r2"].tables["t"]
+    cluster.records("sql", "DROP TABLE t SYNC", "--replica", "r2")
     for command in (["queue"], ["queue", "t"], ["queue", "t", "--replica", "r2"], ["parts", "t"]):
         assert "r2 has no table default.t: it is on r1." in cluster.chsim(*command).stderr, command
     assert "has no table" not in cluster.chsim("queue", "t", "--replica", "r1").stderr
@@ -221,6 +234,7 @@ def test_unknown_tables_are_told(cluster: Any) -> None:
 
 
 def test_parts_of_each_replica(cluster: Any) -> None:
+    cluster.records("sql", "SYSTEM STOP FETCHES t", "--replica", "r1")
     cluster.records("sql", "INSERT INTO t VALUES (1), (2)", "--replica", "r2")
     [part] = cluster.records("parts", "t")
     assert (part["replica"], part["table"], part["name"], part["rows"]) == ("r2", "default.t", "all_0_0_0", 2)
@@ -264,7 +278,7 @@ def test_ls_is_meant_without_a_subcommand(cluster: Any, form: list[str]) -> None
     assert cluster.records("znodes", *form, "--depth", "0", "/tables") == [{"path": "/tables", "data": ""}]
 
 
-def test_changes_of_a_znode_are_told_one_a_line(cluster: Any, toy_loop: Any) -> None:
+def test_changes_of_a_znode_are_told_one_a_line(cluster: Any, server_loop: Any) -> None:
     command = [
         sys.executable,
         "-m",
@@ -288,7 +302,7 @@ def test_changes_of_a_znode_are_told_one_a_line(cluster: Any, toy_loop: Any) -> 
         async def connect() -> Any:
             return await KazooCoordinator(Cluster(cluster.folder).coordinator_address()).connect()
 
-        session = toy_loop.run(connect())
+        session = server_loop.run(connect())
         told = []
         try:
             for change in (
@@ -298,13 +312,13 @@ def test_changes_of_a_znode_are_told_one_a_line(cluster: Any, toy_loop: Any) -> 
                 lambda: session.delete("/watched/child"),
                 lambda: session.delete("/watched"),
             ):
-                toy_loop.run(change())
+                server_loop.run(change())
                 event = json.loads(process.stdout.readline())
                 told.append((event["path"], event["event"], event["detail"]))
             assert process.wait(30) == 0
         finally:
             process.kill()
-            toy_loop.run(session.close())
+            server_loop.run(session.close())
     assert told == [
         ("/watched", "created", "one"),
         ("/watched", "changed", "version 1: two"),
@@ -336,14 +350,14 @@ def test_status_tells_who_lets_znodes_pile_up(cluster: Any) -> None:
     assert "r2 is offline" not in cluster.chsim("status").stderr
 
 
-def test_without_a_coordinator_it_is_unreachable(toy_cluster: Any) -> None:
+def test_without_a_coordinator_it_is_unreachable(served_cluster: Any) -> None:
     for command in ("log", "znodes"):
-        assert toy_cluster.chsim(command).exit_code == 69
+        assert served_cluster.chsim(command).exit_code == 69
 
 
-def test_status(toy_cluster: Any) -> None:
-    toy_cluster.bury("r2")
-    states = {state["name"]: state["state"] for state in toy_cluster.records("status")}
+def test_status(served_cluster: Any) -> None:
+    served_cluster.bury("r2")
+    states = {state["name"]: state["state"] for state in served_cluster.records("status")}
     assert states == {"coordinator": "stopped", "r1": "serves", "r2": "stopped"}
 
 

@@ -50,36 +50,41 @@ def test_a_coordinator_that_falls_silent_during_the_read(monkeypatch):
 
 
 @pytest.fixture
-def slow_r1(toy_cluster, monkeypatch):
-    """r1 responds at once, but returns system.replicas only after the time limit for one response."""
-    toy_cluster.records("sql", CREATE)
-    server = toy_cluster.servers["r1"]
-    scan = server.scan
+def scan_limits(monkeypatch):
+    """Shorten the time limit of `status`, except for a replica's first response. Returns the limits of the scans."""
+    limits, connect = {}, system_tables.EndpointClient
 
-    async def slow_scan(*arguments, **options):
-        await asyncio.sleep(status.ANSWER_SECONDS + 0.5)
-        return await scan(*arguments, **options)
+    def client(address, seconds):
+        is_first = address not in limits
+        limits[address] = seconds
+        return connect(address, 60 if is_first else seconds)
 
-    monkeypatch.setattr(server, "scan", slow_scan)
-    return toy_cluster
-
-
-def test_a_replica_gets_time_for_each_table(slow_r1):
-    tables = slow_r1.servers["r1"].tables
-    tables.update({f"t{number}": tables["t"] for number in range(279)})
-    row = slow_r1.records("status")[1]
-    assert (row["state"], row["tables"], row["readonly"]) == ("serves", 280, "")
+    monkeypatch.setattr(status, "ANSWER_SECONDS", 0.1)
+    monkeypatch.setattr(system_tables, "EndpointClient", client)
+    return limits
 
 
-def test_a_replica_that_only_lacks_its_report_is_not_silent(slow_r1):
-    result = slow_r1.chsim("status", "--format", "tsv")
+def test_a_replica_gets_time_for_each_table(served_cluster, scan_limits, monkeypatch):
+    monkeypatch.setattr(system_tables, "_SECONDS_PER_TABLE", 20)
+    served_cluster.records("sql", CREATE)
+    served_cluster.records("sql", CREATE.replace(" t ", " u ").replace("/t'", "/u'"), "--replica", "r1")
+    _, r1, r2 = served_cluster.records("status")
+    assert (r1["state"], r1["tables"], r1["readonly"]) == ("serves", 2, "")
+    assert [scan_limits[each["endpoint"]] for each in (r1, r2)] == [40.1, 20.1]
+
+
+@pytest.mark.usefixtures("scan_limits")
+def test_a_replica_that_only_lacks_its_report_is_not_silent(served_cluster, monkeypatch):
+    served_cluster.records("sql", CREATE)
+    monkeypatch.setattr(served_cluster.servers["r1"], "scan", lambda *_, **__: asyncio.Event().wait())
+    result = served_cluster.chsim("status", "--format", "tsv")
     assert status.SILENT not in result.stdout
     assert "r1 responds but did not report its tables in time" in result.stderr
 
 
-def test_a_waiting_insert_does_not_call_a_slow_replica_unresponsive(toy_cluster, monkeypatch):
+def test_a_waiting_insert_does_not_call_a_slow_replica_unresponsive(served_cluster, monkeypatch):
     def slow(*_):
         raise system_tables.SlowReport("late")
 
     monkeypatch.setattr(writable, "system_rows", slow)
-    assert "r1 is busy or is waiting" in writable._why_it_waits(Cluster(toy_cluster.folder), "r1", "")
+    assert "r1 is busy or is waiting" in writable._why_it_waits(Cluster(served_cluster.folder), "r1", "")

@@ -94,8 +94,8 @@ def completed(folder: Path, *words: str) -> list[str]:
         os.environ.pop("CHSIM_DIR") if environment is None else os.environ.update(CHSIM_DIR=environment)
 
 
-def test_commands_members_and_tables_are_completed(toy_cluster: Any) -> None:
-    root = toy_cluster.folder.root
+def test_commands_members_and_tables_are_completed(served_cluster: Any) -> None:
+    root = served_cluster.folder.root
     definitions = root / "r1" / "data" / "metadata" / "default"
     definitions.mkdir(parents=True)
     for name in ("visits", "my%2Dflights"):
@@ -109,7 +109,7 @@ def test_commands_members_and_tables_are_completed(toy_cluster: Any) -> None:
     assert completed(root, "kill", "--dir", str(root / "nowhere"), "") == []
 
 
-def test_completion_imports_nothing_heavy(toy_cluster: Any) -> None:
+def test_completion_imports_nothing_heavy(served_cluster: Any) -> None:
     code = (
         (
             "import sys\nfrom clickhouse_sim.cli.main import main\n"
@@ -120,7 +120,7 @@ def test_completion_imports_nothing_heavy(toy_cluster: Any) -> None:
         .replace("print(sorted([", "print(sorted(set([")
         .replace("] & sys", "]) & sys")
     )
-    environment = {**os.environ, "CHSIM_DIR": str(toy_cluster.folder.root)}
+    environment = {**os.environ, "CHSIM_DIR": str(served_cluster.folder.root)}
     done = subprocess.run(
         [sys.executable, "-c", code], cwd=ROOT, env=environment, capture_output=True, text=True, check=True
     )

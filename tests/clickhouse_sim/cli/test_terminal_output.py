@@ -62,11 +62,11 @@ def test_errors_are_escaped(arguments):
     assert not CONTROLS & set(result.stderr)
 
 
-def test_logs_are_escaped_when_printed(toy_cluster):
-    log = toy_cluster.folder.log("r1")
+def test_logs_are_escaped_when_printed(served_cluster):
+    log = served_cluster.folder.log("r1")
     log.parent.mkdir(exist_ok=True)
     log.write_text("\x1b]0;x\x07\n")
-    assert toy_cluster.chsim("logs", "r1").stdout == "\\x1b]0;x\\x07\n"
+    assert served_cluster.chsim("logs", "r1").stdout == "\\x1b]0;x\\x07\n"
 
 
 def test_logs_are_escaped_when_written():
@@ -112,11 +112,11 @@ def screen_after(*arguments):
 
 
 @pytest.mark.parametrize("name", ["pretty", "json"])
-def test_results_are_not_printed_onto_the_progress_bar(name, toy_cluster, tmp_path):
-    toy_cluster.records("sql", "CREATE TABLE t (a Int8, b Int8) ENGINE = ReplicatedMergeTree('/t', 'r') ORDER BY a")
+def test_results_are_not_printed_onto_the_progress_bar(name, served_cluster, tmp_path):
+    served_cluster.records("sql", "CREATE TABLE t (a Int8, b Int8) ENGINE = ReplicatedMergeTree ORDER BY a")
     path = tmp_path / "rows.csv"
     path.write_text("a\n1\n2\n3\n")
-    options = ("--block-rows", 2, "--format", name, "--dir", toy_cluster.folder.root)
+    options = ("--block-rows", 2, "--format", name, "--dir", served_cluster.folder.root)
     first, *results, last = screen_after("insert", "t", path, *options)
     assert first == "Columns missing from the file were filled with defaults: b."
     assert last == "3 rows in 2 blocks (2 stored) through r1."

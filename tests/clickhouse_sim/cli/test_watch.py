@@ -116,9 +116,9 @@ def test_seconds_must_be_seconds(arguments: list[str]) -> None:
     assert "--watch" in result.stderr
 
 
-def test_on_a_terminal_it_is_redrawn_in_place_until_ctrl_c(toy_cluster: Any) -> None:
+def test_on_a_terminal_it_is_redrawn_in_place_until_ctrl_c(served_cluster: Any) -> None:
     controller, terminal = pty.openpty()
-    environment = {**os.environ, "CHSIM_DIR": str(toy_cluster.folder.root), "TERM": "xterm", "COLUMNS": "160"}
+    environment = {**os.environ, "CHSIM_DIR": str(served_cluster.folder.root), "TERM": "xterm", "COLUMNS": "160"}
     environment.pop("NO_COLOR", None)
     with subprocess.Popen(
         [sys.executable, "-m", "clickhouse_sim", "status", "--watch", "0.1"],

@@ -1,4 +1,4 @@
-"""The cluster folder and its processes, with toy members that write `ready.json` and wait."""
+"""The cluster folder and its processes, with idle members that write `ready.json` and wait."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from clickhouse_sim.cluster.processes import ProcessId, spawn, start_of
 from clickhouse_sim.cluster.settings import COORDINATOR, Settings
 from tests.support.paths import ROOT
 
-_TOY = """
+_IDLE_MEMBER = """
 import sys, pathlib, signal
 sys.path.insert(0, sys.argv[3])
 from clickhouse_sim.cluster.folder import write_ready
@@ -36,24 +36,24 @@ signal.pause()
 _ROOT = str(ROOT)
 
 
-class ToyLauncher:
-    """The command line of toy members; `temper` says how they behave."""
+class IdleLauncher:
+    """The command line of idle members; `temper` says how they behave."""
 
     def __init__(self) -> None:
         self.temper: dict[str, str] = {}
 
     def __call__(self, folder: ClusterFolder, settings: Settings, member: str) -> list[str]:
         temper = self.temper.get(member, "good")
-        return [sys.executable, "-c", _TOY, str(folder.data(member)), temper, _ROOT]
+        return [sys.executable, "-c", _IDLE_MEMBER, str(folder.data(member)), temper, _ROOT]
 
 
 @pytest.fixture
-def launcher() -> ToyLauncher:
-    return ToyLauncher()
+def launcher() -> IdleLauncher:
+    return IdleLauncher()
 
 
 @pytest.fixture
-def cluster(tmp_path: Path, launcher: ToyLauncher) -> Iterator[Cluster]:
+def cluster(tmp_path: Path, launcher: IdleLauncher) -> Iterator[Cluster]:
     cluster = Cluster(ClusterFolder(tmp_path / "cluster"), launcher)
     yield cluster
     for member in (COORDINATOR, NETWORK, "r1", "r2", "r3"):
@@ -130,7 +130,7 @@ def test_a_recycled_pid_is_never_signalled(cluster: Cluster, tmp_path: Path) -> 
     assert bystander.wait_gone(10)
 
 
-def test_a_member_that_does_not_come_up_takes_the_others_down(cluster: Cluster, launcher: ToyLauncher) -> None:
+def test_a_member_that_does_not_come_up_takes_the_others_down(cluster: Cluster, launcher: IdleLauncher) -> None:
     launcher.temper["r2"] = "broken"
     with pytest.raises(ClusterError, match=r"r2 exited during startup(.|\n)*I cannot serve"):
         cluster.up(2)
@@ -142,7 +142,7 @@ def test_a_member_that_does_not_come_up_takes_the_others_down(cluster: Cluster, 
 
 
 def test_a_member_that_ignores_sigterm_is_killed(
-    cluster: Cluster, launcher: ToyLauncher, monkeypatch: pytest.MonkeyPatch
+    cluster: Cluster, launcher: IdleLauncher, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(runtime, "STOP_SECONDS", 0.2)
     launcher.temper["r1"] = "stubborn"
@@ -209,7 +209,7 @@ def test_the_ready_file_of_another_process_is_not_believed(cluster: Cluster) -> 
 
 
 def test_a_member_that_never_serves_is_given_up(
-    cluster: Cluster, launcher: ToyLauncher, monkeypatch: pytest.MonkeyPatch
+    cluster: Cluster, launcher: IdleLauncher, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster.up(1)
     cluster.kill("r1")

@@ -214,15 +214,15 @@ def test_only_an_address_can_be_made_unreachable() -> None:
 # --- elsewhere ----------------------------------------------------------------------------------------------------
 
 
-def test_members_elsewhere_are_asked_and_left_alone(tmp_path: Path, toy_loop: Any, toy_cluster: Any) -> None:
+def test_members_elsewhere_are_asked_and_left_alone(tmp_path: Path, server_loop: Any, served_cluster: Any) -> None:
     coordinator = CoordinatorServer("127.0.0.1:0", tmp_path / "elsewhere-journal", tick_ms=500)
-    toy_loop.run(coordinator.start())
+    server_loop.run(coordinator.start())
     folder = ClusterFolder(tmp_path / "elsewhere")
 
     async def opened() -> Endpoint:
-        return Endpoint(toy_cluster.servers["r1"])
+        return Endpoint(served_cluster.servers["r1"])
 
-    endpoint = toy_loop.run(opened())
+    endpoint = server_loop.run(opened())
     endpoints = {"a": f"127.0.0.1:{endpoint.port}", "b": "127.0.0.1:1"}
     with folder.locked():
         settings = Settings(2, 1.0, 0, coordinator.address, backend=Backend.ELSEWHERE, endpoints=endpoints)
@@ -237,8 +237,8 @@ def test_members_elsewhere_are_asked_and_left_alone(tmp_path: Path, toy_loop: An
     for act in (cluster.down, cluster.heal, lambda: cluster.kill("a"), lambda: cluster.log("a", 1), cluster.up):
         with pytest.raises(ClusterError, match=r"elsewhere|is running"):
             act()
-    toy_loop.run(endpoint.stop())
-    toy_loop.run(coordinator.stop())
+    server_loop.run(endpoint.stop())
+    server_loop.run(coordinator.stop())
 
 
 def test_a_refused_route_is_told(monkeypatch: pytest.MonkeyPatch) -> None:

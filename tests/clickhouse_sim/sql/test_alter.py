@@ -55,33 +55,32 @@ def test_what_cannot_be_read(text: str, error: type[ClickHouseError], complaint:
 CREATE = "CREATE TABLE t (a UInt64) ENGINE = ReplicatedMergeTree('/t', '{replica}') ORDER BY a"
 
 
-def test_settings_change_on_every_living_replica(toy_cluster: Any) -> None:
-    toy_cluster.records("sql", CREATE)
-    rows = toy_cluster.records("sql", "ALTER TABLE t MODIFY SETTING old_parts_lifetime = 7")
+def settings_of(cluster: Any) -> list[dict[str, str]]:
+    return [server.table("default", "t").definition.settings for server in cluster.servers.values()]
+
+
+def test_settings_change_on_every_living_replica(served_cluster: Any) -> None:
+    served_cluster.records("sql", CREATE)
+    rows = served_cluster.records("sql", "ALTER TABLE t MODIFY SETTING old_parts_lifetime = 7")
     assert [(row["replica"], row["table"], row["error"]) for row in rows] == [("r1", "t", ""), ("r2", "t", "")]
-    assert [server.tables["t"].settings for server in toy_cluster.servers.values()] == [
-        {"index_granularity": "8192", "old_parts_lifetime": "7"}
-    ] * 2
+    assert settings_of(served_cluster) == [{"index_granularity": "8192", "old_parts_lifetime": "7"}] * 2
 
 
-def test_one_replica_is_named(toy_cluster: Any) -> None:
-    toy_cluster.records("sql", CREATE)
-    toy_cluster.records("sql", "--replica", "r2", "ALTER TABLE t MODIFY SETTING old_parts_lifetime = 7")
-    assert [each.tables["t"].settings.get("old_parts_lifetime") for each in toy_cluster.servers.values()] == [
-        None,
-        "7",
-    ]
+def test_one_replica_is_named(served_cluster: Any) -> None:
+    served_cluster.records("sql", CREATE)
+    served_cluster.records("sql", "--replica", "r2", "ALTER TABLE t MODIFY SETTING old_parts_lifetime = 7")
+    assert [each.get("old_parts_lifetime") for each in settings_of(served_cluster)] == [None, "7"]
 
 
-def test_who_is_away_keeps_the_old_settings(toy_cluster: Any) -> None:
-    toy_cluster.records("sql", CREATE)
-    toy_cluster.bury("r2")
-    result = toy_cluster.chsim("sql", "ALTER TABLE t RESET SETTING old_parts_lifetime")
+def test_who_is_away_keeps_the_old_settings(served_cluster: Any) -> None:
+    served_cluster.records("sql", CREATE)
+    served_cluster.bury("r2")
+    result = served_cluster.chsim("sql", "ALTER TABLE t RESET SETTING old_parts_lifetime")
     assert "was not altered on r2, which is not running." in result.stderr
 
 
-def test_what_nobody_can_do_is_told_once(toy_cluster: Any) -> None:
-    toy_cluster.records("sql", CREATE)
-    result = toy_cluster.chsim("sql", "ALTER TABLE t MODIFY SETTING index_granularity = 7")
+def test_what_nobody_can_do_is_told_once(served_cluster: Any) -> None:
+    served_cluster.records("sql", CREATE)
+    result = served_cluster.chsim("sql", "ALTER TABLE t MODIFY SETTING index_granularity = 7")
     assert result.exit_code != 0
     assert "READONLY_SETTING" in result.stderr

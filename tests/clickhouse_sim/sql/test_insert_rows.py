@@ -25,9 +25,9 @@ CREATE = (
 
 
 @pytest.fixture
-def cluster(toy_cluster: Any) -> Any:
-    assert toy_cluster.chsim("sql", CREATE).exit_code == 0
-    return toy_cluster
+def cluster(served_cluster: Any) -> Any:
+    assert served_cluster.chsim("sql", CREATE).exit_code == 0
+    return served_cluster
 
 
 def select_of(text: str) -> InsertSelect:
@@ -74,14 +74,15 @@ def test_settings_may_stand_after_the_select() -> None:
 
 def test_the_columns_of_a_select_are_taken_in_order(cluster: Any) -> None:
     cluster.records("sql", "INSERT INTO t (id, name) VALUES (1, 'a'), (2, NULL)")
-    cluster.records("sql", "INSERT INTO t (name, id) SELECT upper(name), id + 10 FROM t ORDER BY ALL")
+    insert = "INSERT INTO t (name, id) SELECT upper(name), id + 10 FROM t WHERE id < 10 ORDER BY ALL"
+    cluster.records("sql", insert)
     assert cluster.records("sql", "SELECT id, name FROM t ORDER BY id") == [
         {"id": 1, "name": "a"},
         {"id": 2, "name": None},
         {"id": 11, "name": "A"},
         {"id": 12, "name": None},
     ]
-    assert cluster.servers["r1"].options[-1].row_source is RowSource.STABLE_SELECT
+    assert cluster.records("sql", insert)[0]["status"] == "duplicate", "only a stable SELECT is deduplicated"
 
 
 def test_a_select_of_nothing_inserts_nothing(cluster: Any) -> None:
@@ -99,8 +100,8 @@ def test_a_select_of_another_width_is_refused(cluster: Any) -> None:
 def test_bytes_that_are_no_text_come_through_a_select(cluster: Any) -> None:
     cluster.records("sql", r"INSERT INTO t (id, name) VALUES (1, '\xff\xc3\xa9')")
     cluster.records("sql", "INSERT INTO t (id, name) SELECT 2, name FROM t")
-    stored = [block.column("name").to_pylist() for block in cluster.servers["r1"].blocks["t"]]
-    assert stored == [[b"\xff\xc3\xa9"], [b"\xff\xc3\xa9"]]
+    stored = cluster.run(cluster.servers["r1"].scan("default", "t"))
+    assert stored["name"].to_pylist() == [b"\xff\xc3\xa9"] * 2
 
 
 # --- FORMAT --------------------------------------------------------------------------------------------------
@@ -180,11 +181,10 @@ def test_columns_that_the_data_lack_get_their_defaults_before_anything_is_hashed
 
 
 def test_chsim_insert_takes_settings(cluster: Any) -> None:
-    result = cluster.chsim(
-        "insert", "t", "-", "--input-format", "jsonl", "--setting", "deduplicate_insert=disable", stdin='{"id": 1}\n'
-    )
-    assert result.exit_code == 0
-    assert cluster.servers["r1"].options == [InsertOptions(deduplicate_insert=DeduplicateInsert.DISABLE)]
+    command = ("insert", "t", "-", "--input-format", "jsonl", "--setting", "deduplicate_insert=disable")
+    for _ in range(2):
+        assert cluster.chsim(*command, stdin='{"id": 1}\n').exit_code == 0
+    assert cluster.records("sql", "SELECT id FROM t") == [{"id": 1}] * 2
 
 
 @pytest.mark.parametrize("setting", ["deduplicate_insert", "deduplicate_insert=perhaps", "nonsense=1"])
@@ -192,4 +192,4 @@ def test_chsim_insert_refuses_what_is_no_setting(cluster: Any, setting: str) -> 
     result = cluster.chsim("insert", "t", "-", "--input-format", "jsonl", "--setting", setting, stdin='{"id": 1}\n')
     assert result.exit_code in (1, 2)
     assert setting.partition("=")[0] in result.stderr
-    assert cluster.servers["r1"].options == []
+    assert cluster.records("parts", "t") == []

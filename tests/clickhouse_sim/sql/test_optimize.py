@@ -88,10 +88,11 @@ def test_bad_statements(text: str, name: str, message: str) -> None:
     assert caught.value.name == name
 
 
-def test_one_replica_is_asked_and_its_rows_are_shown(toy_cluster: Any) -> None:
+def test_one_replica_is_asked_and_its_rows_are_shown(served_cluster: Any) -> None:
     engine = "ENGINE = ReplicatedMergeTree('/t', '{replica}') ORDER BY a"
-    toy_cluster.records("sql", f"CREATE TABLE t (a UInt8, b UInt8) {engine}")
-    rows = toy_cluster.records("sql", "OPTIMIZE TABLE t FINAL DEDUPLICATE BY *", "--replica", "r2")
-    assert rows == [{"partition_id": "all", "new_part": "all_0_1_1", "reason": ""}]
-    asked = OptimizeTable("default", "t", final=True, deduplicate=True, deduplicate_by=("a", "b"))
-    assert [server.optimized for server in toy_cluster.servers.values()] == [[], [asked]]
+    served_cluster.records("sql", f"CREATE TABLE t (a UInt8, b UInt8) {engine}")
+    served_cluster.records("sql", "SYSTEM STOP PULLING REPLICATION LOG t", "--replica", "r1")
+    script = "INSERT INTO t VALUES (1, 1), (1, 1), (1, 2); OPTIMIZE TABLE t FINAL DEDUPLICATE BY *"
+    _, merge = served_cluster.records("sql", script, "--replica", "r2")
+    assert merge == {"partition_id": "all", "new_part": "all_0_0_1", "reason": ""}
+    assert served_cluster.records("sql", "SELECT b FROM t ORDER BY b", "--replica", "r2") == [{"b": 1}, {"b": 2}]

@@ -149,21 +149,21 @@ def test_clickhouse_shows_the_same() -> None:
 ADDED_FROM_26_11_ON = ", auto_statistics_types = '', default_compression_codec = 'LZ4'"
 
 
-def test_what_a_newer_server_shows_can_be_created_and_is_shown_again(toy_cluster: Any) -> None:
+def test_what_a_newer_server_shows_can_be_created_and_is_shown_again(served_cluster: Any) -> None:
     shown = f"{CREATE} SETTINGS index_granularity = 8192{ADDED_FROM_26_11_ON}"
-    toy_cluster.records("sql", shown)
-    (row,) = toy_cluster.records("sql", "SHOW CREATE TABLE t")
+    served_cluster.records("sql", shown)
+    (row,) = served_cluster.records("sql", "SHOW CREATE TABLE t")
     assert row["statement"].endswith(f"SETTINGS index_granularity = 8192{ADDED_FROM_26_11_ON}")
 
 
 # --- chsim sql -----------------------------------------------------------------------------------------------
 
 
-def test_what_the_replica_that_is_asked_has(toy_cluster: Any) -> None:
-    toy_cluster.records("sql", CREATE)
-    (row,) = toy_cluster.records("sql", "SHOW CREATE TABLE t")
+def test_what_the_replica_that_is_asked_has(served_cluster: Any) -> None:
+    served_cluster.records("sql", CREATE)
+    (row,) = served_cluster.records("sql", "SHOW CREATE TABLE t")
     assert row["statement"].startswith("CREATE TABLE default.t\n(\n    `a` UInt64\n)\nENGINE = ")
-    assert toy_cluster.records("sql", "EXISTS t; EXISTS TABLE db.t; EXISTS system.parts") == [
+    assert served_cluster.records("sql", "EXISTS t; EXISTS TABLE db.t; EXISTS system.parts") == [
         {"result": 1},
         {"result": 0},
         {"result": 1},

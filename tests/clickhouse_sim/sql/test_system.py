@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from clickhouse_sim.cli.output import messages
 from clickhouse_sim.sql.statements import parse_statements
 from replica.api.commands import (
     Action,
@@ -75,41 +76,52 @@ def test_what_cannot_be_read_or_done_is_said(text: str, error: type[Exception], 
         parse_statements(text)
 
 
-def test_drop_runs_on_every_living_replica(toy_cluster: Any) -> None:
-    toy_cluster.records("sql", CREATE)
-    rows = toy_cluster.records("sql", "DROP TABLE t SYNC")
+def test_drop_runs_on_every_living_replica(served_cluster: Any) -> None:
+    served_cluster.records("sql", CREATE)
+    rows = served_cluster.records("sql", "DROP TABLE t SYNC")
     assert [(row["replica"], row["table"], row["error"]) for row in rows] == [("r1", "t", ""), ("r2", "t", "")]
-    assert [server.tables for server in toy_cluster.servers.values()] == [{}, {}]
-    result = toy_cluster.chsim("sql", "DROP TABLE t")
+    assert served_cluster.tables("r1") == served_cluster.tables("r2") == []
+    result = served_cluster.chsim("sql", "DROP TABLE t")
     assert (result.exit_code, result.stdout) == (1, "")
     assert "UNKNOWN_TABLE" in result.stderr
-    assert toy_cluster.chsim("sql", "DROP TABLE IF EXISTS t").exit_code == 0
+    assert served_cluster.chsim("sql", "DROP TABLE IF EXISTS t").exit_code == 0
 
 
-def test_drop_on_one_replica_and_what_fails_or_is_away(toy_cluster: Any) -> None:
-    toy_cluster.records("sql", CREATE)
-    toy_cluster.records("sql", "DROP TABLE t", "--replica", "r2")
-    assert list(toy_cluster.servers["r1"].tables) == ["t"]
-    failed = toy_cluster.chsim("sql", "DROP TABLE t")
+def test_drop_on_one_replica_and_what_fails_or_is_away(served_cluster: Any) -> None:
+    served_cluster.records("sql", CREATE)
+    served_cluster.records("sql", "DROP TABLE t", "--replica", "r2")
+    assert served_cluster.tables("r1") == ["t"]
+    failed = served_cluster.chsim("sql", "DROP TABLE t")
     assert failed.exit_code == 1
     assert "t was not dropped on r2" in failed.stderr
-    toy_cluster.records("sql", CREATE)
-    toy_cluster.bury("r2")
-    assert "was not dropped on r2, which is not running" in toy_cluster.chsim("sql", "DROP TABLE t").stderr
+    served_cluster.records("sql", CREATE)
+    served_cluster.bury("r2")
+    assert "was not dropped on r2, which is not running" in served_cluster.chsim("sql", "DROP TABLE t").stderr
 
 
-def test_system_is_for_the_one_server_that_is_asked(toy_cluster: Any) -> None:
-    result = toy_cluster.chsim("sql", "SYSTEM STOP MERGES t", "--replica", "r2")
+def test_system_is_for_the_one_server_that_is_asked(served_cluster: Any) -> None:
+    served_cluster.records("sql", CREATE)
+    result = served_cluster.chsim("sql", "SYSTEM STOP MERGES t", "--replica", "r2")
     assert (result.exit_code, result.stdout) == (0, "")
     assert "Done on r2" in result.stderr
-    assert toy_cluster.chsim("sql", "SYSTEM SYNC REPLICA t").exit_code == 0
-    assert toy_cluster.servers["r1"].system_commands == [SyncReplica("default", "t")]
-    assert toy_cluster.servers["r2"].system_commands == [SwitchAction(Action.MERGES, True, "default", "t")]
+    blockers = [server.table("default", "t").state.blockers for server in served_cluster.servers.values()]
+    assert [each.is_stopped(Action.MERGES) for each in blockers] == [False, True]
+    served_cluster.records("sql", "SYSTEM STOP FETCHES t", "--replica", "r2")
+    served_cluster.records("sql", "INSERT INTO t VALUES (1)")
+    assert "Done on r1" in served_cluster.chsim("sql", "SYSTEM SYNC REPLICA t").stderr  # r2 could not finish it
 
 
-def test_a_sync_that_takes_long_says_where_to_look(toy_cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("clickhouse_sim.cli.output.messages._QUIET_SECONDS", 0.0)
-    toy_cluster.servers["r1"].delay = 0.5
-    result = toy_cluster.chsim("sql", "SYSTEM SYNC REPLICA t")
-    assert result.exit_code == 0
+def test_a_sync_that_takes_long_says_where_to_look(served_cluster: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    served_cluster.records("sql", f"{CREATE}; SYSTEM STOP FETCHES t")
+    served_cluster.records("sql", "INSERT INTO t VALUES (1)", "--replica", "r2")
+    narrate, start = messages.narrate, SwitchAction(Action.FETCHES, False, "default", "t")
+
+    def narrate_and_unblock(sentence: str) -> None:
+        narrate(sentence)
+        served_cluster.run(served_cluster.servers["r1"].execute(start))
+
+    monkeypatch.setattr(messages, "_QUIET_SECONDS", 0.0)
+    monkeypatch.setattr(messages, "narrate", narrate_and_unblock)
+    result = served_cluster.chsim("sql", "SYSTEM SYNC REPLICA t; SELECT a FROM t")
+    assert (result.exit_code, result.stdout) == (0, '{"a": 1}\n')
     assert "Still waiting for the queue of r1: run chsim queue" in result.stderr

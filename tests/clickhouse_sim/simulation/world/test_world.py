@@ -1,4 +1,4 @@
-"""The world: lives of toy servers, crashes that let nothing out, races that seeds find."""
+"""The world: lives of scripted processes, crashes that let nothing out, races that seeds find."""
 
 from __future__ import annotations
 
@@ -18,32 +18,32 @@ from coordinator.api import CoordinationError, NodeExists, Session, SessionLost
 from replica.api.errors import NetworkError
 from replica.runtime.environment import Environment, PartFiles, PartRequest
 
-Toy = Callable[[str, Environment], Coroutine[Any, Any, None]]
+Script = Callable[[str, Environment], Coroutine[Any, Any, None]]
 
 
-class ToyServer:
-    """A server that is one coroutine."""
+class Process:
+    """A process that runs one coroutine."""
 
-    def __init__(self, name: str, environment: Environment, toy: Toy) -> None:
+    def __init__(self, name: str, environment: Environment, script: Script) -> None:
         self.name = name
         self.environment = environment
-        self._toy = toy
+        self._script = script
 
     async def run(self) -> None:
-        await self._toy(self.name, self.environment)
+        await self._script(self.name, self.environment)
 
 
 def play(
-    toy: Toy,
-    story: Callable[[World[ToyServer]], Coroutine[Any, Any, Any]],
+    script: Script,
+    story: Callable[[World[Process]], Coroutine[Any, Any, Any]],
     seed: int = 0,
     names: tuple[str, ...] = ("r1", "r2"),
-) -> tuple[World[ToyServer], Any]:
+) -> tuple[World[Process], Any]:
     """Run a story in a world of such servers, all of them started; the world and the story's result."""
     tape = Tape(seed)
 
-    async def program() -> tuple[World[ToyServer], Any]:
-        world = World(tape, names, lambda name, ports: ToyServer(name, ports, toy), keep_trace=True)
+    async def program() -> tuple[World[Process], Any]:
+        world = World(tape, names, lambda name, ports: Process(name, ports, script), keep_trace=True)
         for name in names:
             world.start(name)
         return world, await story(world)
@@ -51,7 +51,7 @@ def play(
     return run(program(), tape)
 
 
-def lines_after(world: World[ToyServer], mark: str) -> list[str]:
+def lines_after(world: World[Process], mark: str) -> list[str]:
     """What the trace says of effects after the line that ends so."""
     [position] = [number for number, line in enumerate(world.trace.lines) if line.endswith(mark)]
     return [line for line in world.trace.lines[position + 1 :] if not line.startswith("choice")]
@@ -117,7 +117,7 @@ async def tidy_server(name: str, environment: Environment) -> None:
 @pytest.mark.parametrize("lose_unsynced", [False, True])
 @pytest.mark.parametrize("seed", range(10))
 def test_nothing_passes_after_a_crash(seed: int, lose_unsynced: bool) -> None:
-    async def story(world: World[ToyServer]) -> tuple[bool, bool]:
+    async def story(world: World[Process]) -> tuple[bool, bool]:
         await asyncio.sleep(1)
         session = world.life("r2").environment.coordinator
         observer = await session.connect()
@@ -151,7 +151,7 @@ def test_a_stop_in_good_order_lets_everything_out() -> None:
             await environment.disk.write("stopped", b"")
             await session.close()
 
-    async def story(world: World[ToyServer]) -> bool:
+    async def story(world: World[Process]) -> bool:
         await asyncio.sleep(1)
         await world.stop("r1")
         session = await world.life("r2").environment.coordinator.connect()
@@ -170,7 +170,7 @@ def test_the_sessions_of_a_dead_life_die_at_once() -> None:
         sessions[name] = await environment.coordinator.connect()
         await asyncio.sleep(1000)
 
-    async def story(world: World[ToyServer]) -> list[str]:
+    async def story(world: World[Process]) -> list[str]:
         await asyncio.sleep(1)
         world.crash("r1", lose_unsynced=False)
         return [name for name in sorted(sessions) if sessions[name].alive]
@@ -179,7 +179,7 @@ def test_the_sessions_of_a_dead_life_die_at_once() -> None:
 
 
 def test_all_tasks_of_a_dead_life_end_and_no_other() -> None:
-    async def story(world: World[ToyServer]) -> list[str]:
+    async def story(world: World[Process]) -> list[str]:
         await asyncio.sleep(1)
         before = set(world._loop.live_tasks())
         world.crash("r1", lose_unsynced=False)
@@ -213,7 +213,7 @@ async def counting_server(_name: str, environment: Environment) -> None:
 
 
 def test_the_disk_outlives_the_server() -> None:
-    async def story(world: World[ToyServer]) -> None:
+    async def story(world: World[Process]) -> None:
         for _ in range(3):
             await asyncio.sleep(1)
             world.crash("r1", lose_unsynced=True)
@@ -226,7 +226,7 @@ def test_the_disk_outlives_the_server() -> None:
 
 
 def test_a_replica_lives_once_at_a_time() -> None:
-    async def story(world: World[ToyServer]) -> None:
+    async def story(world: World[Process]) -> None:
         with pytest.raises(SimulationError, match="r1 is running already"):
             world.start("r1")
         world.crash("r1", lose_unsynced=False)
@@ -241,7 +241,7 @@ def test_a_server_that_fails_can_be_told() -> None:
     async def fail(name: str, environment: Environment) -> None:
         raise ZeroDivisionError(name)
 
-    async def story(world: World[ToyServer]) -> object:
+    async def story(world: World[Process]) -> object:
         await asyncio.sleep(1)
         return [repr(world.life(name).task.exception()) for name in world.running]
 
@@ -256,7 +256,7 @@ def test_a_replica_cut_off_from_the_coordinator_loses_its_session() -> None:
         with pytest.raises(SessionLost):
             await session.exists("/")
 
-    async def story(world: World[ToyServer]) -> bool:
+    async def story(world: World[Process]) -> bool:
         await asyncio.sleep(1)
         world.network.cut("r1", COORDINATOR)
         await asyncio.sleep(100)
@@ -270,7 +270,7 @@ def test_a_replica_cut_off_from_the_coordinator_loses_its_session() -> None:
 
 
 def test_clocks_can_disagree() -> None:
-    async def story(world: World[ToyServer]) -> float:
+    async def story(world: World[Process]) -> float:
         world.clocks["r2"].skew_seconds = 60
         one, other = (world.life(name).environment.clock for name in ("r1", "r2"))
         return other.now() - one.now()
@@ -292,8 +292,8 @@ async def claiming_server(name: str, environment: Environment) -> None:
     await asyncio.sleep(1000)
 
 
-def holders(seed: int, names: tuple[str, ...] = ("r1", "r2")) -> tuple[World[ToyServer], tuple[str, ...]]:
-    async def story(world: World[ToyServer]) -> tuple[str, ...]:
+def holders(seed: int, names: tuple[str, ...] = ("r1", "r2")) -> tuple[World[Process], tuple[str, ...]]:
+    async def story(world: World[Process]) -> tuple[str, ...]:
         await asyncio.sleep(3)
         session = await world.life("r1").environment.coordinator.connect()
         return tuple(await session.children("/holders"))
@@ -314,7 +314,7 @@ def test_the_same_seed_tells_the_same_story_and_another_one_another() -> None:
 
 
 def test_a_recorded_tape_tells_the_story_again() -> None:
-    async def story(world: World[ToyServer]) -> str:
+    async def story(world: World[Process]) -> str:
         world.network.weather = Weather(loss_permille=50)
         await asyncio.sleep(30)
         world.crash("r1", lose_unsynced=True)
@@ -329,7 +329,7 @@ def test_a_recorded_tape_tells_the_story_again() -> None:
 
     def told_by(tape: Tape) -> str:
         async def program() -> str:
-            world = World(tape, ["r1", "r2"], lambda name, ports: ToyServer(name, ports, stubborn))
+            world = World(tape, ["r1", "r2"], lambda name, ports: Process(name, ports, stubborn))
             world.start("r1")
             world.start("r2")
             return await story(world)
@@ -357,7 +357,7 @@ def test_a_paused_life_does_nothing_until_it_goes_on() -> None:
             ticks[name].append(asyncio.get_running_loop().time())
             await asyncio.sleep(1)
 
-    async def story(world: World[ToyServer]) -> None:
+    async def story(world: World[Process]) -> None:
         await asyncio.sleep(10.5)
         world.pause("r1")
         await asyncio.sleep(100)
@@ -381,7 +381,7 @@ def test_what_a_paused_life_has_sent_arrives_and_its_session_ends() -> None:
             fetched.append(request.part_name)
             return PartFiles(())
 
-    worlds: list[World[ToyServer]] = []
+    worlds: list[World[Process]] = []
 
     async def sending(name: str, environment: Environment) -> None:
         if name == "r2":
@@ -396,7 +396,7 @@ def test_what_a_paused_life_has_sent_arrives_and_its_session_ends() -> None:
                 await asyncio.sleep(0)
             worlds[0].pause("r1")
 
-    async def story(world: World[ToyServer]) -> None:
+    async def story(world: World[Process]) -> None:
         worlds.append(world)
         await asyncio.sleep(100)
         assert "/sent" in world.service.processor.tree.nodes()
@@ -417,7 +417,7 @@ def test_what_several_wait_for_in_a_paused_life_is_told_to_each_once() -> None:
         asyncio.get_running_loop().call_later(5, done.set_result, None)
         await asyncio.sleep(1_000_000)
 
-    async def story(world: World[ToyServer]) -> None:
+    async def story(world: World[Process]) -> None:
         for name in world.running[1:]:
             world.crash(name, lose_unsynced=False)
         await asyncio.sleep(5)  # the callbacks are ready, or about to be
@@ -437,7 +437,7 @@ def test_a_paused_life_can_be_killed_and_started_anew() -> None:
         await environment.coordinator.connect()
         await asyncio.sleep(1_000_000)
 
-    async def story(world: World[ToyServer]) -> None:
+    async def story(world: World[Process]) -> None:
         await asyncio.sleep(1)
         world.pause("r1")
         await asyncio.sleep(1)
