@@ -7,19 +7,22 @@ mutations each time, so a killed mutation or a restart cannot leave it out of st
 from __future__ import annotations
 
 from replica.protocol.log_entry import EntryType
+from replica.scheduling.postponement import Postponement, Wait
 from replica.scheduling.queue import QueuedEntry
 from replica.state.mutations import Mutation
 from replica.state.replicated import TableState
 
 
-def why_out_of_sequence(state: TableState, queued: QueuedEntry) -> str | None:
+def why_out_of_sequence(state: TableState, queued: QueuedEntry) -> Postponement | None:
     """Return why an entry has to wait for an ALTER, or None."""
     match queued.entry.type:
         case EntryType.ALTER_METADATA:
-            return _metadata_waits(state, queued)
+            text = _metadata_waits(state, queued)
         case EntryType.MUTATE_PART:
-            return _data_waits(state, queued)
-    return None
+            text = _data_waits(state, queued)
+        case _:
+            return None
+    return Postponement(Wait.ALTER, None, text) if text else None
 
 
 def _metadata_waits(state: TableState, queued: QueuedEntry) -> str | None:

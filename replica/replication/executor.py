@@ -22,6 +22,7 @@ from replica.replication.alter_sequence import why_out_of_sequence
 from replica.runtime.environment import drawn_factor
 from replica.scheduling.merge_limits import max_bytes_to_merge, max_bytes_to_mutate
 from replica.scheduling.pools import NoFreeSlot, Slot
+from replica.scheduling.postponement import Postponement, Wait
 from replica.scheduling.queue import LONGEST_PAUSE_SECONDS, QueuedEntry
 from replica.scheduling.selection import Limits, backoff_ms, select
 from replica.state.replicated import TableState, insert_time_operations
@@ -83,10 +84,11 @@ class Executor:
         kind = queued.entry.type
         return kind in INSERT_TYPES or (kind in MERGE_TYPES and becomes_fetch(self._state, queued))
 
-    def _why_not_yet(self, queued: QueuedEntry) -> str | None:
+    def _why_not_yet(self, queued: QueuedEntry) -> Postponement | None:
         state = self._state
         if state.environment.fault_points.holds(state.znodes.table.root, queued.entry):
-            return f"Not executing log entry {queued.znode_name} because of injected replication lag."
+            text = f"Not executing log entry {queued.znode_name} because of injected replication lag."
+            return Postponement(Wait.INJECTED_LAG, None, text)
         return why_out_of_sequence(state, queued)
 
     def _limits(self) -> Limits:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from itertools import chain
 from types import MappingProxyType
 
 from replica.api.errors import LogicalError
@@ -19,6 +20,7 @@ from replica.protocol.part_set import PartSet, ReadablePartSet
 from replica.scheduling.execution_order import ExecutionOrder
 from replica.scheduling.insert_times import InsertTimeChanges, InsertTimes
 from replica.scheduling.pools import Slot
+from replica.scheduling.postponement import Postponement, Wait
 
 LONGEST_PAUSE_SECONDS = 600.0
 
@@ -74,6 +76,7 @@ class ReplicationQueue:
         self._virtual_parts = self._current_parts.copy()
         self._future_parts: dict[PartName, QueuedEntry] = {}
         self._pending_drop_parts: dict[str, PartName] = {}
+        self._droppers: dict[PartName, list[str]] = {}
         self._executing_drop_ranges: dict[str, PartName] = {}
         self._drop_replace_intents: list[PartName] = []
         self._insert_times = InsertTimes()
@@ -124,6 +127,11 @@ class ReplicationQueue:
         """The ranges of the running DROP_RANGE, DROP_PART and REPLACE_RANGE, in order of their znodes."""
         return tuple(part for _, part in sorted(self._executing_drop_ranges.items()))
 
+    def dropper_of(self, drop_range: PartName) -> str | None:
+        """Return the znode name of the entry that drops exactly this range or part; the running one, if any."""
+        running = (name for name, dropped in self._executing_drop_ranges.items() if dropped == drop_range)
+        return next(chain(running, self._droppers.get(drop_range, ())), None)
+
     @property
     def drop_replace_intents(self) -> tuple[PartName, ...]:
         """Ranges that a local REPLACE or MOVE PARTITION is about to write an entry for."""
@@ -158,6 +166,8 @@ class ReplicationQueue:
         if znode_name in self._entries:
             raise LogicalError(f"Entry {znode_name} is already in the queue. It is a bug.")
         queued = QueuedEntry(znode_name, entry)
+        if entry.drop_range is not None:
+            self._droppers.setdefault(entry.drop_range, []).append(znode_name)
         _apply(entry, self._virtual_parts)
         if entry.type is EntryType.DROP_PART:
             self._pending_drop_parts[znode_name] = _drop_range(entry)
@@ -206,9 +216,8 @@ class ReplicationQueue:
             return None
         if self._virtual_parts.containing(part) is None:
             return f"Log entry for part {part} or covering part is not pulled from log to queue yet."
-        reason = self.affected_by_drop_part(part) or self.made_by_another(queued, part)
-        if reason is not None:
-            return reason
+        if postponed := self.affected_by_drop_part(part) or self.made_by_another(queued, part):
+            return postponed.text
         for other_part, other in self.overlapping_future_parts(part):
             if queued.znode_name < other.znode_name:
                 return (
@@ -231,23 +240,25 @@ class ReplicationQueue:
             if not (part.is_fake_drop_range and part.contains(other)):
                 yield other, self._future_parts[other]
 
-    def made_by_another(self, queued: QueuedEntry, part: PartName) -> str | None:
+    def made_by_another(self, queued: QueuedEntry, part: PartName) -> Postponement | None:
         """The reason to wait if an attempt that makes exactly this part is running."""
         other = self._future_parts.get(part)
         if other is None:
             return None
         # There is no blank before "because" in ClickHouse's message either.
-        return (
+        text = (
             f"Not executing log entry {queued.znode_name} of type {queued.entry.type} for part "
             f"{queued.new_part_name} (actual part {part})because another log entry {other.znode_name} of type "
             f"{other.entry.type} for the same part ({other.new_part_name}) is being processed."
         )
+        return Postponement(Wait.RUNNING_ENTRY, other.znode_name, text)
 
-    def affected_by_drop_part(self, part: PartName) -> str | None:
+    def affected_by_drop_part(self, part: PartName) -> Postponement | None:
         """The reason to wait if a DROP_PART in the queue overlaps this part."""
         for dropped in self.pending_drop_parts:
             if not dropped.is_disjoint(part):
-                return f"Has DROP_PART affecting entry {dropped} producing part {part}. Will postpone it's execution."
+                text = f"Has DROP_PART affecting entry {dropped} producing part {part}. Will postpone it's execution."
+                return Postponement(Wait.DROP, self.dropper_of(dropped), text)
         return None
 
     def is_going_to_be_dropped(self, part: PartName) -> PartName | None:
@@ -312,6 +323,10 @@ class ReplicationQueue:
         del self._entries[queued.znode_name]
         self.order.remove(queued)
         self._pending_drop_parts.pop(queued.znode_name, None)
+        if (dropped := queued.entry.drop_range) is not None:
+            self._droppers[dropped].remove(queued.znode_name)
+            if not self._droppers[dropped]:
+                del self._droppers[dropped]
         if queued.entry.type in INSERT_TYPES:
             self._insert_times.remove(queued.znode_name, queued.entry.create_time)
         if successful:

@@ -14,10 +14,10 @@ from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType, Mer
 from replica.protocol.part_name import PartName
 from replica.protocol.quoting import readable_size
 from replica.scheduling.execution_order import NOT_HELD
+from replica.scheduling.postponement import Postponement, Wait
 from replica.scheduling.queue import QueuedEntry, ReplicationQueue
 
 _MAX_DOUBLINGS = 63
-_MERGES_STOPPED = "merges and mutations are cancelled now."
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +30,9 @@ class Limits:
     """
 
     is_fetch: Callable[[QueuedEntry], bool] = lambda queued: queued.entry.type in INSERT_TYPES
-    why_out_of_sequence: Callable[[QueuedEntry], str | None] = field(default=lambda queued: None, kw_only=True)
+    why_out_of_sequence: Callable[[QueuedEntry], Postponement | None] = field(
+        default=lambda queued: None, kw_only=True
+    )
     fetches_executing: int = 0
     max_fetches: int = 16
     fetches_blocked: bool = False
@@ -82,12 +84,13 @@ def select(queue: ReplicationQueue, now: float, limits: Limits) -> QueuedEntry |
     for queued in queue.order.items(causes):
         cause = NOT_HELD
         if not queued.currently_executing and queued.pause_left(now) <= 0:
-            reason = why_postponed(queue, queued, now, limits)
-            if reason is None:
+            postponed = postponement(queue, queued, now, limits)
+            if postponed is None:
                 selected = queued
                 break
-            queue.postpone(queued, reason, now)
-            cause = _cause_of(queued, causes)
+            queue.postpone(queued, postponed.text, now)
+            if queued.entry.type in causes.get(postponed.kind, ()):
+                cause = postponed.kind
         passed.append((queued, cause))
     for queued, cause in passed:
         queue.order.hold(queued, cause)
@@ -96,30 +99,37 @@ def select(queue: ReplicationQueue, now: float, limits: Limits) -> QueuedEntry |
     return selected
 
 
-def _lasting_causes(limits: Limits) -> dict[str, Container[EntryType]]:
-    """Return the endings of the reasons that now postpone every entry of some types, with those types."""
-    causes: dict[str, Container[EntryType]] = {}
+def _lasting_causes(limits: Limits) -> dict[Wait, Container[EntryType]]:
+    """Return the causes that now postpone every entry of some types, with those types."""
+    causes: dict[Wait, Container[EntryType]] = {}
     if no_fetches := _why_no_fetches(limits):
         causes[no_fetches] = INSERT_TYPES
     if limits.merges_blocked:
-        causes[_MERGES_STOPPED] = MERGE_TYPES
+        causes[Wait.MERGES_STOPPED] = MERGE_TYPES
     return causes
 
 
-def _cause_of(queued: QueuedEntry, causes: Mapping[str, Container[EntryType]]) -> str:
-    for cause, types in causes.items():
-        if queued.entry.type in types and queued.postpone_reason.endswith(cause):
-            return cause
-    return NOT_HELD
+def postponement(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> Postponement | None:
+    """Return why the entry may not run now, or None if it may. Changes nothing."""
+    return (
+        _recently_failed(queued, now, limits)
+        or _overlaps_work(queue, queued)
+        or _affected_by_drop_part(queue, queued)
+        or _going_to_be_dropped(queue, queued)
+        or _fetches_full(queued, limits)
+        or _merges_blocked(queued, limits)
+        or _source_not_ready(queue, queued)
+        or _sources_too_large(queued, limits)
+        or limits.why_out_of_sequence(queued)
+        or _overlaps_executing_range(queue, queued)
+        or _depends_on_replace_range(queue, queued)
+    )
 
 
 def why_postponed(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> str | None:
-    """Why the entry may not run now; None if it may. Changes nothing."""
-    for check in _CHECKS:
-        reason = check(queue, queued, now, limits)
-        if reason is not None:
-            return reason
-    return None
+    """Return the text of `postponement`."""
+    postponed = postponement(queue, queued, now, limits)
+    return postponed.text if postponed else None
 
 
 def backoff_ms(queued: QueuedEntry, now: float, limits: Limits) -> int:
@@ -134,54 +144,56 @@ def backoff_ms(queued: QueuedEntry, now: float, limits: Limits) -> int:
 # --- the checks, in order ------------------------------------------------------------------------------------
 
 
-def _recently_failed(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> str | None:
+def _recently_failed(queued: QueuedEntry, now: float, limits: Limits) -> Postponement | None:
     wait = backoff_ms(queued, now, limits)
     if not wait:
         return None
-    return (
+    text = (
         f"Not executing log entry {queued.znode_name} of type {queued.entry.type} because recently it has failed. "
         f"According to exponential backoff policy, put aside this log entry for {wait} ms."
     )
+    return Postponement(Wait.BACKOFF, None, text)
 
 
-def _overlaps_work(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> str | None:
+def _overlaps_work(queue: ReplicationQueue, queued: QueuedEntry) -> Postponement | None:
     for part in queued.entry.virtual_parts:
-        reason = (
+        if postponed := (
             queue.made_by_another(queued, part)
             or _overlaps_future_part(queue, queued, part)
             or _overlaps_intent(queue, queued, part)
-        )
-        if reason is not None:
-            return reason
+        ):
+            return postponed
     return None
 
 
-def _overlaps_future_part(queue: ReplicationQueue, queued: QueuedEntry, part: PartName) -> str | None:
-    for other, _ in queue.overlapping_future_parts(part):
-        return (
+def _overlaps_future_part(queue: ReplicationQueue, queued: QueuedEntry, part: PartName) -> Postponement | None:
+    for other_part, other in queue.overlapping_future_parts(part):
+        text = (
             f"Not executing log entry {queued.znode_name} for part {part} "
-            f"because it is not disjoint with part {other} that is currently executing."
+            f"because it is not disjoint with part {other_part} that is currently executing."
         )
+        return Postponement(Wait.RUNNING_ENTRY, other.znode_name, text)
     return None
 
 
-def _overlaps_intent(queue: ReplicationQueue, queued: QueuedEntry, part: PartName) -> str | None:
+def _overlaps_intent(queue: ReplicationQueue, queued: QueuedEntry, part: PartName) -> Postponement | None:
     for intent in queue.drop_replace_intents:
         if not intent.is_disjoint(part):
-            return (
+            text = (
                 f"Not executing {queued.znode_name} of type {queued.entry.type} for part {queued.new_part_name} "
                 f"(actual part {part})because there is a drop or replace intent with part name {intent}."
             )
+            return Postponement(Wait.REPLACE, None, text)
     return None
 
 
-def _affected_by_drop_part(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> str | None:
+def _affected_by_drop_part(queue: ReplicationQueue, queued: QueuedEntry) -> Postponement | None:
     if queued.entry.type in (EntryType.DROP_RANGE, EntryType.DROP_PART) or queued.entry.new_part is None:
         return None
     return queue.affected_by_drop_part(queued.entry.new_part)
 
 
-def _going_to_be_dropped(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> str | None:
+def _going_to_be_dropped(queue: ReplicationQueue, queued: QueuedEntry) -> Postponement | None:
     part = queued.entry.new_part
     if part is None or part.is_fake_drop_range or queued.entry.type is EntryType.DROP_PART:
         return None
@@ -189,101 +201,83 @@ def _going_to_be_dropped(queue: ReplicationQueue, queued: QueuedEntry, now: floa
     if covering is None or not covering.is_fake_drop_range:
         # A DROP_PART that contains the part has already refused it one check earlier.
         return None
-    return (
+    text = (
         f"Not executing {queued.znode_name} because it produces part {part} that is going to be dropped by {covering}"
     )
+    return Postponement(Wait.DROP, queue.dropper_of(covering), text)
 
 
-def _fetches_full(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> str | None:
-    limit = _why_no_fetches(limits)
-    if not limit or not limits.is_fetch(queued):
+def _fetches_full(queued: QueuedEntry, limits: Limits) -> Postponement | None:
+    kind = _why_no_fetches(limits)
+    if kind is None or not limits.is_fetch(queued):
         return None
-    return f"Not executing fetch of part {queued.new_part_name} because {limit}"
+    cause = f"{limits.fetches_executing} fetches already executing, max {limits.max_fetches}"
+    if kind is Wait.FETCHES_STOPPED:
+        cause = "replicated fetches are cancelled now"
+    return Postponement(kind, None, f"Not executing fetch of part {queued.new_part_name} because {cause}.")
 
 
-def _why_no_fetches(limits: Limits) -> str:
-    """Why nothing may be fetched now, "" if something may."""
+def _why_no_fetches(limits: Limits) -> Wait | None:
     if limits.fetches_blocked:
-        return "replicated fetches are cancelled now."
-    if limits.fetches_executing >= limits.max_fetches:
-        return f"{limits.fetches_executing} fetches already executing, max {limits.max_fetches}."
-    return ""
+        return Wait.FETCHES_STOPPED
+    return Wait.FETCH_SLOT if limits.fetches_executing >= limits.max_fetches else None
 
 
-def _merges_blocked(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> str | None:
+def _merges_blocked(queued: QueuedEntry, limits: Limits) -> Postponement | None:
     if queued.entry.type in MERGE_TYPES and limits.merges_blocked:
-        return f"{_not_executing(queued)} because {_MERGES_STOPPED}"
+        return _because(Wait.MERGES_STOPPED, None, queued, "merges and mutations are cancelled now")
     if queued.entry.merge_type is not MergeType.REGULAR and limits.ttl_merges_blocked:
-        return (
+        text = (
             f"Not executing log entry {queued.znode_name} for part {queued.new_part_name} "
             "because merges with TTL are cancelled now."
         )
+        return Postponement(Wait.TTL_MERGES_STOPPED, None, text)
     return None
 
 
-def _source_not_ready(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> str | None:
+def _source_not_ready(queue: ReplicationQueue, queued: QueuedEntry) -> Postponement | None:
     if queued.entry.type in MERGE_TYPES:
         for source in queued.entry.source_parts:
-            if source in queue.future_parts:
-                return (
-                    f"{_not_executing(queued)} because part {source} is not ready yet "
-                    "(log entry for that part is being processed)."
-                )
+            if other := queue.future_parts.get(source):
+                cause = f"part {source} is not ready yet (log entry for that part is being processed)"
+                return _because(Wait.RUNNING_ENTRY, other.znode_name, queued, cause)
     return None
 
 
-def _sources_too_large(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> str | None:
+def _sources_too_large(queued: QueuedEntry, limits: Limits) -> Postponement | None:
     largest = limits.max_source_parts_bytes(queued.entry.type)
     size = sum(limits.part_bytes.get(source, 0) for source in queued.entry.source_parts)
     if largest is None or size <= largest or limits.is_fetch(queued):
         return None
-    return (
-        f"{_not_executing(queued)} because source parts size ({readable_size(size)}) "
-        f"is greater than the current maximum ({readable_size(largest)})."
+    cause = (
+        f"source parts size ({readable_size(size)}) is greater than the current maximum ({readable_size(largest)})"
     )
+    return _because(Wait.MERGE_SIZE_LIMIT, None, queued, cause)
 
 
-def _waits_for_alter(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> str | None:
-    return limits.why_out_of_sequence(queued)
-
-
-def _overlaps_executing_range(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> str | None:
+def _overlaps_executing_range(queue: ReplicationQueue, queued: QueuedEntry) -> Postponement | None:
     drop_range = queued.entry.drop_range
     if drop_range is not None:
         for other in queue.executing_drop_ranges:
             if not other.is_disjoint(drop_range):
-                return (
-                    f"{_not_executing(queued)} because another DROP_RANGE or REPLACE_RANGE entry "
-                    f"with not disjoint range {other} is currently executing."
+                entry = f"another DROP_RANGE or REPLACE_RANGE entry with not disjoint range {other}"
+                return _because(
+                    Wait.RUNNING_ENTRY, queue.dropper_of(other), queued, f"{entry} is currently executing"
                 )
     return None
 
 
-def _depends_on_replace_range(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> str | None:
+def _depends_on_replace_range(queue: ReplicationQueue, queued: QueuedEntry) -> Postponement | None:
     dropped = queued.entry.drop_range
     if queued.entry.type is EntryType.DROP_PART and dropped is not None:
         for other in queue:
             replace = other.entry.replace_range
             if replace is not None and not all(part.new.is_disjoint(dropped) for part in replace.parts):
-                return f"{_not_executing(queued)} because it probably depends on {other.znode_name} (REPLACE_RANGE)."
+                cause = f"it probably depends on {other.znode_name} (REPLACE_RANGE)"
+                return _because(Wait.REPLACE, other.znode_name, queued, cause)
     return None
 
 
-def _not_executing(queued: QueuedEntry) -> str:
-    kind, part = queued.entry.type, queued.new_part_name
-    return f"Not executing log entry {queued.znode_name} of type {kind} for part {part}"
-
-
-_CHECKS: tuple[Callable[[ReplicationQueue, QueuedEntry, float, Limits], str | None], ...] = (
-    _recently_failed,
-    _overlaps_work,
-    _affected_by_drop_part,
-    _going_to_be_dropped,
-    _fetches_full,
-    _merges_blocked,
-    _source_not_ready,
-    _sources_too_large,
-    _waits_for_alter,
-    _overlaps_executing_range,
-    _depends_on_replace_range,
-)
+def _because(kind: Wait, blocker: str | None, queued: QueuedEntry, cause: str) -> Postponement:
+    entry = f"{queued.znode_name} of type {queued.entry.type} for part {queued.new_part_name}"
+    return Postponement(kind, blocker, f"Not executing log entry {entry} because {cause}.")

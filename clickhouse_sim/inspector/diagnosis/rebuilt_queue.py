@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import re
 from contextlib import suppress
 from dataclasses import replace
 
-from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_part
+from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Replica
 from replica.api.errors import LogicalError
 from replica.protocol.log_entry import MERGE_TYPES, EntryType, LogEntry
 from replica.protocol.part_name import MAX_BLOCK_NUMBER, PartName
 from replica.scheduling.queue import ReplicationQueue
-from replica.scheduling.selection import Limits, why_postponed
+from replica.scheduling.selection import Limits, postponement
 
-_NAMES = re.compile(r"queue-[0-9]{10}|[0-9A-Za-z-]+(?:_[0-9]+){3,5}")
 _NO_LIMITS = Limits()
 
 
@@ -28,7 +26,6 @@ class RebuiltQueue:
         self.producers: dict[PartName, DecodedEntry] = {}
         self.alters: dict[int, DecodedEntry] = {}
         self.conflicts: dict[str, str] = {}
-        self._drops: dict[PartName, DecodedEntry] = {}
         for each in self.entries.values():
             self._insert(each, is_executing=bool((replica.reported(each) or {}).get("is_currently_executing")))
 
@@ -38,8 +35,6 @@ class RebuiltQueue:
         entry = _with_full_range(decoded.entry)
         for part in entry.virtual_parts:
             self.producers.setdefault(part, decoded)
-        if entry.drop_range:
-            self._drops.setdefault(entry.drop_range, decoded)
         if entry.type is EntryType.ALTER_METADATA:
             self.alters.setdefault(entry.alter_version, decoded)
         try:
@@ -55,15 +50,8 @@ class RebuiltQueue:
         """Return the entry because of which the selection rules postpone this one."""
         if entry.znode not in self.queue or self.queue[entry.znode].currently_executing:
             return None
-        reason = why_postponed(self.queue, self.queue[entry.znode], self._now, _NO_LIMITS) or ""
-        for name in reversed(_NAMES.findall(reason)):
-            other = self.entries.get(name)
-            if part := decode_part(name):
-                running = self.queue.future_parts.get(part)
-                other = self.entries[running.znode_name] if running else self._drops.get(part)
-            if other is not None and other is not entry:
-                return other
-        return None
+        postponed = postponement(self.queue, self.queue[entry.znode], self._now, _NO_LIMITS)
+        return self.entries[postponed.blocker] if postponed and postponed.blocker else None
 
     def merge_into(self, part: PartName) -> DecodedEntry | None:
         """Return the merge or mutation that makes the part."""

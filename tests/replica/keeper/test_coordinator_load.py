@@ -213,7 +213,7 @@ def test_requests_of_an_insert_grow_with_the_replicas_not_with_the_table() -> No
 
 @pytest.mark.parametrize("parts", [20, pytest.param(200, marks=pytest.mark.slow)])
 def test_catching_up_costs_the_same_for_each_part(parts: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    examined = Mock(wraps=selection.why_postponed)
+    examined = Mock(wraps=selection.postponement)
     selections = Mock(wraps=candidates.parts_to_merge)
 
     async def story(it: Run) -> Counter[str]:
@@ -224,7 +224,7 @@ def test_catching_up_costs_the_same_for_each_part(parts: int, monkeypatch: pytes
         for number in range(parts):
             await it.insert("r1", number)
         await asyncio.sleep(1)
-        monkeypatch.setattr(selection, "why_postponed", examined)
+        monkeypatch.setattr(selection, "postponement", examined)
         monkeypatch.setattr(candidates, "parts_to_merge", selections)
         before = it.requests()
         it.state("r2").switch(Action.FETCHES, stop=False)
