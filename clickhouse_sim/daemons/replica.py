@@ -25,7 +25,7 @@ from clickhouse_sim.endpoints.running_queries import RunningQueries
 from clickhouse_sim.endpoints.servers import EndpointServers, LocalReplica
 from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.faults.injector import Injector
-from clickhouse_sim.sql.profiles import network_profile
+from clickhouse_sim.sql.context import network_profile
 from clickhouse_sim.sql.servers import Member
 from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.clients.kazoo_client import KazooCoordinator

@@ -1,18 +1,28 @@
-"""ALTER TABLE and TRUNCATE TABLE."""
+"""ALTER TABLE, TRUNCATE TABLE, and CREATE INDEX and DROP INDEX, which are other spellings of ALTER."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import replace
 from itertools import groupby
 
-from clickhouse_sim.sql.alter_definition import parse_definition_change, parse_modify_query
 from clickhouse_sim.sql.alter_partition import alter_sync, parse_partition_action
 from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.ddl.tables import apply_column_settings, validation_settings
+from clickhouse_sim.sql.ddl.views import source_tables
 from clickhouse_sim.sql.mutations import parse_mutation
-from replica.api.commands import Command, DropPartition
-from replica.api.errors import NotImplementedInModel
-from replica.metadata.alter_actions import changes_definition
+from clickhouse_sim.sql.references import qualify
+from replica.api.commands import AlterSettings, AlterTable, Command, DropPartition, ModifyQuery
+from replica.api.errors import IncorrectQuery, NotImplementedInModel
+from replica.metadata.alter_actions import (
+    changes_definition,
+    changes_settings,
+    is_local,
+    parse_actions,
+    settings_change,
+)
 from replica.mutations.commands import is_mutation
-from replica.sql_engine.syntax import Node, children
+from replica.sql_engine.syntax import Node, children, to_sql
 
 
 def parse_alter(tree: Node, context: Context) -> list[Command]:
@@ -45,3 +55,45 @@ def parse_truncate(tree: Node, context: Context) -> DropPartition:
     if not table:
         raise NotImplementedInModel("TRUNCATE DATABASE is not supported: use TRUNCATE TABLE for each table")
     return DropPartition(database, table, alter_sync=alter_sync(context))
+
+
+def parse_definition_change(
+    actions: Sequence[Node], name: tuple[str, str], context: Context
+) -> list[AlterTable | AlterSettings]:
+    """Return the commands for consecutive actions that change a definition."""
+    if len(actions) == 1 and changes_settings(actions[0]):
+        return [settings_change(actions[0], *name)]
+    apply_column_settings([each["col_decl"] for each in actions if "col_decl" in each], context)
+    command = AlterTable(*name, tuple(map(to_sql, actions)), validation_settings(context), alter_sync(context))
+    unlogged = [each for each in actions if changes_settings(each) or each["command_type"] == "MODIFY_COMMENT"]
+    if context.profile.ddl_on_cluster and unlogged and not all(map(is_local, actions)):
+        return [command, replace(command, actions=tuple(map(to_sql, unlogged)))]  # for the other replicas
+    return [command]
+
+
+def is_logged(command: AlterTable) -> bool:
+    """Whether a replicated table passes the command on through its log."""
+    return not all(map(is_local, parse_actions(command.actions)))
+
+
+def parse_modify_query(action: Node, name: tuple[str, str], context: Context) -> ModifyQuery:
+    qualify(action["select"], context.database)
+    source, *joined = source_tables(action, context)
+    return ModifyQuery(*name, *source, to_sql(action["select"]), tuple(joined))
+
+
+def parse_index_statement(tree: Node, context: Context) -> list[AlterTable | AlterSettings]:
+    """CREATE INDEX and DROP INDEX (InterpreterCreateIndexQuery.cpp)."""
+    if tree["type"] == "DropIndexQuery":
+        # IF EXISTS refers to the index, so it must not excuse a missing table.
+        text = f"DROP INDEX {'IF EXISTS' * tree.pop('if_exists')} {to_sql(tree['index_name'])}"
+    elif tree["unique"] and not context.is_on("create_index_ignore_unique"):
+        raise NotImplementedInModel("CREATE UNIQUE INDEX is not supported: set create_index_ignore_unique = 1")
+    elif "index_type" in tree["index_decl"]:
+        index = to_sql({**tree["index_decl"], "part_of_create_index_query": False})
+        text = f"ADD INDEX {'IF NOT EXISTS' * tree['if_not_exists']} {index}"
+    elif context.is_on("allow_create_index_without_type"):
+        return []
+    else:
+        raise IncorrectQuery("CREATE INDEX needs a TYPE: add one, or set allow_create_index_without_type = 1")
+    return parse_definition_change(parse_actions([text]), context.table_of(tree), context)

@@ -11,7 +11,7 @@ from typing import BinaryIO
 import pyarrow as pa
 
 from clickhouse_sim.sql import run
-from clickhouse_sim.sql.alter_definition import is_logged
+from clickhouse_sim.sql.alter import is_logged
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context
@@ -23,12 +23,11 @@ from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import SYSTEM, GivenSource
 from clickhouse_sim.sql.query.system_views import constant_select
-from clickhouse_sim.sql.results import Executed, ExecutedOnCluster, PendingInsert, Result
+from clickhouse_sim.sql.results import Executed, ExecutedOnCluster, PendingInsert, Result, queued_only_if_small
 from clickhouse_sim.sql.select import Answer, Query
 from clickhouse_sim.sql.servers import Member, Replica, Servers
 from clickhouse_sim.sql.session import ContextChange, Session
 from clickhouse_sim.sql.show import DescribeQuery, ExistsTable, Question, ShowTables
-from clickhouse_sim.sql.small_insert import queued_only_if_small
 from clickhouse_sim.sql.statements import Parsed, Statement
 from clickhouse_sim.sql.table_statements import run_check
 from clickhouse_sim.sql.temporary.routing import SessionServers, is_temporary

@@ -13,10 +13,9 @@ from clickhouse_sim.formats.insert_data import listed_columns, read_insert_data,
 from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.sql.columns import matched_columns
 from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.query_settings import engine_settings, view_settings
+from clickhouse_sim.sql.query_settings import INSERT_SETTINGS, engine_settings, insert_options, view_settings
 from clickhouse_sim.sql.references import Reference, TableName, identifier
 from clickhouse_sim.sql.select import Query, query_of
-from clickhouse_sim.sql.settings import INSERT_SETTINGS, insert_options
 from replica.api.commands import ColumnDefinition, InsertOptions, RowSource
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled
 from replica.runtime.insert_memory import Reservation

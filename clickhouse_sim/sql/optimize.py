@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from clickhouse_sim.sql.alter_partition import alter_sync
+from clickhouse_sim.sql.alter_partition import alter_sync, parse_partition
 from clickhouse_sim.sql.columns import matched_columns
 from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.named_partition import parse_partition
 from replica.api.commands import OptimizeTable
 from replica.api.errors import BadArguments, NotImplementedInModel
 from replica.schema import TableSchema

@@ -1,4 +1,4 @@
-"""Validate query settings, and choose those that the SQL engine applies.
+"""Validate query settings, and choose those that the SQL engine applies and those that become `InsertOptions`.
 
 The engine knows every name and type. A setting of SELECT or of a format takes effect there. A setting of storage or
 replication is either modelled, cannot affect results, or is listed in `_NOT_MODELLED`.
@@ -9,13 +9,16 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
+from enum import StrEnum
 from functools import cache, lru_cache
+from typing import Any
 
 from clickhouse_sim.formats.settings import BLOCK_DEFAULTS
-from clickhouse_sim.sql.settings import INSERT_SETTINGS
-from replica.api.errors import AccessDenied, ClickHouseError, NotImplementedInModel, UnknownSetting
+from replica.api.commands import InsertOptions
+from replica.api.errors import AccessDenied, BadArguments, ClickHouseError, NotImplementedInModel, UnknownSetting
 from replica.protocol.quoting import abbreviated, did_you_mean
+from replica.quorum.size import quorum_size
 from replica.sql_engine.configuration import FILE_SETTINGS
 from replica.sql_engine.engine import ENGINE, connect
 
@@ -41,6 +44,19 @@ _WITHHELD = ("log_comment", "readonly", "allow_ddl", "use_query_cache", "send_lo
 """Enforced by the dispatcher, or without effect on results. In the engine they would disturb our own statements."""
 
 _NOT_FOR_VIEWS = re.compile(r"^(input_|output_)?format_|threads")
+
+# Settings with two names.
+_SAME = {"async_insert_busy_timeout_ms": "async_insert_busy_timeout_max_ms"}
+
+INSERT_SETTINGS: Mapping[str, type] = {
+    field.name: int if field.default is None else type(field.default)
+    for field in fields(InsertOptions)
+    if field.name not in ("row_source", "view_settings")
+}
+
+_MOST_DIGITS = 18
+_DOUBLE = re.compile(r"-?[0-9]{1,9}(\.[0-9]{1,9})?", re.ASCII)
+_BOOLEANS = {"1": True, "true": True, "0": False, "false": False}
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,3 +177,43 @@ def _known() -> dict[str, _Setting]:
         listed = connection.query("SELECT name, alias_for, default, type FROM system.settings", "JSONCompactColumns")
     columns = json.loads(listed.data)
     return {name: _Setting(alias or name, *rest) for name, alias, *rest in zip(*columns, strict=True)}
+
+
+def insert_options(settings: Mapping[str, str]) -> InsertOptions:
+    """Return the options that the SETTINGS of an INSERT ask for.
+
+    Raises UnknownSetting, which names the nearest one, and BadArguments for a value that does not fit.
+    """
+    settings = {_SAME.get(name, name): value for name, value in settings.items()}
+    kinds = INSERT_SETTINGS
+    for name in settings:
+        if name not in kinds:
+            raise UnknownSetting(
+                f"unknown INSERT setting {name}.{did_you_mean(name, kinds)} Supported settings: {', '.join(kinds)}."
+            )
+    values: dict[str, Any] = {name: _typed(name, value, kinds[name]) for name, value in settings.items()}
+    options = InsertOptions(**values)
+    quorum_size(options.insert_quorum)
+    return options
+
+
+def _typed(name: str, value: str, kind: type) -> str | bool | int | float:
+    if kind is bool:
+        if value.lower() not in _BOOLEANS:
+            raise BadArguments(f"setting {name} must be 0 or 1, not {value!r}")
+        return _BOOLEANS[value.lower()]
+    if kind is int:
+        if not value.isdecimal():
+            raise BadArguments(f"setting {name} must be a whole number, not {value!r}")
+        if len(value) > _MOST_DIGITS:
+            raise BadArguments(f"setting {name} must be a number of at most {_MOST_DIGITS} digits, not {value}")
+        return int(value)
+    if kind is float:
+        if not _DOUBLE.fullmatch(value):
+            raise BadArguments(f"setting {name} must be a number like 0.2, not {value!r}")
+        return float(value)
+    if issubclass(kind, StrEnum):
+        if value not in list(kind):
+            raise BadArguments(f"setting {name} must be one of {', '.join(kind)}, not {value!r}")
+        return kind(value)
+    return value

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
-from itertools import chain, repeat
+from dataclasses import dataclass, replace
+from itertools import chain, islice, repeat
 from typing import Any
 
 import pyarrow as pa
@@ -67,3 +67,16 @@ class PendingInsert:
 
 
 Result = QueryResult | PendingInsert | Executed | ExecutedOnCluster
+
+
+def queued_only_if_small(
+    options: InsertOptions, blocks: Iterator[pa.Table]
+) -> tuple[InsertOptions, Iterator[pa.Table]]:
+    """Return the options and blocks of an INSERT, without `async_insert` when it has more than one block.
+
+    ClickHouse likewise does not queue an INSERT whose data are large.
+    """
+    first = list(islice(blocks, 2)) if options.async_insert else []
+    if len(first) > 1:
+        options = replace(options, async_insert=False)
+    return options, chain(first, blocks)

@@ -1,13 +1,20 @@
-"""Split SQL text into statements and inline data. The engine's parser takes only one statement, without data."""
+"""Prepare SQL text for the engine's parser, which takes one statement without data.
+
+A script is split into statements and inline data, and `{name:Type}` placeholders become literals (ClickHouse:
+ReplaceQueryParameterVisitor.cpp).
+"""
 
 from __future__ import annotations
 
 import re
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from replica.api.errors import SqlSyntaxError
+from replica.api.errors import BadQueryParameter, SqlSyntaxError, UnknownQueryParameter
+from replica.protocol.quoting import backquote
+from replica.sql_engine.engine import connect
+from replica.sql_engine.syntax import parse, walk
 
 _QUOTED = r"""'(?:[^'\\]++|\\.|'')*+'|`(?:[^`\\]++|\\.|``)*+`|"(?:[^"\\]++|\\.|"")*+\""""
 _TOKEN = re.compile(
@@ -21,6 +28,8 @@ _BEFORE_DATA = re.compile(r"[ \t\r]*\n?")
 _JSON_DATA = re.compile(r'(?:[^";]++|"(?:[^"\\]++|\\.)*+"?)*+', re.DOTALL)
 _BEFORE_NAME = ("INTO", "TABLE", ".")
 _BEGINNING = 40
+
+_SETTING_VALUE = re.compile(r"(^SET|\bSETTINGS?)\s+(\w+\s*=\s*('([^'\\]|\\.)*+'|[\w.+-]+)\s*,\s*)*\w+\s*=\s*$", re.I)
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,3 +116,31 @@ def _end_of_data(text: str, position: int, data_format: str) -> int:
     if "JSON" in data_format and (data := _JSON_DATA.match(text, position)):
         return data.end()
     return len(text)
+
+
+def substitute(sql: str, parameters: Mapping[str, str]) -> str:
+    """Return the statement without placeholders. Raises UnknownQueryParameter and BadQueryParameter."""
+    result, position = "", 0
+    for token in tokens(sql) if "{" in sql else ():
+        if token["parameter"]:
+            result += sql[position : token.start()]
+            result += _literal(token[0], parameters, is_setting=bool(_SETTING_VALUE.search(result)))
+            position = token.end()
+    return result + sql[position:]
+
+
+def _literal(placeholder: str, parameters: Mapping[str, str], *, is_setting: bool) -> str:
+    (node,) = (each for each in walk(parse(f"SELECT {placeholder}")) if each["type"] == "QueryParameter")
+    name = node["name"]
+    if name not in parameters:
+        raise UnknownQueryParameter(f"Substitution {backquote(name)} is not set: pass or SET param_{name}")
+    value = {name: parameters[name]}
+    if node["param_type"].strip() == "Identifier":
+        if not value[name]:
+            raise BadQueryParameter(f"The Identifier parameter {name} is empty")
+        return backquote(value[name])
+    with connect() as connection:
+        if is_setting:  # the grammar allows only a plain literal there
+            return connection.query(f"SELECT toString({placeholder})", "Values", value).text[1:-1]
+        select = connection.query(f"EXPLAIN SYNTAX oneline = 1 SELECT {placeholder}", "RawBLOB", value).text
+    return f" {select.removeprefix('SELECT ').removesuffix(' FROM system.one')} "

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from clickhouse_sim.sql.context import Context, name_at
-from clickhouse_sim.sql.profiles import CLICKHOUSE, Profile
+from clickhouse_sim.sql.context import CLICKHOUSE, Context, Profile, name_at
 from clickhouse_sim.sql.query_settings import canonical_name, checked_settings
 from clickhouse_sim.sql.temporary.tables import TemporaryTables
 from replica.sql_engine.syntax import Node, settings_of

@@ -6,20 +6,17 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from clickhouse_sim.sql.alter import parse_alter, parse_truncate
-from clickhouse_sim.sql.alter_definition import parse_index_statement
-from clickhouse_sim.sql.context import Context, name_at
+from clickhouse_sim.sql.alter import parse_alter, parse_index_statement, parse_truncate
+from clickhouse_sim.sql.alter_partition import with_partition_in_tuple
+from clickhouse_sim.sql.context import CLI, Context, name_at
 from clickhouse_sim.sql.ddl.create import DerivedCreate, parse_create
 from clickhouse_sim.sql.ddl.drop import parse_drop
 from clickhouse_sim.sql.ddl.lenient import parse_leniently
 from clickhouse_sim.sql.insert import InsertStatement, parse_insert
 from clickhouse_sim.sql.mutations import KillMutations, parse_delete, parse_kill, parse_update
-from clickhouse_sim.sql.named_partition import with_partition_in_tuple
 from clickhouse_sim.sql.optimize import Optimization, parse_optimize
-from clickhouse_sim.sql.parameters import substitute
-from clickhouse_sim.sql.profiles import CLI
 from clickhouse_sim.sql.references import identifier
-from clickhouse_sim.sql.script import StatementText, split_script
+from clickhouse_sim.sql.script import StatementText, split_script, substitute
 from clickhouse_sim.sql.select import query_of
 from clickhouse_sim.sql.session import ContextChange, parse_change
 from clickhouse_sim.sql.show import Question, object_query_tree, parse_object_query, parse_show

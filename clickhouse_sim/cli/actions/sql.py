@@ -29,9 +29,9 @@ from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import ClusterFolder
+from clickhouse_sim.sql.context import CLI
 from clickhouse_sim.sql.dispatch import Dispatcher, Logged
 from clickhouse_sim.sql.insert import InsertStatement
-from clickhouse_sim.sql.profiles import CLI
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.results import Executed, ExecutedOnCluster, PendingInsert
 from clickhouse_sim.sql.run import OPTIMIZE_COLUMNS

@@ -128,7 +128,7 @@ def insert(
 
 def _insert_options(token: str, settings: tuple[str, ...]) -> InsertOptions:
     """Raises UsageError, UnknownSetting and BadArguments."""
-    from clickhouse_sim.sql.settings import insert_options
+    from clickhouse_sim.sql.query_settings import insert_options
 
     named = {"insert_deduplication_token": token} if token else {}
     for setting in settings:

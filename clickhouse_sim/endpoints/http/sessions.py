@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from clickhouse_sim.sql.profiles import CLICKHOUSE, Profile
+from clickhouse_sim.sql.context import CLICKHOUSE, Profile
 from clickhouse_sim.sql.session import Session
 from replica.api.errors import InvalidSessionTimeout, SessionIsLocked, SessionNotFound
 

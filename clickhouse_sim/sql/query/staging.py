@@ -29,8 +29,7 @@ from clickhouse_sim.sql.query.temporary_table import (
     merge_tree_engine,
     name_columns,
 )
-from clickhouse_sim.sql.query.trivial import only_counts, rows_for_limit
-from clickhouse_sim.sql.query.usage import mentioned_names, takes_all_columns
+from clickhouse_sim.sql.query.usage import mentioned_names, only_counts, rows_for_limit, takes_all_columns
 from clickhouse_sim.sql.query_settings import select_settings
 from clickhouse_sim.sql.references import Reference, TableName, identifier, references
 from clickhouse_sim.sql.servers import Member

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.formats import lines
-from clickhouse_sim.sql.settings import insert_options
+from clickhouse_sim.sql.query_settings import insert_options
 from clickhouse_sim.sql.statements import parse_statements
 from replica.api.commands import InsertOptions
 from replica.api.errors import BadArguments, CannotParseText, ClickHouseError

@@ -2,8 +2,7 @@
 
 import pytest
 
-from clickhouse_sim.sql.parameters import substitute
-from clickhouse_sim.sql.script import split_script
+from clickhouse_sim.sql.script import split_script, substitute
 from clickhouse_sim.sql.statements import first_words, parse_statements
 from replica.api.errors import SqlSyntaxError, UnknownQueryParameter
 
