@@ -14,7 +14,6 @@ from contextlib import contextmanager
 from clickhouse_sim.simulation.model.standard_table import FOLDER, keys_in
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from clickhouse_sim.simulation.world.world import World
-from coordinator.api import Session
 from coordinator.core.processor import Transaction
 from coordinator.core.tree import NodeDeleted
 from replica.protocol.part_name import PartName
@@ -127,11 +126,3 @@ class Destruction:
             return []
         names = map(PartName.try_parse, image.names(FOLDER))
         return sorted(name for name in names if name is not None and image.names(f"{FOLDER}/{name}"))
-
-
-async def let_start_by_force(session: Session, table: TableZnodes, name: str, why_readonly: str) -> None:
-    """What an operator does about a replica that does not trust its disk: let it start nevertheless."""
-    if "doesn't look like the set of parts" in why_readonly:
-        flag = table.replica(name).force_restore_data
-        if await session.exists(flag) is None:
-            await session.create(flag)

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Any
+
+from clickhouse_sim.simulation.world.world import World
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,10 +19,22 @@ class Course:
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
-    """What a history was: equal seeds give equal reports.
+class RunReport:
+    """The fields that begin every plan's report. Equal seeds give equal reports."""
 
-    `rates` are the shares of the kinds of faults that it had, and `faults` how many of each there were.
+    seed: int
+    trace_hash: str
+    simulated_seconds: float
+
+
+def run_fields(seed: int, world: World[Any]) -> tuple[int, str, float]:
+    """Return the fields of `RunReport` at this moment."""
+    return seed, world.trace.digest(), world.now()
+
+
+@dataclass(frozen=True, slots=True)
+class Report(RunReport):
+    """A run of a replicated table. `rates` are the weights of the enabled faults, and `faults` counts those injected.
 
     `trimmed_entries` were trimmed from the log; `lost_replicas` counts the times that one was marked lost, and
     cloned; `stored_again` the parts of blocks that were stored once more because their ids had been evicted
@@ -28,9 +43,6 @@ class Report:
     were acknowledged and are lost. `sometimes` says how often each of the states in `sometimes.py` was reached.
     """
 
-    seed: int
-    trace_hash: str
-    simulated_seconds: float
     callbacks: int
     faults: dict[str, int]
     rates: dict[str, int]

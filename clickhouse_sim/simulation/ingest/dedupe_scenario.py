@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from clickhouse_sim.ingest.gateway import (
@@ -27,24 +28,22 @@ from clickhouse_sim.ingest.gateway import (
     deliver,
 )
 from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.harness.report import RunReport, run_fields
+from clickhouse_sim.simulation.harness.run import prepared
 from clickhouse_sim.simulation.ingest.dedupe_properties import EMPTIES, DedupeRecord, check_record, check_statistics
-from clickhouse_sim.simulation.ingest.front_door import DEADLINE_SECONDS, Asker, door_of, first_of
-from clickhouse_sim.simulation.model.errors import DidNotConverge
+from clickhouse_sim.simulation.ingest.front_door import DEADLINE_SECONDS, Asker, Process
+from clickhouse_sim.simulation.ingest.processes import CRASH, MESSAGE_LOSS, Processes, run_to_the_end
+from clickhouse_sim.simulation.model.names import Name, named
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
-from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.marks import Mark
-from clickhouse_sim.simulation.world.network import CALM, Weather
 from clickhouse_sim.simulation.world.tape import Tape
-from clickhouse_sim.simulation.world.world import World
 from replica.api.errors import ClickHouseError
 from replica.runtime.environment import Chance, Clock, Environment
 
 WINDOW_SECONDS = 20
 CLEANUP_SECONDS = 5
-LONGEST_CONVERGENCE_SECONDS = 900
 
-_RAIN = Weather(loss_permille=300)
 _LIVE_ROUTES = (MonitorRoute.NORMAL, MonitorRoute.NORMAL, MonitorRoute.DEDUPE_BYPASS_THROTTLED)
 _ROUTES = (*_LIVE_ROUTES, MonitorRoute.ORDER_BUFFER_ONLY, MonitorRoute.FULL_OUTAGE_BUFFER)
 _BUFFERING = (MonitorRoute.ORDER_BUFFER_ONLY, MonitorRoute.FULL_OUTAGE_BUFFER)
@@ -97,12 +96,9 @@ FULL = DedupePlan(gateways=2, capacity=15)
 
 
 @dataclass(frozen=True, slots=True)
-class DedupeReport:
+class DedupeReport(RunReport):
     """What a run had. `lost` events were acknowledged and never ordered: a crash fell between claim and effect."""
 
-    seed: int
-    trace_hash: str
-    simulated_seconds: float
     gateways: int
     capacity: int | None
     faults: dict[str, int]
@@ -126,18 +122,11 @@ class DedupeReport:
 def simulate_dedupe(
     seed: int, plan: DedupePlan = IN_MEMORY, *, tape: Tape | None = None, recording: Recording | None = None
 ) -> DedupeReport:
-    """Run the scenario of a seed, or of the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
-    if tape is None:
-        tape = Tape(seed)
-    return run_checked(_play(seed, tape, plan, recording), tape)
+    """Run a seed, or replay the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
+    return run_checked(*prepared(_Run, seed, plan, tape, recording))
 
 
-async def _play(seed: int, tape: Tape, plan: DedupePlan, recording: Recording | None) -> DedupeReport:
-    """All that is made for it is made while it runs, so that it goes with it."""
-    return await _Scenario(seed, tape, plan, recording).run()
-
-
-class _GatewayProcess:
+class _GatewayProcess(Process):
     """One life of a process with one gateway."""
 
     def __init__(
@@ -160,9 +149,6 @@ class _GatewayProcess:
             now_provider=self._now,
             identity_ledger=ledger,
         )
-
-    async def run(self) -> None:
-        await asyncio.Event().wait()
 
     async def answer(self, question: bytes) -> bytes:
         """Decide on a delivery, let it take effect, say what became of it."""
@@ -238,55 +224,29 @@ class _Monitor:
         return answer == {"refused": DedupeIdentityLedgerCapacityError.code}
 
 
-class _Scenario:
-    def __init__(self, seed: int, tape: Tape, plan: DedupePlan, recording: Recording | None) -> None:
-        self._seed = seed
+class _Run:
+    def __init__(self, tape: Tape, plan: DedupePlan, recording: Recording | None) -> None:
         self._tape = tape
         self._plan = plan
-        self._recording = recording
         self._ledger = None if plan.capacity is None else plan.ledger(plan.capacity)
         self._record = DedupeRecord()
         self._gateways = [f"g{number + 1}" for number in range(plan.gateways)]
         self._lives = 0
-        self._faults: list[Callable[[], Awaitable[None]] | None] = [
-            None,
-            self._crash,
-            self._set_a_clock,
-            self._lose_messages,
-            self._change_the_route,
-            *([] if self._ledger is None else [self._fail_claims]),
-        ]
-        self._seen: dict[str, int] = {}
+        self._processes = Processes(tape, self._gateways, self._make_process, recording, plan.pause_seconds)
+        self._world, self._pause = self._processes.world, self._processes.pause
+        self._monitor = _Monitor(Asker("monitor", self._world, recording), tape, self._gateways, self._record)
 
-    async def run(self) -> DedupeReport:
-        loop = asyncio.get_running_loop()
-        assert isinstance(loop, SimulatedLoop)
-        self._world = World(self._tape, self._gateways, self._make_process)
-        if self._recording is not None:
-            self._recording.attach(self._world.now, self._world.trace, dict)
-        asker = Asker("monitor", self._world, self._recording)
-        self._monitor = _Monitor(asker, self._tape, self._gateways, self._record)
-        for name in self._gateways:
-            self._start(name)
+    async def run(self, seed: int) -> DedupeReport:
+        self._processes.start(*self._gateways)
         replaying = asyncio.create_task(self._monitor.replay())
-        try:
-            async with asyncio.timeout(LONGEST_CONVERGENCE_SECONDS), asyncio.TaskGroup() as group:
-                for producer in range(self._plan.producers):
-                    group.create_task(self._produce(producer))
-                group.create_task(self._play_faults())
-            async with asyncio.timeout(LONGEST_CONVERGENCE_SECONDS):
-                while self._monitor.reservoir:
-                    await asyncio.sleep(1)
-        except BaseExceptionGroup as problems:
-            raise first_of(problems) from None
-        except TimeoutError:
-            raise DidNotConverge(f"not all events are delivered after {LONGEST_CONVERGENCE_SECONDS} s") from None
+        workloads = [*map(self._produce, range(self._plan.producers)), self._inject_faults()]
+        await run_to_the_end(workloads, self._drain, "not all events are delivered")
         replaying.cancel()
         await asyncio.sleep(DEADLINE_SECONDS)  # the last effects
         self._check_statistics()
         await self._check_that_memory_empties()
         check_record(self._record, WINDOW_SECONDS, CLEANUP_SECONDS, self._plan.capacity)
-        return self._report()
+        return self._report(seed)
 
     # --- producers --------------------------------------------------------------------------------------------
 
@@ -314,43 +274,23 @@ class _Scenario:
         self._record.without_identity.add(number)
         return {"number": number}
 
-    async def _pause(self) -> None:
-        await asyncio.sleep(self._tape.choose("pause", range(1, self._plan.pause_seconds * 10)) / 10)
+    async def _drain(self) -> None:
+        while self._monitor.reservoir:
+            await asyncio.sleep(1)
 
     # --- faults -----------------------------------------------------------------------------------------------
 
-    async def _play_faults(self) -> None:
-        for _ in range(self._plan.faults):
-            await self._pause()
-            fault = self._tape.choose("fault", self._faults)
-            if fault is None:
-                continue
-            name = fault.__name__.strip("_").replace("_", " ")
-            self._seen[name] = self._seen.get(name, 0) + 1
-            await fault()
+    async def _inject_faults(self) -> None:
+        faults: dict[Name, Callable[[], Awaitable[None]]] = {
+            CRASH: partial(self._processes.crash, lambda process: self._record.crashed.add(process.life)),
+            named("set a clock", "clock jump"): partial(self._processes.step_clock, _CLOCK_STEPS),
+            MESSAGE_LOSS: self._processes.lose_messages,
+            named("change the route", "route change"): self._change_the_route,
+        }
+        if self._ledger is not None:
+            faults[named("fail claims", "ledger errors")] = self._fail_claims
+        await self._processes.inject(self._plan.faults, faults)
         self._take_route(MonitorRoute.NORMAL)
-
-    async def _crash(self) -> None:
-        name = self._tape.choose("who crashes", self._gateways)
-        self._record.crashed.add(self._world.life(name).server.life)
-        self._world.crash(name, lose_unsynced=False)
-        await self._pause()
-        self._start(name)
-
-    async def _set_a_clock(self) -> None:
-        name = self._tape.choose("whose clock", self._gateways)
-        clock = self._world.clocks[name]
-        clock.skew_seconds += self._tape.choose("by how much", _CLOCK_STEPS)
-        self._world.trace.note(name, f"has a clock that is {clock.skew_seconds:+.0f} s off", Mark.CLOCK_JUMP)
-
-    async def _lose_messages(self) -> None:
-        self._turn_weather(_RAIN, Mark.BAD_WEATHER)
-        await self._pause()
-        self._turn_weather(CALM, Mark.HEALED)
-
-    def _turn_weather(self, weather: Weather, mark: Mark) -> None:
-        self._world.network.weather = weather
-        self._world.trace.note("network", str(weather), mark)
 
     async def _change_the_route(self) -> None:
         self._take_route(self._tape.choose("route", _ROUTES))
@@ -368,10 +308,6 @@ class _Scenario:
         self._world.trace.note("ledger", "works", Mark.HEALED)
 
     # --- gateways ---------------------------------------------------------------------------------------------
-
-    def _start(self, name: str) -> None:
-        life = self._world.start(name)
-        self._world.network.listen(door_of(name), life.server.answer, life.gate)
 
     def _make_process(self, name: str, environment: Environment) -> _GatewayProcess:
         self._lives += 1
@@ -395,15 +331,13 @@ class _Scenario:
             if (size := gateway.get_stats().current_cache_size) > 1:
                 raise PropertyBroken(EMPTIES, f"{name} still holds {size} identities after their window expired")
 
-    def _report(self) -> DedupeReport:
+    def _report(self, seed: int) -> DedupeReport:
         record = self._record
         return DedupeReport(
-            self._seed,
-            self._world.trace.digest(),
-            self._world.now(),
+            *run_fields(seed, self._world),
             self._plan.gateways,
             self._plan.capacity,
-            dict(sorted(self._seen.items())),
+            dict(sorted(self._processes.seen.items())),
             ordered=record.effects.total() + record.bypassed.total(),
             dropped=sum(not decision.accepted for decision in record.decisions),
             ordered_twice=sum(count > 1 for count in (record.effects + record.bypassed).values()),

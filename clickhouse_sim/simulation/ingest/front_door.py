@@ -5,14 +5,22 @@ from __future__ import annotations
 import asyncio
 import json
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Protocol
 
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.world.world import World
 from replica.api.errors import ClickHouseError
 
 DEADLINE_SECONDS = 3
+
+
+class Process(Protocol):
+    """A gateway or broker. It only responds to requests, so `run` waits until it is killed."""
+
+    async def run(self) -> None:
+        await asyncio.Event().wait()
+
+    async def answer(self, question: bytes) -> bytes: ...
 
 
 def door_of(process: str) -> str:
@@ -49,14 +57,3 @@ def _outcome(answer: Any) -> str:
     if answer is None:
         return "unknown"
     return "fail" if isinstance(answer, dict) and "refused" in answer else "ok"
-
-
-def first_of(problems: BaseExceptionGroup[BaseException]) -> BaseException:
-    """One of a group, as if it had come alone: a broken property, if one is there.
-
-    For `except`, not `except*`: what is raised in that stays in a group up to Python 3.11.2, which Debian 12 has.
-    """
-    one: BaseException = problems.subgroup(PropertyBroken) or problems
-    while isinstance(one, BaseExceptionGroup):
-        one = one.exceptions[0]
-    return one

@@ -12,6 +12,7 @@ import asyncio
 import json
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import count
 from typing import Any, TypeVar
 from uuid import UUID
@@ -29,26 +30,24 @@ from clickhouse_sim.ingest.partition_log import (
 )
 from clickhouse_sim.ingest.partition_log.broker import Broker
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.ingest.front_door import Asker, door_of, first_of
+from clickhouse_sim.simulation.harness.report import RunReport, run_fields
+from clickhouse_sim.simulation.harness.run import prepared
+from clickhouse_sim.simulation.ingest.front_door import Asker, Process
 from clickhouse_sim.simulation.ingest.judged_log import JudgedLog
 from clickhouse_sim.simulation.ingest.partition_log_properties import Books, WatchedStorage
-from clickhouse_sim.simulation.model.errors import DidNotConverge
+from clickhouse_sim.simulation.ingest.processes import CRASH, MESSAGE_LOSS, Processes, run_to_the_end
+from clickhouse_sim.simulation.model.names import Name, named
 from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run, run_checked
 from clickhouse_sim.simulation.world.clock import SimulatedClock
-from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.marks import Mark
-from clickhouse_sim.simulation.world.network import CALM, Weather
 from clickhouse_sim.simulation.world.tape import Tape
-from clickhouse_sim.simulation.world.world import World
 from replica.runtime.environment import Chance, Environment
 
 WINDOW_SECONDS = 20
 LEASE_SECONDS = 8
-LONGEST_CONVERGENCE_SECONDS = 900
 
 _QUEUE = "events"
 _PARTITIONS = ("north", "south")
-_RAIN = Weather(loss_permille=300)
 _CLOCK_STEPS = (-40, -15, -3, 3, 15, 40)
 _OPTIONS = tuple(QueueOptions(window, kept) for window in (WINDOW_SECONDS, 5, 60, 0) for kept in (0, 10))
 
@@ -75,13 +74,10 @@ CROWDED = PartitionLogPlan(cache_bytes=600)
 
 
 @dataclass(frozen=True, slots=True)
-class PartitionLogReport:
+class PartitionLogReport(RunReport):
     """What a run had. `narrowed` is how often the probe was spared something, `fused` how many messages followed one
     of another request of their flush, `passed_on` how many transactions acknowledged and pushed."""
 
-    seed: int
-    trace_hash: str
-    simulated_seconds: float
     brokers: int
     cache_bytes: int | None
     faults: dict[str, int]
@@ -109,15 +105,8 @@ class PartitionLogReport:
 def simulate_partition_log(
     seed: int, plan: PartitionLogPlan = STANDARD, *, tape: Tape | None = None, recording: Recording | None = None
 ) -> PartitionLogReport:
-    """Run the scenario of a seed, or of the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
-    if tape is None:
-        tape = Tape(seed)
-    return run_checked(_play(seed, tape, plan, recording), tape)
-
-
-async def _play(seed: int, tape: Tape, plan: PartitionLogPlan, recording: Recording | None) -> PartitionLogReport:
-    """All that is made for it is made while it runs, so that it goes with it."""
-    return await _Scenario(seed, tape, plan, recording).run()
+    """Run a seed, or replay the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
+    return run_checked(*prepared(_Run, seed, plan, tape, recording))
 
 
 class _Database:
@@ -145,14 +134,11 @@ class _Database:
 
 
 @dataclass
-class _BrokerProcess:
+class _BrokerProcess(Process):
     """One life of a broker."""
 
     log: JudgedLog
     broker: Broker
-
-    async def run(self) -> None:
-        await asyncio.Event().wait()
 
     async def answer(self, question: bytes) -> bytes:
         """What HTTP does: an error of the log is an answer; one of a property ends the run."""
@@ -183,50 +169,35 @@ class _BrokerProcess:
 
 
 @dataclass
-class _Scenario:
-    seed: int
+class _Run:
     tape: Tape
     plan: PartitionLogPlan
     recording: Recording | None
     books: Books = field(default_factory=Books)
-    seen: dict[str, int] = field(default_factory=dict)
     narrowed: int = 0
     outputs: int = 0
     passed_on: int = 0
     made: list[PushItem] = field(default_factory=list)
 
-    async def run(self) -> PartitionLogReport:
-        loop = asyncio.get_running_loop()
-        assert isinstance(loop, SimulatedLoop)
+    async def run(self, seed: int) -> PartitionLogReport:
         self._ids = count(1)
-        self._database_clock = SimulatedClock(loop.time)
+        self._database_clock = SimulatedClock(asyncio.get_running_loop().time)
         self._storage = self.plan.storage(":memory:", self._database_now)
         self._storage.keep(self.books)
         self._names = [f"b{number + 1}" for number in range(self.plan.brokers)]
-        self._world = World(self.tape, self._names, self._make_process)
-        if self.recording is not None:
-            self.recording.attach(self._world.now, self._world.trace, dict)
+        self._processes = Processes(
+            self.tape, self._names, self._make_process, self.recording, self.plan.pause_seconds
+        )
+        self._world, self._pause, self._note = self._processes.world, self._processes.pause, self._processes.note
         self._asker = Asker("client", self._world, self.recording)
         self._storage.configure(_QUEUE, QueueOptions(WINDOW_SECONDS))
-        for name in self._names:
-            self._start(name)
+        self._processes.start(*self._names)
         consuming = asyncio.create_task(self._consume())
-        try:
-            async with asyncio.timeout(LONGEST_CONVERGENCE_SECONDS), asyncio.TaskGroup() as group:
-                for producer in range(self.plan.producers):
-                    group.create_task(self._produce(producer))
-                group.create_task(self._play_faults())
-            async with asyncio.timeout(LONGEST_CONVERGENCE_SECONDS):
-                await self._drained()
-        except BaseExceptionGroup as problems:
-            raise first_of(problems) from None
-        except TimeoutError:
-            raise DidNotConverge(
-                f"not all messages are stored and consumed after {LONGEST_CONVERGENCE_SECONDS} s"
-            ) from None
+        workloads = [*map(self._produce, range(self.plan.producers)), self._inject_faults()]
+        await run_to_the_end(workloads, self._drained, "not all messages are stored and consumed")
         consuming.cancel()
         self.books.check()
-        return self._report()
+        return self._report(seed)
 
     # --- producers and the consumer ---------------------------------------------------------------------------
 
@@ -332,57 +303,21 @@ class _Scenario:
         """The answer of a drawn broker; None when none came."""
         return await self._asker.ask(self.tape.choose("broker to ask", self._names), what, body)
 
-    async def _pause(self) -> None:
-        await asyncio.sleep(self.tape.choose("pause", range(1, self.plan.pause_seconds * 10)) / 10)
-
     # --- faults -----------------------------------------------------------------------------------------------
 
-    async def _play_faults(self) -> None:
-        faults: list[Callable[[], Awaitable[None]] | None] = [
-            None,
-            self._crash,
-            self._set_the_clock_of_the_database,
-            self._set_the_clock_of_a_broker,
-            self._lose_messages,
-            self._break_transactions,
-            self._configure,
-            self._retain,
-        ]
-        for _ in range(self.plan.faults):
-            await self._pause()
-            fault = self.tape.choose("fault", faults)
-            if fault is None:
-                continue
-            name = fault.__name__.strip("_").replace("_", " ")
-            self.seen[name] = self.seen.get(name, 0) + 1
-            await fault()
-
-    async def _crash(self) -> None:
-        name = self.tape.choose("who crashes", self._names)
-        self._count_narrowed(name)
-        self._world.crash(name, lose_unsynced=False)
-        await self._pause()
-        self._start(name)
-
-    async def _set_the_clock_of_the_database(self) -> None:
-        self._set("database", self._database_clock)
-
-    async def _set_the_clock_of_a_broker(self) -> None:
-        name = self.tape.choose("whose clock", self._names)
-        self._set(name, self._world.clocks[name])
-
-    def _set(self, whose: str, clock: SimulatedClock) -> None:
-        clock.skew_seconds += self.tape.choose("by how much", _CLOCK_STEPS)
-        self._note(whose, f"has a clock that is {clock.skew_seconds:+.0f} s off", Mark.CLOCK_JUMP)
-
-    async def _lose_messages(self) -> None:
-        self._turn_weather(_RAIN, Mark.BAD_WEATHER)
-        await self._pause()
-        self._turn_weather(CALM, Mark.HEALED)
-
-    def _turn_weather(self, weather: Weather, mark: Mark) -> None:
-        self._world.network.weather = weather
-        self._note("network", str(weather), mark)
+    async def _inject_faults(self) -> None:
+        step_clock = partial(self._processes.step_clock, _CLOCK_STEPS)
+        database = ("database", self._database_clock)
+        faults: dict[Name, Callable[[], Awaitable[None]]] = {
+            CRASH: partial(self._processes.crash, self._count_narrowed),
+            named("set the clock of the database", "database clock jump"): partial(step_clock, database),
+            named("set the clock of a broker", "broker clock jump"): step_clock,
+            MESSAGE_LOSS: self._processes.lose_messages,
+            named("break transactions", "database connection loss"): self._break_transactions,
+            named("configure", "queue options change"): self._configure,
+            named("retain", "retention run"): self._retain,
+        }
+        await self._processes.inject(self.plan.faults, faults)
 
     async def _break_transactions(self) -> None:
         self._storage.in_trouble = True
@@ -390,9 +325,6 @@ class _Scenario:
         await self._pause()
         self._storage.in_trouble = False
         self._note("database", "works", Mark.HEALED)
-
-    def _note(self, who: str, what: str, mark: Mark) -> None:
-        self._world.trace.note(who, what, mark)
 
     async def _configure(self) -> None:
         options = self.tape.choose("options", _OPTIONS)
@@ -405,10 +337,6 @@ class _Scenario:
         await self._ask("retain", {})
 
     # --- brokers ----------------------------------------------------------------------------------------------
-
-    def _start(self, name: str) -> None:
-        life = self._world.start(name)
-        self._world.network.listen(door_of(name), life.server.answer, life.gate)
 
     def _make_process(self, name: str, environment: Environment) -> _BrokerProcess:
         cache = self.plan.cache_bytes
@@ -424,21 +352,19 @@ class _Scenario:
     def _database_now(self) -> int:
         return round(self._database_clock.now() * 1_000_000)
 
-    def _count_narrowed(self, name: str) -> None:
-        cache = self._world.life(name).server.log.stats().cache
+    def _count_narrowed(self, process: _BrokerProcess) -> None:
+        cache = process.log.stats().cache
         self.narrowed += 0 if cache is None else cache.narrowed
 
-    def _report(self) -> PartitionLogReport:
+    def _report(self, seed: int) -> PartitionLogReport:
         for name in self._names:
-            self._count_narrowed(name)
+            self._count_narrowed(self._world.life(name).server)
         books = self.books
         return PartitionLogReport(
-            self.seed,
-            self._world.trace.digest(),
-            self._world.now(),
+            *run_fields(seed, self._world),
             self.plan.brokers,
             self.plan.cache_bytes,
-            dict(sorted(self.seen.items())),
+            dict(sorted(self._processes.seen.items())),
             stored=sum(len(log) for log in books.stored.values()),
             duplicates=sum(receipt.status is PushStatus.DUPLICATE for _, receipt in books.told),
             refused=len(books.refused),

@@ -105,7 +105,7 @@ class FollowedProperties:
         )
 
     def pause(self) -> None:
-        """Until `begin` the table's znodes are in hands that keep to no rule."""
+        """Suspend transaction checks until `begin`."""
         self._followers = ()
 
     def follow(self, transaction: Transaction) -> None:

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.simulation.faults.at_disk_operations import AtDiskOperations
-from clickhouse_sim.simulation.faults.destruction import Destruction, let_start_by_force
+from clickhouse_sim.simulation.faults.destruction import Destruction
 from clickhouse_sim.simulation.faults.injection import Faults
 from clickhouse_sim.simulation.faults.kinds import Scene
 from clickhouse_sim.simulation.harness.client import LONGEST_WAY_SECONDS
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster, past
 from clickhouse_sim.simulation.harness.configurations import POOLS
 from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.harness.report import RunReport, run_fields
+from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, force_starts, heal, prepared
 from clickhouse_sim.simulation.model.client_history import InsertHistory
 from clickhouse_sim.simulation.model.errors import DidNotConverge
 from clickhouse_sim.simulation.model.merging_tables import merging_table
@@ -44,21 +46,17 @@ from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import Session
 from coordinator.core.processor import Transaction
 from replica.api.commands import Engine
-from replica.api.errors import ChecksumDoesntMatch, CorruptedData, TableIsReadOnly, UnknownTable
+from replica.api.errors import ChecksumDoesntMatch, CorruptedData
 from replica.service.server import DEFAULT_DATABASE
 from replica.storage.file_names import table_folder
 
-LONGEST_CONVERGENCE_SECONDS = 900
 _LONGEST_WORK_SECONDS = 3600
 
 
 @dataclass(frozen=True, slots=True)
-class MutationReport:
+class MutationReport(RunReport):
     """As `Report`; `mutations` counts those that were recorded."""
 
-    seed: int
-    trace_hash: str
-    simulated_seconds: float
     faults: dict[str, int]
     rates: dict[str, int]
     mutations: int
@@ -69,12 +67,7 @@ def simulate_mutations(
     seed: int, plan: MutationPlan, *, tape: Tape | None = None, recording: Recording | None = None
 ) -> MutationReport:
     """Run a seed, or replay the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
-    choices = Tape(seed) if tape is None else tape
-
-    async def run() -> MutationReport:
-        return await _Run(choices, plan, recording).run(seed)
-
-    return run_checked(run(), choices)
+    return run_checked(*prepared(_Run, seed, plan, tape, recording))
 
 
 @contextmanager
@@ -127,9 +120,7 @@ class _Run:
             killing = group.create_task(self._workload.kill_failing())
             working = group.create_task(self._work())
             await self._faults.inject(self._plan.faults, self._plan.pause_seconds)
-            self._faults.heal()
-            if self._disk_faults is not None:
-                self._disk_faults.heal()
+            heal(self._faults, self._disk_faults)
             session = await self._cluster.observer()
             await self._wait_for_clients(working, session)
             await self._converge(session)
@@ -137,13 +128,7 @@ class _Run:
         self._model.check_recorded()
         course = self._faults.course(self._model.sometimes)
         report = MutationReport(
-            seed,
-            self._world.trace.digest(),
-            course.simulated_seconds,
-            course.faults,
-            course.rates,
-            len(self._model.recorded),
-            course.sometimes,
+            *run_fields(seed, self._world), course.faults, course.rates, len(self._model.recorded), course.sometimes
         )
         await session.close()
         await check_stops(self._world)
@@ -222,13 +207,11 @@ class _Run:
         await asyncio.sleep(LONGEST_WAY_SECONDS)  # for statements that were not answered
 
     async def _force_start(self, session: Session) -> None:
-        for name in self._world.running if self._plan.replicated else ():
-            with suppress(UnknownTable, TableIsReadOnly):
-                state = self._cluster.server(name).replicated_table(DEFAULT_DATABASE, "t").state
-                await let_start_by_force(session, TABLE, name, state.readonly_reason)
+        if self._plan.replicated:
+            await force_starts(self._cluster, session)
 
     async def _converge(self, session: Session) -> None:
-        deadline = self._world.now() + LONGEST_CONVERGENCE_SECONDS
+        deadline = self._world.now() + CONVERGENCE_SECONDS
         busy = unfinished = None
         while self._world.now() < deadline:
             await asyncio.sleep(2)
@@ -245,7 +228,7 @@ class _Run:
             except PropertyBroken:
                 if await self._position(session) == before:
                     raise
-        message = f"{LONGEST_CONVERGENCE_SECONDS} s after healing, {busy or unfinished}"
+        message = f"{CONVERGENCE_SECONDS} s after healing, {busy or unfinished}"
         raise DidNotConverge(message) if busy or not unfinished else PropertyBroken(FINISHES, message)
 
     async def _position(self, session: Session) -> int:

@@ -12,12 +12,12 @@ from dataclasses import dataclass
 from clickhouse_sim.simulation.faults.at_disk_operations import AtDiskOperations
 from clickhouse_sim.simulation.faults.injection import Faults
 from clickhouse_sim.simulation.faults.kinds import Scene
-from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.harness.configurations import LOCAL_WINDOWS, POOLS
 from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.harness.report import RunReport, run_fields
+from clickhouse_sim.simulation.harness.run import heal, prepared, wait_for_clients
 from clickhouse_sim.simulation.model.client_history import InsertHistory
-from clickhouse_sim.simulation.model.errors import DidNotConverge
 from clickhouse_sim.simulation.model.plans import PlainPlan
 from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.properties.block_ids import ids_of_blocks
@@ -58,16 +58,9 @@ _MERGE_SELECTOR_BASES = ("5", "2")
 
 
 @dataclass(frozen=True, slots=True)
-class PlainReport:
-    """What a history was: equal seeds give equal reports.
+class PlainReport(RunReport):
+    """As `Report`. `window` is the initial deduplication window; `statements` counts completed partition commands."""
 
-    `window` is the one that the table began with. `rates`, `faults` and `sometimes` are as in `Report`; `statements`
-    counts those about partitions and parts that were done.
-    """
-
-    seed: int
-    trace_hash: str
-    simulated_seconds: float
     callbacks: int
     faults: dict[str, int]
     rates: dict[str, int]
@@ -80,20 +73,12 @@ class PlainReport:
 def simulate_plain(
     seed: int, plan: PlainPlan | None = None, *, tape: Tape | None = None, recording: Recording | None = None
 ) -> PlainReport:
-    """Run the history of a seed, or of the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
-    if tape is None:
-        tape = Tape(seed)
-    return run_checked(_play(seed, tape, plan or PlainPlan(), recording), tape)
+    """Run a seed, or replay the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
+    return run_checked(*prepared(_Run, seed, plan or PlainPlan(), tape, recording))
 
 
-async def _play(seed: int, tape: Tape, plan: PlainPlan, recording: Recording | None) -> PlainReport:
-    """All that is made for it is made while it runs, so that it goes with it."""
-    return await _PlainHistory(seed, tape, plan, recording).run()
-
-
-class _PlainHistory:
-    def __init__(self, seed: int, tape: Tape, plan: PlainPlan, recording: Recording | None) -> None:
-        self._seed = seed
+class _Run:
+    def __init__(self, tape: Tape, plan: PlainPlan, recording: Recording | None) -> None:
         self._tape = tape
         self._plan = plan
         self._recording = recording
@@ -104,7 +89,7 @@ class _PlainHistory:
         self._structure = TableStructure.from_definition(self._definition)
         self._keys_of_ids: dict[str, Keys] = {}
 
-    async def run(self) -> PlainReport:
+    async def run(self, seed: int) -> PlainReport:
         loop = asyncio.get_running_loop()
         assert isinstance(loop, SimulatedLoop)
         self._moments: AtDiskOperations | None = None
@@ -126,7 +111,7 @@ class _PlainHistory:
         )
         self._followed.on_broken = lambda: fail_run(self._followed.broken)
         self._world.trace.on_mark = self._see
-        await self._client("operator").execute(SERVER, self._definition)
+        await self._cluster.client("operator").execute(SERVER, self._definition)
         scene = Scene(self._world, self._tape, [SERVER], self._cluster.start, self._cluster.habits)
         self._moments = AtDiskOperations(scene, SERVER, FOLDER)
         faults = Faults(scene, self._plan.longest_down_seconds, self._plan.always)
@@ -137,9 +122,7 @@ class _PlainHistory:
         await self._clean_up()
         await self._check()
         report = PlainReport(
-            self._seed,
-            self._world.trace.digest(),
-            loop.time(),
+            *run_fields(seed, self._world),
             loop.callbacks,
             dict(sorted((faults.seen | self._moments.seen).items())),
             faults.enabled,
@@ -196,7 +179,7 @@ class _PlainHistory:
     # --- what happens ----------------------------------------------------------------------------------------
 
     async def _play(self, faults: Faults) -> None:
-        """The workloads among faults; then all heals, and the workloads must come to their end."""
+        """Run the workloads while injecting faults, then heal and wait for the workloads to finish."""
         plan = self._plan
         async with asyncio.TaskGroup() as group:
             faulty = group.create_task(faults.inject(plan.faults, plan.pause_seconds))
@@ -206,24 +189,15 @@ class _PlainHistory:
             working.append(group.create_task(self._restart_now_and_again()))
             watching = group.create_task(self._watch())
             await faulty
-            faults.heal()
-            assert self._moments is not None
-            self._moments.heal()
-            try:
-                async with asyncio.timeout(_LONGEST_WORK_SECONDS):
-                    await asyncio.wait(working)
-            except TimeoutError:
-                raise DidNotConverge(f"clients are still waiting {_LONGEST_WORK_SECONDS} s after healing") from None
+            heal(faults, self._moments)
+            await wait_for_clients(working, _LONGEST_WORK_SECONDS)
             watching.cancel()
-
-    def _client(self, name: str) -> SimulatedClient:
-        return self._cluster.client(name)
 
     async def _insert(self, number: int) -> None:
         plan = self._plan
         first = number * plan.blocks_per_client
         blocks = range(first, first + plan.blocks_per_client)
-        client = self._client(f"c{number}")
+        client = self._cluster.client(f"c{number}")
         nothing = (InsertOptions(),)
         await insert_blocks(client, self._tape, [SERVER], blocks, plan.pause_seconds, self._inserts, quorums=nothing)
 
@@ -234,7 +208,7 @@ class _PlainHistory:
             followed.statement_ended(statement, done=done)
 
         await change_partitions(
-            self._client("partitions"),
+            self._cluster.client("partitions"),
             self._tape,
             SERVER,
             plan.statements,
@@ -247,7 +221,7 @@ class _PlainHistory:
 
     async def _change_window(self) -> None:
         plan = self._plan
-        client = self._client("operator")
+        client = self._cluster.client("operator")
         await change_window(client, self._tape, SERVER, plan.window_changes, plan.pause_seconds, LOCAL_WINDOWS)
 
     async def _restart_now_and_again(self) -> None:

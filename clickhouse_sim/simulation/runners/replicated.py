@@ -1,27 +1,30 @@
-"""Runs one simulation of a replicated table with three replicas.
-
-As in TigerBeetle's VOPR, there are two phases. Safety is checked while faults are injected; after healing, the
-cluster must also converge.
-"""
+"""Runs one simulation of a replicated table with three replicas."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from dataclasses import replace
+from functools import partial
 
 from clickhouse_sim.simulation.faults.between_table_and_view import CrashBetween
-from clickhouse_sim.simulation.faults.destruction import Destruction, let_start_by_force
+from clickhouse_sim.simulation.faults.destruction import Destruction
 from clickhouse_sim.simulation.faults.injection import Faults
 from clickhouse_sim.simulation.faults.kinds import Scene
 from clickhouse_sim.simulation.faults.late_block import LateBlock
 from clickhouse_sim.simulation.harness.cluster import NO_TARGETS, SimulatedCluster, past
 from clickhouse_sim.simulation.harness.configurations import POOLS, RETRIES
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.harness.report import Report
-from clickhouse_sim.simulation.model.errors import DidNotConverge
+from clickhouse_sim.simulation.harness.report import Report, run_fields
+from clickhouse_sim.simulation.harness.run import (
+    CONVERGENCE_SECONDS,
+    force_starts,
+    heal,
+    prepared,
+    wait_for_clients,
+    within,
+)
 from clickhouse_sim.simulation.model.plans import Plan
-from clickhouse_sim.simulation.model.standard_table import DEFINITION, REPLICAS, TABLE
+from clickhouse_sim.simulation.model.standard_table import REPLICAS, TABLE
 from clickhouse_sim.simulation.properties.at_rest import PropertiesAtRest
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.deduplication_ledger import DeduplicationLedger
@@ -42,14 +45,13 @@ from coordinator.api import Session
 from coordinator.clients.local_service import Exchange
 from coordinator.core.processor import Transaction
 from replica.api.commands import BlockOutcome, InsertOptions
-from replica.api.errors import ChecksumDoesntMatch, CorruptedData, TableIsReadOnly, UnknownTable
+from replica.api.errors import ChecksumDoesntMatch, CorruptedData
 from replica.dedup.hashes import HashKind
 from replica.metadata.settings import MergeTreeSettings
 from replica.protocol.log_entry import EntryType
 from replica.service.server import DEFAULT_DATABASE
 
-LONGEST_CONVERGENCE_SECONDS = 900
-# Of what is left of a workload besides its pauses: statements that wait for replicas.
+# In addition to the pauses of a workload, for statements that wait for replicas.
 _LONGEST_WORK_SECONDS = 3 * 3600
 _CALLBACKS_OF_A_SLEEP = 2  # its timer, and the task that it wakes
 _PARTITION_ENTRIES = (EntryType.DROP_RANGE, EntryType.DROP_PART, EntryType.ATTACH_PART, EntryType.REPLACE_RANGE)
@@ -58,25 +60,16 @@ _PARTITION_ENTRIES = (EntryType.DROP_RANGE, EntryType.DROP_PART, EntryType.ATTAC
 def simulate(
     seed: int, plan: Plan | None = None, *, tape: Tape | None = None, recording: Recording | None = None
 ) -> Report:
-    """Run the history of a seed, or of the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
-    if tape is None:
-        tape = Tape(seed)
-    return run_checked(_play(seed, tape, plan or Plan(), recording), tape)
+    """Run a seed, or replay the tape. Raises PropertyBroken, DidNotConverge or SimulationError."""
+    return run_checked(*prepared(_Run, seed, plan or Plan(), tape, recording))
 
 
-async def _play(seed: int, tape: Tape, plan: Plan, recording: Recording | None) -> Report:
-    """All that is made for a history is made while it runs, so that it goes with it."""
-    return await _History(seed, tape, plan, recording).run()
-
-
-class _History:
-    def __init__(self, seed: int, tape: Tape, plan: Plan, recording: Recording | None) -> None:
-        self._seed = seed
+class _Run:
+    def __init__(self, tape: Tape, plan: Plan, recording: Recording | None) -> None:
         self._tape = tape
         self._plan = plan
         self._recording = recording
         self._cast = Cast(plan, tape)
-        self._targets = self._cast.views.znodes() if self._cast.views else NO_TARGETS
         self._followed = FollowedProperties(TABLE, self._is_safe, plan.loses_copies)
         self._settings = MergeTreeSettings.from_text(plan.table_settings)
         self._sometimes = Sometimes(TABLE)
@@ -85,10 +78,10 @@ class _History:
         self._late_block: LateBlock | None = None
 
     def _is_safe(self, name: str, path: str) -> bool:
-        """Where disks are lost and rot, a part may be spoiled at any moment; who leaves promises nothing either."""
+        """Skip the durability check if the plan destroys disks or the replica is being dropped."""
         return self._plan.destruction or self._destruction.is_leaving(name) or self._cluster.is_safe(name, path)
 
-    async def run(self) -> Report:
+    async def run(self, seed: int) -> Report:
         loop = asyncio.get_running_loop()
         assert isinstance(loop, SimulatedLoop)
         self._loop = loop
@@ -111,7 +104,7 @@ class _History:
                 self._tape.choose("sizes of the pools", POOLS),
                 insert_keeper_max_retries=self._tape.choose("retries of inserts", RETRIES),
             ),
-            targets=self._targets,
+            targets=self._cast.views.znodes() if self._cast.views else NO_TARGETS,
             query_engine=ViewEngine() if self._plan.views else None,
         )
         self._world = self._cluster.world
@@ -141,7 +134,7 @@ class _History:
         await self._forget()
         if self._plan.tree_is_lost:
             session = await self._lose_and_restore(session, faults)
-        report = await self._report(session, faults)
+        report = await self._report(seed, session, faults)
         await session.close()
         await check_stops(self._world)
         return report
@@ -171,34 +164,30 @@ class _History:
         self._sometimes.answered(options, outcome)
 
     async def _play(self, faults: Faults) -> None:
-        """The workloads among faults; then all heals, and the workloads must come to their end."""
+        """Run the workloads while injecting faults, then heal and wait for the workloads to finish."""
         healed = asyncio.Event()
         async with asyncio.TaskGroup() as group:
             acting = group.create_task(self._cast.act(self._cluster, self._destruction, healed))
             watching = group.create_task(self._watch_queues())
             await faults.inject(self._plan.faults, self._plan.pause_seconds)
             watching.cancel()
-            faults.heal()
-            if self._crashes is not None:
-                self._crashes.heal()
+            heal(faults, self._crashes)
             healed.set()
             helping = group.create_task(self._help_to_start())
             bound = _LONGEST_WORK_SECONDS + self._plan.pause_seconds * self._plan.blocks_per_client
-            try:
-                async with asyncio.timeout(bound):
-                    await asyncio.wait([acting])
-                    if self._late_block is not None:
-                        self._late_block.end()
-            except TimeoutError:
-                left = await self._cluster.why_not_quiet(await self._cluster.observer())
-                raise DidNotConverge(f"clients are still waiting {bound} s after healing: {left}") from None
+            await wait_for_clients([acting], bound, self._why_not_quiet)
+            if self._late_block is not None:
+                self._late_block.end()
             helping.cancel()
 
+    async def _why_not_quiet(self) -> str | None:
+        return await self._cluster.why_not_quiet(await self._cluster.observer())
+
     async def _help_to_start(self) -> None:
-        """An operator looks after replicas that do not trust their disks; until cancelled."""
+        """Force replicas to start despite unexpected or missing parts, until cancelled."""
         session = await self._cluster.observer()
         while True:
-            await self._let_start_by_force(session)
+            await force_starts(self._cluster, session)
             await asyncio.sleep(30)
 
     async def _lose_and_restore(self, session: Session, faults: Faults) -> Session:
@@ -226,7 +215,7 @@ class _History:
         await self._converge(session)
         return session
 
-    async def _report(self, session: Session, faults: Faults) -> Report:
+    async def _report(self, seed: int, session: Session, faults: Faults) -> Report:
         log_names = await session.children(TABLE.log)
         lost = await session.get_many([TABLE.replica(name).is_lost for name in REPLICAS])
         destroys = self._plan.loses_copies
@@ -236,9 +225,7 @@ class _History:
         self._sometimes.told_at_once(self._cast.inserts.unreachable_quorums)
         self._sometimes.left_windows(sum(ledger.left_window for ledger in self._ledgers))
         return Report(
-            self._seed,
-            self._world.trace.digest(),
-            self._loop.time(),
+            *run_fields(seed, self._world),
             self._loop.callbacks,
             dict(sorted(faults.seen.items())),
             faults.enabled,
@@ -272,24 +259,25 @@ class _History:
 
     async def _converge(self, session: Session) -> None:
         """Wait until there is nothing left to do, and nothing new has come while the properties were checked."""
-        try:
-            async with asyncio.timeout(LONGEST_CONVERGENCE_SECONDS):
-                while True:
-                    past_log = past(await session.children(TABLE.log))
-                    await self._let_start_by_force(session)
-                    if await self._cluster.is_quiet(session):
-                        try:
-                            broken = await self._broken_property(session)
-                        except (ChecksumDoesntMatch, CorruptedData):
-                            continue  # only now that it is read a part turns out to be rotten
-                        if past(await session.children(TABLE.log)) == past_log:
-                            break
-                    await asyncio.sleep(1)
-        except TimeoutError:
-            left = await self._cluster.why_not_quiet(session)
-            raise DidNotConverge(f"{LONGEST_CONVERGENCE_SECONDS} s after healing, {left}") from None
-        if broken is not None:
+        failure, reason = f"{CONVERGENCE_SECONDS} s after healing,", partial(self._cluster.why_not_quiet, session)
+        if broken := await within(CONVERGENCE_SECONDS, self._check_when_quiet(session), failure, reason):
             raise broken
+
+    async def _check_when_quiet(self, session: Session) -> PropertyBroken | None:
+        while True:
+            past_log = past(await session.children(TABLE.log))
+            await force_starts(self._cluster, session)
+            if await self._cluster.is_quiet(session):
+                broken = None
+                try:
+                    await self._at_rest.check(session, {name: self._cluster.server(name) for name in REPLICAS})
+                except PropertyBroken as problem:
+                    broken = problem
+                except (ChecksumDoesntMatch, CorruptedData):
+                    continue  # reading has revealed a corrupted part, which is now repaired
+                if past(await session.children(TABLE.log)) == past_log:
+                    return broken
+            await asyncio.sleep(1)
 
     async def _forget(self) -> None:
         """Within a cleanup period at most, no deduplication id outside of the window remains."""
@@ -301,18 +289,3 @@ class _History:
                 return
             await asyncio.sleep(1)
         raise PropertyBroken(WINDOW, f"ids outside the window remain after a cleanup period: {outside[:5]}")
-
-    async def _let_start_by_force(self, session: Session) -> None:
-        tables = {DEFINITION.table: TABLE, **self._targets}
-        for name in self._world.running:
-            for table_name, table in tables.items():
-                with contextlib.suppress(UnknownTable, TableIsReadOnly):
-                    state = self._cluster.server(name).replicated_table(DEFAULT_DATABASE, table_name).state
-                    await let_start_by_force(session, table, name, state.readonly_reason)
-
-    async def _broken_property(self, session: Session) -> PropertyBroken | None:
-        try:
-            await self._at_rest.check(session, {name: self._world.life(name).server for name in REPLICAS})
-        except PropertyBroken as broken:
-            return broken
-        return None

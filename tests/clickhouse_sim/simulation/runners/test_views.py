@@ -7,11 +7,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from clickhouse_sim.simulation.harness import views
+from clickhouse_sim.simulation.harness import run, views
 from clickhouse_sim.simulation.model.plans import PLANS
 from clickhouse_sim.simulation.properties.derived_once import NAME
 from clickhouse_sim.simulation.reports.verdict import judge
-from clickhouse_sim.simulation.runners import replicated
 from clickhouse_sim.simulation.runners.replicated import simulate
 from replica.engines.writes import Writes
 from replica.insert.dependents import Route
@@ -51,7 +50,7 @@ def test_it_is_noticed_when_inserts_go_where_the_first_one_went(monkeypatch: pyt
 
 def test_the_operator_also_forces_view_targets_to_start(monkeypatch: pytest.MonkeyPatch) -> None:
     """A target whose only part was uncommitted at a crash stays read-only without this help."""
-    force = AsyncMock(wraps=replicated.let_start_by_force)
-    monkeypatch.setattr(replicated, "let_start_by_force", force)
+    force = AsyncMock(wraps=run.let_start_by_force)
+    monkeypatch.setattr(run, "let_start_by_force", force)
     simulate(1, replace(PLANS["views"], blocks_per_client=1, faults=0))
     assert len({call.args[1].root for call in force.call_args_list}) > 1

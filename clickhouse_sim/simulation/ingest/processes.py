@@ -1,0 +1,103 @@
+"""The simulated gateways or brokers of a run, and the faults that both ingest scenarios inject."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
+from typing import Any, Generic, TypeVar
+
+from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, within
+from clickhouse_sim.simulation.ingest.front_door import Process, door_of
+from clickhouse_sim.simulation.model.names import Name, named
+from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.world.clock import SimulatedClock
+from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.world.network import CALM, Weather
+from clickhouse_sim.simulation.world.tape import Tape
+from clickhouse_sim.simulation.world.world import World
+from replica.runtime.environment import Environment
+
+CRASH = named("crash")
+MESSAGE_LOSS = named("lose messages", "message loss")
+
+S = TypeVar("S", bound=Process)
+
+
+class Processes(Generic[S]):
+    """`seen` counts the injected faults. Build it inside a running `SimulatedLoop`."""
+
+    def __init__(
+        self,
+        tape: Tape,
+        names: Sequence[str],
+        make: Callable[[str, Environment], S],
+        recording: Recording | None,
+        pause_seconds: int,
+    ) -> None:
+        self.names = names
+        self.world = World(tape, names, make)
+        self.note = self.world.trace.note
+        self.seen: Counter[Name] = Counter()
+        self._tape = tape
+        self._pause_seconds = pause_seconds
+        if recording is not None:
+            recording.attach(self.world.now, self.world.trace, dict)
+
+    def start(self, *names: str) -> None:
+        for name in names:
+            life = self.world.start(name)
+            self.world.network.listen(door_of(name), life.server.answer, life.gate)
+
+    async def pause(self) -> None:
+        await asyncio.sleep(self._tape.choose("pause", range(1, self._pause_seconds * 10)) / 10)
+
+    async def inject(self, count: int, faults: Mapping[Name, Callable[[], Awaitable[None]]]) -> None:
+        """Inject up to `count` faults, one at a time. Each has ended when its function returns."""
+        for _ in range(count):
+            await self.pause()
+            if (name := self._tape.choose("fault", [None, *faults])) is not None:
+                self.seen[name] += 1
+                await faults[name]()
+
+    async def crash(self, before: Callable[[S], None]) -> None:
+        """Kill a random process after passing it to `before`, and restart it after a pause."""
+        name = self._tape.choose("who crashes", self.names)
+        before(self.world.life(name).server)
+        self.world.crash(name, lose_unsynced=False)
+        await self.pause()
+        self.start(name)
+
+    async def step_clock(self, steps: Sequence[int], owner: tuple[str, SimulatedClock] | None = None) -> None:
+        """Move the clock of `owner`, or of a random process, by one of the steps in seconds."""
+        name, clock = owner or self._tape.choose("whose clock", list(self.world.clocks.items()))
+        clock.skew_seconds += self._tape.choose("by how much", steps)
+        self.note(name, f"has a clock that is {clock.skew_seconds:+.0f} s off", Mark.CLOCK_JUMP)
+
+    async def lose_messages(self) -> None:
+        self.world.network.weather = lossy = Weather(loss_permille=300)
+        self.note("network", str(lossy), Mark.BAD_WEATHER)
+        await self.pause()
+        self.world.network.weather = CALM
+        self.note("network", str(CALM), Mark.HEALED)
+
+
+async def run_to_the_end(
+    workloads: Iterable[Coroutine[Any, Any, None]], drain: Callable[[], Awaitable[None]], failure: str
+) -> None:
+    """Run the workloads concurrently, then `drain`. Raises DidNotConverge with `failure`, or a workload's error."""
+
+    async def work() -> None:
+        async with asyncio.TaskGroup() as group:
+            for each in workloads:
+                group.create_task(each)
+
+    try:
+        for phase in (work, drain):
+            await within(CONVERGENCE_SECONDS, phase(), f"{failure} after {CONVERGENCE_SECONDS} s")
+    except BaseExceptionGroup as problems:  # Python 3.11.2 would wrap what `except*` raises in another group
+        first: BaseException = problems.subgroup(PropertyBroken) or problems
+        while isinstance(first, BaseExceptionGroup):
+            first = first.exceptions[0]
+        raise first from None
