@@ -1,17 +1,16 @@
 """The coordinator's client interface: requests, results and errors.
 
-Two adapters implement it: `coordinator.clients.kazoo_client` (over TCP, to our own server, ZooKeeper or Keeper) and
-`coordinator.clients.local_client` (in process, for the simulation). One contract suite holds both to the promises
-made here.
+Two adapters implement it: `coordinator.clients.kazoo_client` (over TCP, to the built-in server, ZooKeeper or Keeper)
+and `coordinator.clients.local_client` (in process, for the simulation). One contract test suite checks both.
 
-Promises that are easy to overlook:
+Guarantees that are easy to overlook:
 
-* A session is dead for ever at its first loss of connection or at its expiry. Nothing queued on it is ever
-  sent under a later session; a new `Coordinator.connect()` gives a new one.
+* A session ends permanently at its first lost connection or when it expires. Its queued requests are never
+  sent in a later session. `Coordinator.connect()` opens a new one.
 * A request pending when its session dies raises `SessionLost`. It may have been applied, may still be
   applied until the service has expired the session, or may never be.
 * A watch fires at most once, with `WatchOutcome.CHANGED` or, when its session died first, `LOST`.
-* No order is promised between a reply and a watch event.
+* A response and a watch event can arrive in either order.
 * Reads may be stale on an ensemble. They include everything ordered before the session's last write or `sync`.
 """
 
@@ -30,7 +29,7 @@ MAX_REQUEST_BYTES = 0xFFFFF  # the default of ZooKeeper's jute.maxbuffer
 
 
 class Stat(NamedTuple):
-    """The bookkeeping of one znode; times in milliseconds since 1970, zxids as the service counts them."""
+    """A znode's metadata. Times are in milliseconds since 1970, and zxids are the service's own."""
 
     czxid: int
     mzxid: int
@@ -118,7 +117,7 @@ class RequestTooLarge(CoordinationError):
 
 
 class RequestRefused(CoordinationError):
-    """The service answered, and the answer is no; nothing was changed. `path` names the znode."""
+    """The service rejected the request and changed nothing. `path` names the znode."""
 
     def __init__(self, path: str) -> None:
         super().__init__(f"{self.meaning}: {path}")
@@ -156,7 +155,7 @@ class NoAuth(RequestRefused):
 
 
 class MultiFailed(CoordinationError):
-    """A multi was refused whole. `index` is the position of the failing operation, `error` why it failed."""
+    """A multi was rejected and changed nothing. `index` is the failed operation's position, and `error` its cause."""
 
     def __init__(self, index: int, error: RequestRefused) -> None:
         super().__init__(f"operation {index} of a multi failed: {error}")
@@ -173,7 +172,7 @@ class WatchOutcome(Enum):
 
 
 class Watch:
-    """One wait for one change. Hand it to one read; the adapter resolves it at most once."""
+    """A one-shot wait for a change. Pass it to one read; the adapter resolves it at most once."""
 
     def __init__(self) -> None:
         self._outcome: asyncio.Future[WatchOutcome] = asyncio.get_running_loop().create_future()
@@ -204,7 +203,7 @@ class Session(Protocol):
 
     @property
     def timeout_seconds(self) -> float:
-        """How long the service keeps the session, and its ephemerals, when it hears nothing of the client."""
+        """How long the service keeps the session and its ephemeral znodes without contact from the client."""
         ...
 
     @property
@@ -221,35 +220,35 @@ class Session(Protocol):
         ...
 
     async def create(self, path: str, data: bytes = b"", *, ephemeral: bool = False, sequential: bool = False) -> str:
-        """The final path. Raises NodeExists, NoNode (of the parent), NoChildrenForEphemerals."""
+        """Create a znode and return its path. Raises NodeExists, NoNode (of the parent), NoChildrenForEphemerals."""
         ...
 
     async def delete(self, path: str, version: int = ANY_VERSION) -> None:
-        """Raises NoNode, BadVersion, NotEmpty."""
+        """Delete a znode. Raises NoNode, BadVersion, NotEmpty."""
         ...
 
     async def set(self, path: str, data: bytes, version: int = ANY_VERSION) -> Stat:
-        """Raises NoNode, BadVersion."""
+        """Replace a znode's data. Raises NoNode, BadVersion."""
         ...
 
     async def get(self, path: str, watch: Watch | None = None) -> tuple[bytes, Stat]:
-        """Data and stat; the watch is set only if the znode exists. Raises NoNode."""
+        """Return the data and stat. The watch is set only if the znode exists. Raises NoNode."""
         ...
 
     async def get_many(self, paths: Sequence[str]) -> list[tuple[bytes, Stat] | None]:
-        """The same for many znodes, read in order and sent together; None where there is none. Not a snapshot."""
+        """Like `get` for many znodes, sent together and read in order; None for a missing one. Not a snapshot."""
         ...
 
     async def exists(self, path: str, watch: Watch | None = None) -> Stat | None:
-        """The stat, or None; the watch is set in either case."""
+        """Return the stat, or None. The watch is set in either case."""
         ...
 
     async def children(self, path: str, watch: Watch | None = None) -> list[str]:
-        """Names of the children, sorted; the watch is set only if the znode exists. Raises NoNode."""
+        """Return the children's names, sorted. The watch is set only if the znode exists. Raises NoNode."""
         ...
 
     async def multi(self, operations: Sequence[Operation]) -> list[Result]:
-        """All or nothing; one result per operation. Raises MultiFailed."""
+        """Apply the operations atomically and return one result for each. Raises MultiFailed."""
         ...
 
     async def sync(self, path: str) -> None:
@@ -257,13 +256,13 @@ class Session(Protocol):
         ...
 
     async def close(self) -> None:
-        """End the session; its ephemeral znodes go at once. Never raises."""
+        """End the session, which deletes its ephemeral znodes immediately. Never raises."""
         ...
 
 
 class Coordinator(Protocol):
-    """Where sessions come from."""
+    """A source of sessions."""
 
     async def connect(self) -> Session:
-        """A new session. Raises CoordinatorUnreachable."""
+        """Open a new session. Raises CoordinatorUnreachable."""
         ...

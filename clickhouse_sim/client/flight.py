@@ -1,4 +1,4 @@
-"""The client of a server's endpoint, in plain blocking calls: what the command line speaks with."""
+"""The blocking client of a server's Flight endpoint, as used by the command line."""
 
 from __future__ import annotations
 
@@ -38,10 +38,10 @@ MAX_BLOCK_BYTES = 2**31 - 2**24  # a Flight message is below 2 GiB, including pa
 
 
 class EndpointClient:
-    """Speaks with the server at `address` (`host:port`); for one thread at a time.
+    """A connection to the server at `address` (`host:port`), for one thread at a time.
 
-    Every method raises the server's ClickHouseError as itself, and NetworkError, which says the address, when
-    nobody answers, the server dies meanwhile, or `seconds` pass without an answer.
+    Every method raises the server's ClickHouseError with its own class. It raises NetworkError, which names the
+    address, if the server is unreachable, dies during the call, or does not respond within `seconds`.
     """
 
     def __init__(self, address: str, seconds: float = _PATIENCE_SECONDS) -> None:
@@ -60,7 +60,7 @@ class EndpointClient:
         self._client.close()
 
     def execute(self, command: Command) -> list[dict[str, Any]]:
-        """The rows that the command answers."""
+        """Run a command and return its rows."""
         action = flight.Action("command", to_json(command).encode())
         with received_as_clickhouse_errors(self._address):
             results = _interruptibly(lambda: list(self._client.do_action(action, self._bounded())))
@@ -76,10 +76,10 @@ class EndpointClient:
         sequential_consistency: bool = False,
         enough_rows: int | None = None,
     ) -> pa.Table:
-        """A snapshot of the table's rows, of these columns or of all; of system.zookeeper those below the paths.
+        """Return a snapshot of a table's rows, with the given columns or all.
 
-        `sequential_consistency` is the setting select_sequential_consistency. Rows after the first `enough_rows` may
-        be left out.
+        Of `system.zookeeper`, it returns the znodes below `paths`. `sequential_consistency` is the setting
+        `select_sequential_consistency`. Rows after the first `enough_rows` may be omitted.
         """
         request: dict[str, Any] = {"database": database, "table": table, "columns": columns, "paths": list(paths)}
         if sequential_consistency:
@@ -96,7 +96,7 @@ class EndpointClient:
     def insert(
         self, database: str, table: str, schema: pa.Schema, options: InsertOptions | None = None
     ) -> Iterator[Insert]:
-        """One INSERT statement, which lasts as long as the `with` block and has any number of blocks."""
+        """Open an INSERT statement, which lasts for the `with` block and takes any number of blocks."""
         request = {"database": database, "table": table, "options": json.loads(to_json(options or InsertOptions()))}
         descriptor = flight.FlightDescriptor.for_command(json.dumps(request).encode())
         insert = Insert(self._client, self._address, self._seconds, descriptor, schema, self._secret)
@@ -110,10 +110,10 @@ class EndpointClient:
 
 
 class Insert:
-    """An INSERT under way. After an error nothing more can be sent; what was answered before it stands.
+    """An INSERT in progress. After an error, no more blocks can be sent; earlier outcomes remain valid.
 
-    Flight puts no bound on a single message of a call, so a thread of its own carries the call, and `send` waits
-    for it only so long.
+    Flight has no timeout for a single message of a call, so the call runs in its own thread and `send` waits for it
+    with a timeout.
     """
 
     def __init__(
@@ -136,11 +136,11 @@ class Insert:
         self._carrier.start()
 
     def send(self, block: pa.RecordBatch | pa.Table) -> BlockOutcome:
-        """Insert the rows as one block, and wait for what became of them.
+        """Insert the rows as one block and return its outcome.
 
-        Raises what the server answers; TypeMismatch, with nothing sent, when the block has another schema than
-        the statement. After NetworkError it is not known whether the block was stored: to send it again, with the
-        same place in the statement, is safe.
+        Raises the server's error, or TypeMismatch without sending anything if the block's schema is not the
+        statement's. After NetworkError, the block may or may not be stored. If the insert is deduplicated, it is safe
+        to send the block again at the same position in a statement.
         """
         if self._over:
             raise LogicalError("this insert has ended; begin another one for more blocks")
@@ -170,7 +170,7 @@ class Insert:
         return NetworkError(f"The server at {self._address} did not respond within {self._seconds:g} s")
 
     def close(self) -> None:
-        """End the statement. Blocks that were answered stay as they were answered."""
+        """End the statement. This does not change the outcomes that were already returned."""
         self._blocks.put(None)
         if not self._over:
             self._over = True

@@ -53,14 +53,15 @@ class Cluster:
         backend: Backend | None = None,
         partitionable: bool | None = None,
     ) -> Settings:
-        """Start a new cluster, or the one whose folder this is, and return when all of it serves.
+        """Start a new cluster, or restart the one in this folder, and return when every member is ready.
 
-        What is not said is as it was the last time, else 3 replicas, a session timeout of 6 seconds, the embedded
-        coordinator, processes that speak to each other directly, and the server settings' defaults. No link is cut.
-        Raises ClusterError when it runs already, has another number of replicas, is coordinated or run otherwise,
-        or a member does not come up; in that case all that was started is stopped again. Raises ClusterUnreachable,
-        with nothing started, when the ZooKeeper that is to be used does not answer, or what runs the members is not
-        there.
+        Omitted options keep their last values. A new cluster has 3 replicas, a session timeout of 6 seconds, the
+        embedded coordinator, directly connected processes and default server settings. Network partitions are
+        removed.
+
+        Raises ClusterError if the cluster is running or has another replica count, coordinator or backend, or if a
+        member fails to start; the started members are then stopped. Raises ClusterUnreachable, with nothing started,
+        if the external ZooKeeper does not respond or the backend is unavailable.
         """
         with self.folder.locked():
             is_new = not self.folder.has_cluster()
@@ -98,9 +99,9 @@ class Cluster:
             return settings
 
     def start(self, member: str) -> Ready:
-        """Start one member that does not run.
+        """Start a stopped member.
 
-        Raises ClusterError, and ClusterUnreachable for a replica if no coordinator runs.
+        Raises ClusterError, and ClusterUnreachable for a replica if no coordinator is running.
         """
         with self.folder.locked():
             self.folder.require_member(member)
@@ -118,12 +119,12 @@ class Cluster:
             return members.start([member])[0]
 
     def kill(self, member: str) -> int:
-        """End one member with SIGKILL, which lets it do nothing more; its pid. Raises ClusterError."""
+        """Kill a member with SIGKILL, so that it cannot clean up, and return its pid. Raises ClusterError."""
         with self.folder.locked():
             return self._with_running(member).kill(member)
 
     def pause(self, member: str) -> int:
-        """Let one member do nothing until `resume`, as a long stall would; its pid. Raises ClusterError."""
+        """Suspend a member until `resume`, to imitate a long stall, and return its pid. Raises ClusterError."""
         with self.folder.locked():
             members = self._with_running(member)
             if members.state(member).condition is Condition.PAUSED:
@@ -139,11 +140,10 @@ class Cluster:
             return members.resume(member)
 
     def partition(self, member: str, other: str | None = None) -> list[Link]:
-        """Let nothing pass between two members any more, or between one and all others, until `heal`; the links that
-        are cut now. Clients still reach both.
+        """Partition a member from another, or from all others, until `heal`. Return all links that are now down.
 
-        `coordinator` means all servers of an ensemble. The partition survives restarts. Raises UnknownMember, and
-        ClusterError if the backend cannot partition its members.
+        Clients still reach both sides. `coordinator` means all servers of an ensemble. The partition survives
+        restarts. Raises UnknownMember, and ClusterError if the backend cannot partition its members.
         """
         with self.folder.locked():
             settings = self.folder.settings()
@@ -161,7 +161,7 @@ class Cluster:
             return cuts
 
     def heal(self) -> list[Link]:
-        """Let everything pass again; the links that were cut."""
+        """Remove all network partitions and return the links that were down."""
         with self.folder.locked():
             members = self._runtime(self.folder.settings())
             cuts = self.folder.cuts()
@@ -169,10 +169,10 @@ class Cluster:
             return cuts
 
     def down(self, *, data: bool = False) -> list[str]:
-        """Stop every member in order, the coordinator last; the names of those that ran. Links heal.
+        """Stop every member, the coordinator last, and remove network partitions. Return the members that ran.
 
-        With `data`, remove the volumes of containers as well, and forget the cluster. Raises ClusterError, with
-        nothing stopped, where there are none.
+        With `data`, also remove the containers' volumes and the cluster's settings. If the backend has no volumes,
+        that raises ClusterError and stops nothing.
         """
         try:
             settings = self.folder.settings()
@@ -195,7 +195,7 @@ class Cluster:
     # --- questions -------------------------------------------------------------------------------------------
 
     def status(self) -> list[MemberState]:
-        """Every member, and the ZooKeeper of others that is used, whose processes are not known here."""
+        """Return the state of every member. An external ZooKeeper is included, without a pid."""
         settings = self.folder.settings()
         states = list(map(self._runtime(settings).state, settings.members))
         if settings.coordinator_names:
@@ -205,19 +205,19 @@ class Cluster:
         return [foreign, *states]
 
     def network_notes(self) -> list[str]:
-        """What keeps members from each other, a sentence each."""
+        """Return one sentence for each network problem between members."""
         if ProcessRuntime(self.folder, self.folder.settings(), self.command).has_lost_network():
             return [f"Members cannot communicate: {NO_NETWORK}"]
         return [f"Partitioned: {one} and {other}. Reconnect with: chsim heal" for one, other in self.folder.cuts()]
 
     def living_replicas(self) -> dict[str, str]:
-        """Name and endpoint address of every replica that serves."""
+        """Return the endpoint address of every running replica, by name."""
         settings = self.folder.settings()
         states = map(self._runtime(settings).state, settings.replica_names)
         return {state.name: state.endpoint for state in states if state.running}
 
     def coordinator_address(self) -> str:
-        """Return the coordinator's address. Raises ClusterUnreachable when none of its members serves."""
+        """Return the coordinator's address. Raises ClusterUnreachable if none of its members is running."""
         settings = self.folder.settings()
         members = self._runtime(settings)
         names = settings.coordinator_names
@@ -230,9 +230,9 @@ class Cluster:
         return members.coordinator_address()
 
     def chosen_replica(self, name: str | None) -> tuple[str, str]:
-        """Name and endpoint of the replica of that name, or of the first one that serves.
+        """Return the name and endpoint of the named replica, or of the first running one if `name` is None.
 
-        Raises UnknownMember, and ClusterUnreachable when it does not serve.
+        Raises UnknownMember, and ClusterUnreachable if the replica is not running.
         """
         if name is None:
             living = self.living_replicas()
@@ -245,13 +245,15 @@ class Cluster:
         return name, _serving(self.member(name), name)
 
     def member(self, name: str) -> MemberState:
-        """One member. Raises UnknownMember."""
+        """Return a member's state. Raises UnknownMember."""
         self.folder.require_member(name)
         return self._runtime(self.folder.settings()).state(name)
 
     def log(self, name: str, lines: int, *, follow: bool = False) -> Iterator[str]:
-        """The last lines of what a member wrote, and with `follow` what it adds. Raises UnknownMember, and
-        ClusterError when it has never run."""
+        """Yield the last lines of a member's log, and with `follow` the lines that it adds.
+
+        Raises UnknownMember, and ClusterError if the member has never run.
+        """
         self.folder.require_member(name)
         return self._runtime(self.folder.settings()).log(name, lines, follow)
 

@@ -1,12 +1,13 @@
-"""The port over TCP, to our own server, ZooKeeper or Keeper: one `KazooClient` per session.
+"""The coordinator client over TCP, for the built-in server, ZooKeeper or Keeper: one `KazooClient` per session.
 
-Each client knows a single address, may not retry and gets a single socket, so kazoo never carries a session, or
-anything queued on it, over to another connection, be it to another server of an ensemble. The first sign of trouble
-(SUSPENDED, LOST, or the end of one of kazoo's threads) ends the session for ever. kazoo calls back on its own
-threads; every callback only hands over to the event loop.
+Each client has one address, one socket and no retries, so kazoo never moves a session or its queued requests to
+another connection, not even to another server of an ensemble. The first sign of trouble (SUSPENDED, LOST, or the end
+of one of kazoo's threads) ends the session permanently. kazoo calls back on its own threads, and every callback only
+passes its result to the event loop.
 
-Where the service does not announce CheckNotExists, it is a create and a delete in the same multi: the parent's
-sequence counter and its child watches feel them, and a missing parent is NoNode. ClickHouse lives with the same.
+If the service does not announce `CheckNotExists`, it is sent as a create and a delete in the same multi. These
+advance the parent's sequence counter and fire its child watches, and a missing parent gives NoNode. ClickHouse has
+the same side effects.
 """
 
 from __future__ import annotations
@@ -78,7 +79,7 @@ class KazooCoordinator:
         self._next_server = 0
 
     async def connect(self) -> KazooSession:
-        """A session with the first server that gives one; the next connect begins with the server after that.
+        """Open a session on the first server that grants one. The next call starts with the server after it.
 
         Each server first gets one second to respond, and its full timeout only after all have failed, so a hung
         server causes little delay. Raises CoordinatorUnreachable, which names all servers.
@@ -196,7 +197,7 @@ class KazooSession:
         self._client.add_listener(self._listen)
 
     async def open(self, timeout_seconds: float, *, multi_read: bool = False) -> None:
-        """Connect and learn what the service offers. Raises CoordinatorUnreachable."""
+        """Connect and read the service's feature flags. Raises CoordinatorUnreachable."""
         self._client.start_async()
         try:
             async with asyncio.timeout(timeout_seconds):

@@ -1,7 +1,7 @@
-"""The errors that a replica answers with, under ClickHouse's names and numbers (`ErrorCodes.cpp`).
+"""A replica's errors, with ClickHouse's names and codes (ErrorCodes.cpp).
 
-An error crosses between processes as `to_json()` and comes out of `error_from_json()` as the same class, so a
-client, another replica and a test all catch the same thing.
+`to_json()` and `error_from_json()` preserve an error's class between processes, so clients, other replicas and tests
+all catch the same exception.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import ClassVar
 
 
 class ClickHouseError(Exception):
-    """Base of all of them. The message says what happened, to what, and what to do about it."""
+    """Base class of these errors. The message states what failed and what to do next."""
 
     code: ClassVar[int] = 1002
     name: ClassVar[str] = "UNKNOWN_EXCEPTION"
@@ -697,7 +697,7 @@ def reporting_full_disk() -> Iterator[None]:
 
 
 def error_from_json(text: str) -> ClickHouseError:
-    """The error that `to_json` wrote; text of any other form becomes the message of a plain ClickHouseError."""
+    """Decode the result of `to_json`. Any other text becomes the message of a plain ClickHouseError."""
     try:
         record = json.loads(text)
         return error_class(int(record["code"]), str(record["name"]))(record["message"])

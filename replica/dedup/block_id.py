@@ -19,9 +19,9 @@ from replica.schema.types import DataType
 
 
 def data_hash(block: pa.Table, schema: TableSchema) -> tuple[int, int]:
-    """The hash of a block's data streams, column after column. Raises NoSuchColumnInTable.
+    """Return the hash of a block's column streams, in column order. Raises NoSuchColumnInTable.
 
-    What had to be made of a column for that is gone before the next one is looked at.
+    Each column's temporary buffers are released before the next column is read.
     """
     state = SipHash128()
     for name, values in zip(block.column_names, block.columns, strict=True):
@@ -42,18 +42,18 @@ def insert_extension(
     source_id: str = "empty",
     views: Sequence[ViewStep] = (),
 ) -> str:
-    """The extension of an inserted block. With a token its data are not even looked at."""
+    """Return the text that `block_id` hashes for an inserted block. With a token, the data is not read."""
     base = base_of_token(token) if token else base_of_data(data_hash(block, schema))
     return extension(base, source_number, source_id, views)
 
 
 def block_id(partition_id: str, block_extension: str) -> str:
-    """The id of a block's rows in one partition: `<partition id>_<A>_<B>`."""
+    """Return the id of a block's rows in one partition: `<partition id>_<A>_<B>`."""
     return _id(partition_id, siphash128(block_extension.encode()))
 
 
 def attached_part_id(partition_id: str, content_hash: bytes) -> str:
-    """The id of a part that is attached, by the 16 bytes of its total checksum (`writeExistingPart`)."""
+    """Return the id of an attached part, from the 16 bytes of its total checksum (`writeExistingPart`)."""
     return _id(partition_id, struct.unpack("<QQ", content_hash))
 
 

@@ -1,14 +1,14 @@
-"""The identity gateway: lets an event through once for as long as its identity is remembered.
+"""The identity gateway: accepts an event once for as long as its identity is remembered.
 
-Usable by itself, without a cluster:
+It needs no cluster::
 
     from clickhouse_sim.ingest.gateway import DedupeGateway
 
     gateway = DedupeGateway(preset="standard")
     fresh = [event for event in events if gateway.filter(event)]
 
-It follows @causal-order/dedupe 1.2.1, whose names it takes in Python's spelling; docs/guides/ingest.md says
-where it is stricter.
+It follows @causal-order/dedupe 1.2.1, with its names in Python's spelling.
+docs/guides/ingest.md lists the differences.
 """
 
 from clickhouse_sim.ingest.gateway.config_file import (

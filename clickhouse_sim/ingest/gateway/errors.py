@@ -30,7 +30,7 @@ class DedupeIdentityLedgerError(DedupeError):
 
 
 class DedupeIdentityLedgerCapacityError(DedupeIdentityLedgerError):
-    """The ledger is full and the identity is new: it is refused, and nothing is evicted for it."""
+    """The ledger is full, so a new identity was refused. Nothing was evicted."""
 
     code = "ERR_DEDUPE_IDENTITY_LEDGER_CAPACITY"
 

@@ -14,7 +14,7 @@ from clickhouse_sim.ingest.gateway.identity import Event
 
 
 class MonitorRoute(StrEnum):
-    """The routes, by the monitor's names."""
+    """The routes, named as in the monitor."""
 
     NORMAL = "normal"
     ORDER_BUFFER_ONLY = "order_buffer_only"
@@ -24,26 +24,26 @@ class MonitorRoute(StrEnum):
 
 
 class Fate(StrEnum):
-    """What is to be done with a delivery."""
+    """What the caller must do with a delivery."""
 
     ORDER = "order"
-    """Hand it to ordering."""
+    """Pass it on to the ordering stage."""
     DROP = "drop"
-    """It is downstream already: done, and nothing to hand on."""
+    """Discard it, because it was already delivered downstream."""
     BUFFER = "buffer"
-    """Keep it, and replay it later through the gateway: it is not delivered yet."""
+    """Keep it and replay it through the gateway later. It has not been delivered."""
 
 
 @dataclass(frozen=True, slots=True)
 class Routed:
-    """A delivery's fate; `result` is the gateway's decision, None where it was not asked."""
+    """A delivery's fate. `result` is the gateway's decision, or None if the route bypassed the gateway."""
 
     fate: Fate
     result: DedupeFilterResult | None = None
 
     @property
     def is_delivered(self) -> bool:
-        """Whether the sender is done with it. A duplicate is: it must not stay pending."""
+        """Whether the delivery is complete for the sender. A duplicate is complete and must not stay pending."""
         return self.fate is not Fate.BUFFER
 
 

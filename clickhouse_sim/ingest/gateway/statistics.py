@@ -16,9 +16,9 @@ class DedupeIdentityLedgerStats:
 
 @dataclass(frozen=True, slots=True)
 class DedupeGatewayStats:
-    """Counts since the gateway was made, and what it remembers now.
+    """A gateway's counters since its creation, and its current state.
 
-    `accepted_events` includes those without an identity. `durable_ledger` is None without a ledger that counts.
+    `accepted_events` includes events without an identity. `durable_ledger` is None unless the ledger has statistics.
     """
 
     accepted_events: int

@@ -246,10 +246,10 @@ class PartitionLog:
     # --- all or nothing ---------------------------------------------------------------------------------------
 
     def transaction(self, items: Sequence[PushItem], acks: Sequence[AckItem] = ()) -> list[Receipt]:
-        """Store all items and mark all acknowledged messages, or do nothing at all.
+        """Store all items and acknowledge all messages atomically.
 
-        Raises DuplicateInTransaction when an item is stored already or twice among the items, UnknownTransactionId
-        when nothing was delivered to the group under an id: all is rolled back.
+        Rolls everything back and raises DuplicateInTransaction if an item is already stored or occurs twice, or
+        UnknownTransactionId if no message with an id was delivered to the group.
         """
         check_items(acks)
         fused, _ = fused_request(items)
@@ -277,7 +277,7 @@ class PartitionLog:
     # --- the rest ---------------------------------------------------------------------------------------------
 
     def configure(self, queue: str, options: QueueOptions) -> None:
-        """Replace all options of the queue: one that is left out goes back to its default."""
+        """Replace all options of the queue. An omitted option returns to its default."""
         check_name("queue", queue)
         check_options(options)
         self._storage.configure(queue, options)

@@ -32,7 +32,7 @@ class PushItem:
 
 @dataclass(frozen=True, slots=True)
 class Receipt:
-    """What became of an item. A duplicate carries id and offset of the original; see `ZERO_UUID`."""
+    """The result of pushing an item. A duplicate has the original's id and offset; see `ZERO_UUID`."""
 
     status: PushStatus
     message_id: str
@@ -50,7 +50,7 @@ class Message:
 
 @dataclass(frozen=True, slots=True)
 class Delivery:
-    """A message as a consumer gets it; `offset` is its place in the partition."""
+    """A message as delivered to a consumer. `offset` is its position in the partition."""
 
     message_id: str
     transaction_id: str
@@ -60,20 +60,20 @@ class Delivery:
 
 @dataclass(frozen=True, slots=True)
 class Popped:
-    """Messages of one partition, oldest first; no partition when there are none."""
+    """Messages of one partition, oldest first. Without messages, there is no partition."""
 
     partition: str | None
     deliveries: tuple[Delivery, ...]
 
 
 class AckStatus(StrEnum):
-    """What became of an acknowledgement. Only what was delivered to the group can be acknowledged."""
+    """The result of an acknowledgement. A group can acknowledge only messages that were delivered to it."""
 
     ACKED = "acked"
     ALREADY_ACKED = "already_acked"
     NOT_DELIVERED = "not_delivered"
     UNKNOWN = "unknown"
-    """The partition does not hold it."""
+    """The partition has no such message."""
 
     @property
     def is_done(self) -> bool:
@@ -83,7 +83,7 @@ class AckStatus(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class AckItem:
-    """One message that a consumer group is done with."""
+    """A message that a consumer group has processed."""
 
     queue: str
     transaction_id: str

@@ -41,7 +41,7 @@ def open_storage(database: str) -> LogStorage:
 
 
 def open_log(database: str, settings: BrokerSettings | None = None) -> PartitionLog:
-    """A log on the database; without settings, with those of the environment. Raises as `open_storage`."""
+    """Open a log on the database. `settings` defaults to the environment's. Raises like `open_storage`."""
     settings = settings or settings_from(os.environ)
     warn = logging.getLogger(__name__).warning
     return PartitionLog(open_storage(database), now=steady_seconds, new_id=uuid4, settings=settings, warn=warn)

@@ -16,7 +16,7 @@ _LARGEST_MB = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class BrokerSettings:
-    """Whether there is a cache, and how large it may grow. Without it every verdict is the same."""
+    """Whether the deduplication cache is enabled, and its maximum size. The cache never changes a result."""
 
     cache: bool = True
     cache_bytes: int = DEFAULT_CACHE_MB << 20
