@@ -21,6 +21,7 @@ from tests.support.sql_session import SqlSession
 RECORDS = {
     "431e004-api.txt": "944dea3b9e5fabad",
     "431e004-data.tar.gz": "ac3baf133aae984f",
+    "431e004-modules.txt": "d3bed2a85fded328",
     "9ab3d30-api.txt": "d1a5dee9a3184a81",
     "9ab3d30-data.tar.gz": "48ffa6de6fe28157",
     "9ab3d30-modules.txt": "c4078dc7ac2d15d2",
@@ -71,6 +72,11 @@ def test_every_released_module_path_gives_the_current_module():
 
 def test_a_pickle_with_an_old_module_path_loads():
     assert pickle.loads(b"creplica.part_name\nPartName\n.") is import_module("replica.protocol.part_name").PartName
+
+
+def test_a_helper_that_only_released_programs_call_still_works():
+    with_zones = import_module("clickhouse_sim.formats.native.zones").with_zones
+    assert with_zones(b"\x01t\x08DateTime", [("t", "DateTime('UTC')")]) == b"\x01t\x0fDateTime('UTC')"
 
 
 def test_an_unknown_module_is_still_an_error():
