@@ -18,7 +18,7 @@ _DENIED = "Permission denied"
 
 
 def connect() -> Any:
-    """A client of the engine that DOCKER_HOST names, else of this machine's. Raises ClusterUnreachable."""
+    """Connect to DOCKER_HOST, else to the current Docker context's engine. Raises ClusterUnreachable."""
     try:
         client = docker.from_env(timeout=_ANSWER_SECONDS)
         client.ping()
@@ -33,6 +33,10 @@ def connect() -> Any:
             f"cannot reach a Docker engine ({reason}): start one or set DOCKER_HOST; omit --backend docker to run "
             "local processes"
         ) from None
+    except Exception as problem:
+        if type(problem) is Exception:  # the SDK has no class for a damaged context file
+            raise ClusterUnreachable(f"{problem}: recreate the Docker context, or set DOCKER_HOST") from None
+        raise
     return client
 
 
