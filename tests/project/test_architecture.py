@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import ast
-from collections.abc import Iterable, Iterator
 from graphlib import TopologicalSorter
 from pathlib import Path
 
 import pytest
 
+from tests.project.sources import source
 from tests.support.paths import ROOT
 
 PACKAGES = ["coordinator", "replica", "clickhouse_sim"]  # from the bottom up
@@ -85,35 +84,21 @@ def modules(package: str) -> list[Path]:
     return sorted((ROOT / package).rglob("*.py"))
 
 
-def imported(path: Path) -> Iterator[str]:
-    """The top-level names of everything that a module imports, wherever in it."""
-    for node in ast.walk(ast.parse(path.read_text())):
-        if isinstance(node, ast.Import):
-            yield from (alias.name.split(".")[0] for alias in node.names)
-        elif isinstance(node, ast.ImportFrom) and node.module is not None and node.level == 0:
-            yield node.module.split(".")[0]
+def imported(path: Path) -> set[str]:
+    """Return the top-level name of everything that a module imports."""
+    return {name.partition(".")[0] for name in source(path).imports}
 
 
 def name_of(path: Path) -> str:
     return ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__")
 
 
-def at_once(body: Iterable[ast.stmt]) -> Iterator[ast.ImportFrom]:
-    """The imports that are carried out when the module is, and those of types."""
-    for statement in body:
-        if isinstance(statement, ast.ImportFrom):
-            yield statement
-        elif isinstance(statement, ast.If | ast.Try):
-            yield from at_once(statement.body)
-
-
 def needed(path: Path, known: set[str]) -> set[str]:
-    """The modules of ours that this one is written upon: what it imports, and the packages around that."""
+    """Return the project's modules that this one imports when it loads, and their parent packages."""
     found = set()
-    for each in at_once(ast.parse(path.read_text()).body):
-        for target in (f"{each.module}.{alias.name}" for alias in each.names):
-            steps = target.split(".")
-            found.update(".".join(steps[:end]) for end in range(1, len(steps) + 1))
+    for target in source(path).eager_imports:
+        steps = target.split(".")
+        found.update(".".join(steps[:end]) for end in range(1, len(steps) + 1))
     own = name_of(path)
     return {name for name in found & known if not f"{own}.".startswith(f"{name}.")}
 
@@ -129,14 +114,23 @@ def test_no_two_modules_need_each_other(package: str) -> None:
 @pytest.mark.parametrize("module", PURE_CORE)
 def test_the_core_is_free_of_io(module: str) -> None:
     for_a_lock = {"threading"} if module.endswith("gateway/gateway.py") else set()  # its callers may be threads
-    assert set(imported(ROOT / module)) & OUTSIDE == for_a_lock
+    assert imported(ROOT / module) & OUTSIDE == for_a_lock
+
+
+def test_the_core_calls_the_sql_engine_only_from_the_documented_modules() -> None:
+    callers = [
+        module
+        for module in PURE_CORE
+        if any(name.startswith("replica.sql_engine.") for name in source(ROOT / module).imports)
+    ]
+    assert sorted(callers) == ["replica/expression/engine_evaluator.py", "replica/expression/key.py"]
 
 
 def test_replicas_reach_the_outside_through_their_ports() -> None:
     reaching = {}
     for path in modules("replica"):
         name = str(path.relative_to(ROOT))
-        if past := (set(imported(path)) & PORTS) - ADAPTERS.get(name, set()):
+        if past := (imported(path) & PORTS) - ADAPTERS.get(name, set()):
             reaching[name] = past
     assert reaching == {}
 
@@ -146,7 +140,7 @@ def test_every_public_module_says_what_it_is_for() -> None:
         str(path.relative_to(ROOT))
         for package in PACKAGES
         for path in modules(package)
-        if path.name != "__main__.py" and not ast.get_docstring(ast.parse(path.read_text()))
+        if path.name != "__main__.py" and not source(path).docstring
     ]
     assert silent == []
 

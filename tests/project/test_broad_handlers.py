@@ -7,6 +7,7 @@ in a server and fails the run in the simulator. Anything else needs an entry in 
 from __future__ import annotations
 
 import ast
+import re
 from collections.abc import Iterator
 
 import pytest
@@ -15,6 +16,7 @@ from tests.support.paths import ROOT
 
 PACKAGES = ("coordinator", "replica", "clickhouse_sim")
 BROAD = {"Exception", "BaseException", "ExceptionGroup", "BaseExceptionGroup", "NameError", "AssertionError"}
+KEYWORDS = re.compile("|".join([*BROAD, r"except\s*:", "exception"]))  # a file without these need not be parsed
 
 # File, then one entry per handler: its function, and where the error goes.
 REVIEWED: dict[str, list[tuple[str, str]]] = {
@@ -39,8 +41,7 @@ REVIEWED: dict[str, list[tuple[str, str]]] = {
     "clickhouse_sim/daemons/replica.py": [("_serve", "raised after shutdown")],
     "clickhouse_sim/ingest/partition_log/broker.py": [("_flush", "raised in each waiting request")],
     "clickhouse_sim/ingest/partition_log/http_server.py": [("_answer", "logged and returned as status 500")],
-    "clickhouse_sim/simulation/ingest/dedupe_scenario.py": [("run", "raises the group's first error")],
-    "clickhouse_sim/simulation/ingest/partition_log_scenario.py": [("run", "raises the group's first error")],
+    "clickhouse_sim/simulation/ingest/processes.py": [("run_to_the_end", "raises the group's first error")],
     "clickhouse_sim/simulation/reports/verdict.py": [("judged", "becomes a failing verdict")],
     "clickhouse_sim/simulation/world/loop.py": [("end_tasks", "on_task_error receives each error")],
 }
@@ -85,7 +86,7 @@ def test_every_catch_all_raises_reports_or_is_reviewed() -> None:
         path.relative_to(ROOT).as_posix(): functions
         for package in PACKAGES
         for path in sorted((ROOT / package).rglob("*.py"))
-        if (functions := sorted(suspects(ast.parse(path.read_text("utf-8")))))
+        if KEYWORDS.search(text := path.read_text("utf-8")) and (functions := sorted(suspects(ast.parse(text))))
     }
     assert found == {file: sorted(name for name, _ in entries) for file, entries in REVIEWED.items()}, __doc__
 
@@ -108,3 +109,4 @@ def test_every_catch_all_raises_reports_or_is_reviewed() -> None:
 )
 def test_the_check_recognizes_each_form(code: str, hides: bool) -> None:
     assert bool(list(suspects(ast.parse(code)))) == hides
+    assert KEYWORDS.search(code) or not hides

@@ -1,8 +1,9 @@
 """A module imports only from its own layer and from those below it."""
 
-import ast
+from functools import cache
 from importlib import import_module
 
+from tests.project.sources import source
 from tests.support.paths import ROOT
 
 # From the bottom up.
@@ -27,6 +28,7 @@ PACKAGES = {
 LAYERS = [f"{package}.{layer}" for package, layers in PACKAGES.items() for layer in layers.split()]
 
 
+@cache
 def layer_of(name):
     return next((index for index, layer in enumerate(LAYERS) if f"{name}.".startswith(f"{layer}.")), None)
 
@@ -37,16 +39,6 @@ def modules(*folders):
             yield ".".join(path.relative_to(ROOT).with_suffix("").parts), path
 
 
-def imports(path):
-    """Yield the dotted name of everything imported, including imports inside functions."""
-    for node in ast.walk(ast.parse(path.read_text())):
-        if isinstance(node, ast.Import):
-            yield from (alias.name for alias in node.names)
-        elif isinstance(node, ast.ImportFrom):
-            assert node.level == 0, f"{path} has a relative import"
-            yield from (f"{node.module}.{alias.name}" for alias in node.names)
-
-
 def test_every_module_belongs_to_a_layer():
     assert [name for name, _ in modules(*PACKAGES) if layer_of(name) is None] == []
 
@@ -55,7 +47,7 @@ def test_imports_only_go_down():
     upward = [
         (name, target)
         for name, path in modules(*PACKAGES)
-        for target in imports(path)
+        for target in source(path).imports
         if (layer_of(target) or layer_of(f"{target.partition('.')[0]}.__init__") or 0) > layer_of(name)
     ]
     assert upward == []
@@ -65,5 +57,5 @@ def test_the_project_does_not_use_old_module_names():
     old = tuple(f"{package}.{name}." for package in PACKAGES for name in import_module(f"{package}._moved").MOVED)
     sources = modules(*PACKAGES, "tests", "benchmarks", "scripts")
     assert [
-        (name, target) for name, path in sources for target in imports(path) if f"{target}.".startswith(old)
+        (name, target) for name, path in sources for target in source(path).imports if f"{target}.".startswith(old)
     ] == []
