@@ -1,4 +1,4 @@
-"""Links between documentation pages and the paths in docs/internals/architecture.md point to things that exist."""
+"""Links and paths that the strict build of the site (scripts/docs) does not check."""
 
 import re
 
@@ -6,25 +6,18 @@ import pytest
 
 from tests.support.paths import ROOT
 
-DOCS = sorted((ROOT / "docs").rglob("*.md"))
-
 
 def anchors(page):
     headings = re.findall(r"^#+ (.+)$", page.read_text(), re.MULTILINE)
     return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
-@pytest.mark.parametrize("page", [*sorted(ROOT.glob("*.md")), *DOCS], ids=lambda page: page.name)
-def test_links_resolve(page):
+@pytest.mark.parametrize("page", sorted(ROOT.glob("*.md")), ids=lambda page: page.name)
+def test_links_outside_the_site_resolve(page):
     for path, anchor in re.findall(r"\]\(([\w./-]*)(?:#([\w-]+))?\)", page.read_text()):
         target = page.parent / path if path else page
         assert target.exists()
         assert not anchor or anchor in anchors(target)
-
-
-def test_the_readme_lists_every_page():
-    readme = (ROOT / "README.md").read_text()
-    assert [page.name for page in DOCS if f"({page.relative_to(ROOT)})" not in readme] == []
 
 
 def test_architecture_paths_exist():

@@ -1,0 +1,95 @@
+"""Sphinx configuration for scripts/docs. Pages are plain Markdown, so they also read well on GitHub.
+
+`extend_page` adapts each page for the site, and adds the navigation and the API reference.
+"""
+
+import re
+from importlib import import_module
+from pathlib import Path
+
+from clickhouse_sim import __version__
+
+DOCS = Path(__file__).resolve().parent
+
+project = "clickhouse-sim"
+release = __version__
+extensions = ["myst_parser", "sphinx.ext.autodoc"]
+default_role = "literal"  # docstrings quote names with single backticks
+highlight_language = "text"
+smartquotes = False  # would turn --option into a dash
+toc_object_entries = False  # the navigation of every page would copy them, which takes a quarter of the build
+
+myst_heading_anchors = 6  # GitHub's anchors
+
+autodoc_default_options = {"members": True, "undoc-members": True, "show-inheritance": True}
+autodoc_member_order = "bysource"
+autodoc_preserve_defaults = True
+add_module_names = False
+suppress_warnings = ["ref.python"]  # the built-in `type` in an annotation also matches attributes of that name
+
+html_theme = "furo"  # uses system fonts and loads nothing from other hosts
+html_title = f"{project} {release}"
+html_copy_source = False
+html_show_copyright = False
+
+
+def navigation(index):
+    """Return one toctree per section of the index, with the pages in the first column of its table."""
+    for section in index.split("\n## ")[1:]:
+        caption = section.partition("\n")[0]
+        pages = re.findall(r"^\| \[(.+?)\]\((.+?)\.md\)", section, re.MULTILINE)
+        entries = "".join(f"{title} <{page}>\n" for title, page in pages)
+        yield f"\n```{{toctree}}\n:hidden:\n:caption: {caption}\n\n{entries}```\n"
+
+
+def api_reference(page):
+    """Return one section per module in the first column of the page's table."""
+    for module in re.findall(r"^\| `([\w.]+)` \|", page, re.MULTILINE):
+        loaded = import_module(module)
+        for name in getattr(loaded, "__all__", ()):
+            setattr(loaded, name, getattr(loaded, name))  # autodoc does not see names that load on first use
+        yield f"\n## {module}\n\n```{{eval-rst}}\n.. automodule:: {module}\n```\n"
+
+
+def without_repository_links(page, folder):
+    """Replace each link to a file outside the site with its path. A broken one stays, and fails the build."""
+
+    def replace(link):
+        target = (folder / link["path"]).resolve()
+        if target.is_relative_to(DOCS) or not target.exists():
+            return link[0]
+        path = str(target.relative_to(DOCS.parent))
+        return link["text"] if path in link["text"] else f"{link['text']} (`{path}`)"
+
+    return re.sub(r"\[(?P<text>[^][]+)\]\((?P<path>\.\./[\w./-]+)(#[\w-]+)?\)", replace, page)
+
+
+def steps_table(diagram):
+    """Turn a Mermaid sequence diagram, which GitHub draws, into a table. Drawing it here would need a CDN."""
+    names = dict(re.findall(r"participant (\w+) as (.+)", diagram[1]))
+    rows = ["| From | To | Step |", "|---|---|---|"]
+    for line in map(str.strip, diagram[1].splitlines()):
+        if step := re.fullmatch(r"(\w+)--?>>(\w+): (.+)", line):
+            sender, receiver, text = step.groups()
+            rows.append(f"| {names[sender]} | {names[receiver] if receiver != sender else ''} | {text} |")
+        elif branch := re.fullmatch(r"(?:alt|else) (.+)", line):
+            rows.append(f"| **{branch[1]}** | | |")
+        elif line != "end" and not line.startswith("participant "):
+            raise ValueError(f"Unsupported line in a sequence diagram: {line}")
+    return "\n".join(rows)
+
+
+def extend_page(app, name, source):
+    source[0] = re.sub(r"```mermaid\nsequenceDiagram\n(.*?)```", steps_table, source[0], flags=re.DOTALL)
+    source[0] = without_repository_links(source[0], (DOCS / name).parent)
+    if generate := {"index": navigation, "reference/python-api": api_reference}.get(name):
+        source[0] += "".join(generate(source[0]))
+
+
+def drop_field_numbers(app, kind, name, value, options, lines):
+    lines[:] = [line for line in lines if not line.startswith("Alias for field number")]  # of a NamedTuple
+
+
+def setup(app):
+    app.connect("autodoc-process-docstring", drop_field_numbers)
+    app.connect("source-read", extend_page)
