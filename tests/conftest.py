@@ -20,11 +20,11 @@ from clickhouse_sim.terminal.garbage import collect_less_often
 from replica.hashing.siphash import compile_kernel
 
 pytest_plugins = [
+    "tests.support.virtual_time",  # before the plugins that import it
     "tests.support.cluster_fixtures",
     "tests.support.coordinators",
     "tests.support.lag",
     "tests.support.teardown_timeout",
-    "tests.support.virtual_time",
     "tests.support.served_cluster",
 ]
 

@@ -25,12 +25,12 @@ from clickhouse_sim.endpoints.native.server import serve as serve_native
 from clickhouse_sim.endpoints.running_queries import RunningQueries
 from clickhouse_sim.endpoints.servers import LocalReplica
 from clickhouse_sim.endpoints.service import Service
+from clickhouse_sim.sql.context import CLI, network_profile
 from clickhouse_sim.sql.dispatch import Dispatcher
-from clickhouse_sim.sql.profiles import CLI, network_profile
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.request import StatementObserver
 from clickhouse_sim.sql.results import ExecutedOnCluster, PendingInsert
-from clickhouse_sim.sql.servers import BlockSink, Member, Replica
+from clickhouse_sim.sql.servers import BlockSink, Member, Replica, Servers
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.statements import parse_script
 from clickhouse_sim.sql.table_name import parse_table_name
@@ -115,18 +115,7 @@ class ThrowawayCluster:
 
         Without `replica`, DDL runs on all running replicas, and other statements on the one behind `url`.
         """
-        session, rows = Session(CLI), []
-        for parsed in parse_script(text, session.context):
-            dispatcher = Dispatcher(self.servers(replica), session, io.BytesIO(), pinned=replica is not None)
-            with closing(dispatcher.execute(parsed)) as results:
-                for result in results:
-                    if isinstance(result, QueryResult):
-                        rows = list(result.answer().rows)
-                    elif isinstance(result, PendingInsert):
-                        result.run(_send)
-                    elif isinstance(result, ExecutedOnCluster):
-                        result.check()
-        return rows
+        return run_script(text, partial(self.servers, replica), pinned=replica is not None)
 
     def inject(
         self, fault: str, *, replica: str | None = None, table: str = "", skip: int = 0, seconds: float = 5.0
@@ -278,6 +267,21 @@ def _no_observer(host: ReplicaHost) -> AbstractContextManager[StatementObserver]
 
 def _url(listener: socket.socket) -> str:
     return f"http://{LOOPBACK}:{listener.getsockname()[1]}"
+
+
+def run_script(text: str, servers: Callable[[], Servers], *, pinned: bool) -> list[tuple[Any, ...]]:
+    """Run statements in one session and return the rows of the last query. `servers` routes each statement."""
+    session, rows = Session(CLI), []
+    for parsed in parse_script(text, session.context):
+        with closing(Dispatcher(servers(), session, io.BytesIO(), pinned=pinned).execute(parsed)) as results:
+            for result in results:
+                if isinstance(result, QueryResult):
+                    rows = list(result.answer().rows)
+                elif isinstance(result, PendingInsert):
+                    result.run(_send)
+                elif isinstance(result, ExecutedOnCluster):
+                    result.check()
+    return rows
 
 
 def _send(sink: BlockSink, block: pa.Table) -> None:

@@ -1,36 +1,56 @@
-"""A small cluster in one process on real time: the in-process coordination service, real disks, direct transfer."""
+"""The cluster of protocol tests: servers in the simulator's world, on virtual time, driven step by step."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import time
-from collections.abc import Callable
-from dataclasses import dataclass, field
-from pathlib import Path
+import inspect
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext, suppress
+from dataclasses import dataclass, replace
+from typing import Any, TypeVar
 
 import pyarrow as pa
 
+from clickhouse_sim.endpoints.servers import LocalReplica
+from clickhouse_sim.simulation.faults.destruction import Destruction
+from clickhouse_sim.simulation.model.client_history import block_of
+from clickhouse_sim.simulation.model.standard_table import DEFINITION, FOLDER, TABLE
+from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
+from clickhouse_sim.simulation.scenarios.sql import in_greenlet, wait
+from clickhouse_sim.simulation.world.gate import Gate
+from clickhouse_sim.simulation.world.loop import SimulatedLoop
+from clickhouse_sim.simulation.world.tape import Tape
+from clickhouse_sim.simulation.world.world import COORDINATOR, World
+from clickhouse_sim.sql.servers import Member
 from clickhouse_sim.sql.view_select import ViewEngine
+from clickhouse_sim.testing.cluster import run_script
 from coordinator.api import Session
-from coordinator.clients import delivery
-from coordinator.clients.delivery import Message
+from coordinator.clients.delivery import Delivery, Message
 from coordinator.clients.local_client import LocalCoordinator
-from coordinator.clients.local_service import LocalService
-from replica.api.commands import BlockOutcome, ColumnDefinition, CreateTable, InsertOptions
-from replica.api.errors import NetworkError
+from replica.api.commands import (
+    Action,
+    BlockOutcome,
+    Command,
+    CreateTable,
+    InsertOptions,
+    InsertStatus,
+    ListTables,
+    SwitchAction,
+)
+from replica.api.errors import ClickHouseError, TableIsReadOnly
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.metadata.settings import ServerSettings
 from replica.protocol.znodes import sequence_number
-from replica.runtime.clock import WallClock
-from replica.runtime.environment import Environment, PartFiles, PartRequest, PartSource
-from replica.runtime.randomness import SystemChance
-from replica.runtime.workers import ThreadWorkers
+from replica.runtime.environment import Environment
 from replica.service.server import Server, ServerConfig
-from replica.storage.disk import LocalDisk
-from replica.storage.part_codec import ArrowCodec
+from replica.state.replicated import TableState
+from tests.support.image_path import ImagePath
+
+T = TypeVar("T")
 
 ROOT = "/clickhouse/tables/01/t"
+MACHINES = [f"r{number}" for number in range(1, 6)]
+SESSION_SECONDS = 30
 
 PATIENT = ServerSettings(insert_keeper_max_retries=30, insert_keeper_retry_initial_backoff_ms=10)
 IMPATIENT = ServerSettings(
@@ -44,34 +64,11 @@ QUICK_CLEANUP = {
 }
 
 
-@dataclass
-class Delivery(delivery.Delivery):
-    """Every message arrives at once, but those that `loses` picks out by their label."""
-
-    loses: Callable[[str], bool] = lambda label: False
+class Reliable(Delivery):
+    """The connection of a test itself, which no fault affects."""
 
     def delay(self, message: Message) -> float | None:
-        return None if self.loses(str(message)) else 0.0
-
-
-class DirectTransfer:
-    """Parts from server to server by a call."""
-
-    def __init__(self, name: str, sources: dict[str, PartSource]) -> None:
-        self._address = f"{name}:9009"
-        self._sources = sources
-
-    async def serve(self, source: PartSource) -> str:
-        self._sources[self._address] = source
-        return self._address
-
-    async def fetch(self, address: str, request: PartRequest, deadline_seconds: float) -> PartFiles:
-        if address not in self._sources:
-            raise NetworkError(f"nobody at {address}")
-        return await self._sources[address].send_part(request)
-
-    async def stop(self) -> None:
-        self._sources.pop(self._address, None)
+        return 0.001
 
 
 @dataclass
@@ -80,14 +77,13 @@ class Replica:
 
     server: Server
     coordinator: LocalCoordinator
-    task: asyncio.Task[None]
 
     def table(self, name: str = "t") -> ReplicatedTable:
         return self.server.replicated_table("default", name)
 
-    async def insert(self, table: pa.Table | None = None, **options: object) -> BlockOutcome:
+    async def insert(self, table: pa.Table | None = None, **options: Any) -> BlockOutcome:
         block = table if table is not None else rows(1)
-        return await self.server.insert("default", "t", InsertOptions(**options), 0, block)  # type: ignore[arg-type]
+        return await self.server.insert("default", "t", InsertOptions(**options), 0, block)
 
     async def count(self) -> int:
         return (await self.server.scan("default", "t")).num_rows
@@ -96,118 +92,238 @@ class Replica:
         return [str(part.name) for part in self.table().state.store.active_parts()]
 
 
-@dataclass
 class Cluster:
-    """Servers by name; `folder` keeps their disks over restarts."""
+    """Servers named r1 to r5. Methods that take no table name refer to `default.t`.
 
-    folder: Path
-    service: LocalService = field(default_factory=lambda: LocalService(time.time, tick_seconds=0.5))
-    delivery: Delivery = field(default_factory=Delivery)
-    replicas: dict[str, Replica] = field(default_factory=dict)
-    sources: dict[str, PartSource] = field(default_factory=dict)
-    settings: ServerSettings = PATIENT
-    _disks: dict[str, LocalDisk] = field(default_factory=dict, init=False)
+    `settings` apply to the servers that start afterwards, and `names` gives a machine another replica name.
+    `loses` selects messages to lose by their label, such as `r1 s3 reply 7 Multi`. `folder` leads to the disks.
+    """
 
-    def coordinator(self, client: str, operation_timeout_seconds: float = 1.0) -> LocalCoordinator:
-        return LocalCoordinator(
-            self.service,
-            self.delivery,
-            client,
-            session_timeout_seconds=4.0,
-            operation_timeout_seconds=operation_timeout_seconds,
+    def __init__(self, tape: Tape) -> None:
+        self.settings = PATIENT
+        self.names: dict[str, str] = {}
+        self.loses: Callable[[str], bool] = lambda label: False
+        self.world: World[Server] = World(tape, MACHINES, self._new_server, query_engine=ViewEngine())
+        self.service = self.world.service
+        self.destruction = Destruction(self.world, TABLE)
+        self.folder = ImagePath(self.world.images)
+        self._observer: Session | None = None
+        delay = self.world.network.delay
+        self.world.network.delay = lambda source, target, what: (
+            None if self.loses(str(what)) else delay(source, target, what)
         )
 
-    async def session(self) -> Session:
-        return await self.coordinator("test", operation_timeout_seconds=5.0).connect()
+    def _new_server(self, name: str, environment: Environment) -> Server:
+        return Server(environment, ServerConfig(self.names.get(name, name), settings=self.settings))
 
-    def environment(self, name: str, coordinator: LocalCoordinator) -> Environment:
-        self._disks[name] = LocalDisk(self.folder / name)
-        return Environment(
-            coordinator=coordinator,
-            disk=self._disks[name],
-            transfer=DirectTransfer(name, self.sources),
-            codec=ArrowCodec(),
-            workers=ThreadWorkers(2),
-            clock=WallClock(),
-            chance=SystemChance(),
-            query_engine=ViewEngine(),
-        )
+    # --- processes -------------------------------------------------------------------------------------------
 
-    async def start(self, name: str) -> Replica:
-        coordinator = self.coordinator(name)
-        server = Server(self.environment(name, coordinator), ServerConfig(name, settings=self.settings))
-        replica = Replica(server, coordinator, asyncio.create_task(server.run()))
-        self.replicas[name] = replica
-        await server.started.wait()
-        return replica
+    @property
+    def replicas(self) -> dict[str, Replica]:
+        """The running replicas, sorted by name."""
+        lives = {name: self.world.life(name) for name in self.world.running}
+        return {name: Replica(life.server, life.coordinator) for name, life in lives.items()}
+
+    async def start(self, *names: str) -> Replica:
+        """Start servers together, wait until they have loaded their tables, and return the last."""
+        for name in names:
+            self.world.start(name)
+        for name in names:
+            await self.server(name).started.wait()
+        return self.replicas[names[-1]]
 
     async def stop(self, name: str) -> None:
-        replica = self.replicas.pop(name)
-        replica.task.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await replica.task
-        if disk := self._disks.pop(name, None):
-            disk.close()  # a write that is still running must not overlap the next start
+        """Shut a server down. It must leave no task behind."""
+        assert await self.world.stop(name) == []
 
-    async def kill(self, name: str) -> None:
-        """Its session stays until the service expires it."""
-        self.replicas[name].coordinator.sever()
-        await self.stop(name)
+    async def kill(self, *names: str) -> None:
+        """End servers as SIGKILL does. Their sessions stay until they expire."""
+        for name in names:
+            self.world.crash(name, lose_unsynced=False)
 
-    async def close(self) -> None:
-        for name in sorted(self.replicas):
-            await self.stop(name)
+    def coordinator(self, client: str, operation_timeout_seconds: float = 10.0) -> LocalCoordinator:
+        link = self.world.network.link(client, COORDINATOR, Gate())
+        return LocalCoordinator(self.service, link, client, operation_timeout_seconds=operation_timeout_seconds)
+
+    def environment(self, name: str, coordinator: LocalCoordinator) -> Environment:
+        """Return the ports of a machine, for a test that runs only a part of a server."""
+        return replace(self.world.environment(name, Gate()), coordinator=coordinator)
+
+    async def session(self) -> Session:
+        """Open a session of the test's own."""
+        return await LocalCoordinator(self.service, Reliable(), "test").connect()
+
+    # --- statements ------------------------------------------------------------------------------------------
 
     async def create_table(self, **changes: object) -> None:
-        for name in sorted(self.replicas):
-            await self.replicas[name].server._share.sessions.live()
-            await self.replicas[name].server.execute(definition(**changes))
+        """Create the table for `rows` on all running replicas. A failure is not retried."""
+        for replica in self.replicas.values():
+            await replica.server._share.sessions.live()
+            await replica.server.execute(definition(**changes))
         await self.writable()
 
-    async def writable(self) -> None:
-        for replica in self.replicas.values():
-            await eventually(lambda replica=replica: not replica.table().state.is_readonly)
+    async def create(self, *names: str, **settings: str) -> None:
+        """Create the simulator's table, whose rows come from `insert`."""
+        for name in names:
+            await self.execute(name, replace(DEFINITION, settings=settings))
+        await self.writable(*names)
 
-    async def settled(self) -> None:
-        """All queues are empty and everybody has copied the whole log."""
-        session = await self.session()
+    async def execute(self, name: str, command: Command) -> None:
+        """Repeat a command until it succeeds."""
+        async with asyncio.timeout(3600):
+            while True:
+                with suppress(ClickHouseError):
+                    await self.server(name).execute(command)
+                    return
+                await asyncio.sleep(1)
 
-        async def is_settled(replica: Replica) -> bool:
-            state = replica.table().state
+    async def stop_action(self, name: str, action: Action) -> None:
+        await self.execute(name, SwitchAction(action, True, "default", "t"))
+
+    async def insert(self, name: str, *numbers: int) -> BlockOutcome:
+        """Repeat each of the simulator's numbered blocks until it is acknowledged. Return the last outcome."""
+        async with asyncio.timeout(3600):
+            for number in numbers:
+                while True:
+                    with suppress(ClickHouseError):
+                        outcome = await self.replicas[name].insert(block_of(number))
+                        if outcome.status in (InsertStatus.STORED, InsertStatus.DUPLICATE):
+                            break
+                    await asyncio.sleep(1)
+        return outcome
+
+    async def sql(self, text: str, replica: str | None = None) -> list[tuple[Any, ...]]:
+        """Run statements as `chsim sql` does. Without `replica`, DDL runs everywhere and the rest on the first."""
+        servers = _Servers(self, replica or next(iter(self.replicas)))
+        return await in_greenlet(lambda: run_script(text, lambda: servers, pinned=replica is not None))
+
+    # --- waiting ---------------------------------------------------------------------------------------------
+
+    async def writable(self, *names: str, seconds: float = 120) -> None:
+        """Wait until the replicas, by default all that run, accept writes."""
+        await eventually(lambda: not any(self.state(name).is_readonly for name in names or self.replicas), seconds)
+
+    async def settled(self, *names: str, seconds: float = 300) -> None:
+        """Wait until the replicas, by default all that run, have executed the whole log of every table."""
+        session = await self.observer()
+
+        async def is_settled(state: TableState) -> bool:
             if state.is_readonly or len(state.queue):
                 return False
-            names = await session.children(state.znodes.table.log)
+            log = await session.children(state.znodes.table.log)
             pointer, _ = await session.get(state.znodes.log_pointer)
-            behind = bool(names) and int(pointer or b"0") <= sequence_number(names[-1])
-            return not behind and not await session.children(state.znodes.queue)
+            behind = bool(log) and int(pointer or b"0") <= sequence_number(log[-1])
+            return not behind and not await session.children(state.znodes.queue) and not len(state.queue)
 
-        async with asyncio.timeout(60):
-            for replica in self.replicas.values():
-                while not await is_settled(replica):
-                    await asyncio.sleep(0.02)
-        await session.close()
+        async def all_settled() -> bool:
+            for name in names or self.replicas:
+                server = self.server(name)
+                for row in await server.execute(ListTables()):
+                    if not row["engine"].startswith("Replicated"):
+                        continue
+                    try:
+                        state = server.replicated_table(row["database"], row["name"]).state
+                    except TableIsReadOnly:  # it is not loaded yet
+                        return False
+                    if not await is_settled(state):
+                        return False
+            return True
+
+        await eventually(all_settled, seconds)
+
+    # --- observing -------------------------------------------------------------------------------------------
+
+    def server(self, name: str) -> Server:
+        return self.replicas[name].server
+
+    def state(self, name: str) -> TableState:
+        return self.server(name).table("default", "t").state
+
+    async def observer(self) -> Session:
+        """Return a session that all reads of the test share."""
+        if self._observer is None or not self._observer.alive:
+            self._observer = await self.session()
+        return self._observer
+
+    async def row(self, name: str) -> dict[str, Any]:
+        """Return the replica's row of system.replicas."""
+        (row,) = (await self.server(name).scan("system", "replicas")).to_pylist()
+        return dict(row)
+
+    async def keys(self, name: str) -> list[int]:
+        return sorted((await self.server(name).scan("default", "t")).column("k").to_pylist())
+
+    def parts(self, name: str) -> list[str]:
+        return [str(part.name) for part in self.state(name).store.active_parts()]
+
+    def detached(self, name: str) -> list[str]:
+        return [each.name for each in (self.folder / name / FOLDER / "detached").glob("*")]
+
+    def corrupt(self, name: str, part: str, file: str = "data.arrow") -> None:
+        self.world.images[name].rot(f"{FOLDER}/{part}/{file}", 100)
+
+    async def registered(self, name: str) -> list[str]:
+        return await (await self.observer()).children(TABLE.replica(name).parts)
+
+    async def lost_parts(self) -> int:
+        return int((await (await self.observer()).get(TABLE.lost_part_count))[0] or b"0")
 
 
-def definition(**changes: object) -> CreateTable:
-    fields: dict[str, object] = {
-        "database": "default",
-        "table": "t",
-        "columns": (ColumnDefinition("k", "UInt64"), ColumnDefinition("v", "String")),
-        "zookeeper_path": "/clickhouse/tables/{shard}/t",
-        "replica_name": "{replica}",
-        "order_by": "k",
-        "partition_by": "k % 2",
-    }
-    return CreateTable(**{**fields, **changes})  # type: ignore[arg-type]
+@dataclass(frozen=True)
+class _Servers:
+    """The cluster as the dispatcher sees it from one replica."""
+
+    cluster: Cluster
+    name: str
+
+    def local(self) -> Member:
+        return Member(self.name, f"{self.name}:9000")
+
+    def members(self) -> Sequence[Member]:
+        return [Member(name, f"{name}:9000") for name in self.cluster.replicas]
+
+    def connect(self, member: Member) -> AbstractContextManager[LocalReplica]:
+        return nullcontext(LocalReplica(self.cluster.server(member.name), lambda work, seconds: wait(work)))
+
+
+def play(test: Callable[[Cluster], Awaitable[T]], seed: int = 1) -> T:
+    """Run `test` on a new cluster, for a synchronous test that needs many."""
+    tape = Tape(seed)
+
+    async def main() -> T:
+        return await test(Cluster(tape))
+
+    try:
+        return run_checked(main(), tape)
+    except Exception as problem:
+        problem.add_note(f"Virtual time, seed {seed}")
+        raise
+
+
+async def eventually(holds: Callable[[], object], seconds: float = 60.0) -> None:
+    """Wait until the condition, which may be asynchronous, holds."""
+    loop = asyncio.get_running_loop()
+    started = loop.time()
+    while not (await result if inspect.isawaitable(result := holds()) else result):
+        waited = loop.time() - started
+        assert waited < seconds, f"the condition does not hold after {seconds:g} s"
+        await asyncio.sleep(min(0.5, max(0.01, waited / 20)))
+
+
+async def let_run(seconds: float = 2.0) -> None:
+    """Let virtual time pass, so that all work that is not blocked or waiting for a long timer is done."""
+    assert isinstance(asyncio.get_running_loop(), SimulatedLoop), "on real time, wait for an event"
+    await asyncio.sleep(seconds)
+
+
+def definition(**changes: Any) -> CreateTable:
+    return replace(DEFINITION, **{"columns": DEFINITION.columns[:2], **changes})
 
 
 def rows(*keys: int) -> pa.Table:
     return pa.table({"k": pa.array(keys, pa.uint64()), "v": pa.array([str(key) for key in keys])})
 
 
-async def eventually(holds: Callable[[], bool], seconds: float = 20.0) -> None:
-    """Wait until the condition holds."""
-    deadline = time.monotonic() + seconds
-    while not holds():
-        assert time.monotonic() < deadline, "it did not come true in time"
-        await asyncio.sleep(0.01)
+def keys_of(*numbers: int) -> list[int]:
+    """Return the keys of the rows in the simulator's numbered blocks."""
+    return sorted(key for number in numbers for key in block_of(number).column("k").to_pylist())

@@ -143,9 +143,9 @@ _chroots = itertools.count(1)
 @pytest.fixture(
     params=[
         "local",
-        "server",
-        pytest.param("server below a chroot", marks=pytest.mark.slow),
-        pytest.param("server without CheckNotExists", marks=pytest.mark.slow),
+        pytest.param("server", marks=pytest.mark.real_time),
+        pytest.param("server below a chroot", marks=[pytest.mark.slow, pytest.mark.real_time]),
+        pytest.param("server without CheckNotExists", marks=[pytest.mark.slow, pytest.mark.real_time]),
         pytest.param("zookeeper", marks=pytest.mark.real),
     ]
 )

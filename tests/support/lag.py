@@ -1,7 +1,7 @@
 """`--lag`: one side of a race always loses, which exposes a test that lacks a wait or assumes that nothing merges.
 
 With `background`, replicas are late to pull the log, to execute entries and to mutate parts. With `client`, each
-statement and insert is late instead. Only the test process is affected, and simulations are not.
+statement and insert is late instead. Only real-time clusters in the test process are affected.
 """
 
 from __future__ import annotations

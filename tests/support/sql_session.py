@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import io
 from contextlib import nullcontext
 from itertools import count
 from types import SimpleNamespace
 
+from clickhouse_sim.simulation.scenarios.sql import in_greenlet, wait
 from clickhouse_sim.sql.request import Request, run_request
 from clickhouse_sim.sql.servers import OneServer
 from clickhouse_sim.sql.session import Session
@@ -18,26 +18,24 @@ class SqlSession:
     """`await session(sql)` returns TabSeparated text. Commands pass through their wire form."""
 
     def __init__(self, server):
-        self._server, self._loop, self._session = server, asyncio.get_running_loop(), Session()
+        self._server, self._session = server, Session()
 
     async def __call__(self, sql: str) -> str:
         request = Request(io.BytesIO(sql.encode()), {"async_insert": "0"})
-        response = await asyncio.to_thread(run_request, request, self._session, OneServer(self))
-        return (await asyncio.to_thread(b"".join, response.chunks)).decode()
+        return await in_greenlet(
+            lambda: b"".join(run_request(request, self._session, OneServer(self)).chunks).decode()
+        )
 
     def execute(self, command):
-        return self._wait(self._server.execute(from_json(to_json(command))))
+        return wait(self._server.execute(from_json(to_json(command))))
 
     def scan(self, *arguments, **options):
-        return self._wait(self._server.scan(*arguments, **options))
+        return wait(self._server.scan(*arguments, **options))
 
     def insert(self, database, table, schema, options):
         numbers = count()
 
         def send(block):
-            return self._wait(self._server.insert(database, table, options, next(numbers), block))
+            return wait(self._server.insert(database, table, options, next(numbers), block))
 
         return nullcontext(SimpleNamespace(send=send))
-
-    def _wait(self, coroutine):
-        return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()

@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 from clickhouse_sim.ingest.gateway.errors import DedupeError
 from clickhouse_sim.ingest.partition_log.errors import PartitionLogError
 from clickhouse_sim.simulation.model.errors import DidNotConverge, ScenarioError
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.world.loop import SimulatedLoop, SimulationError, run
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import CoordinationError
@@ -27,7 +27,7 @@ from replica.scheduling.pools import NoFreeSlot
 
 T = TypeVar("T")
 
-NAME = "no unhandled exception"
+NAME = INVARIANTS.add("no unhandled exception")
 
 # Faults cause these in correct code, so a task may pass them to its caller.
 _EXPECTED = (ClickHouseError, CoordinationError, OSError, NotDone, NoFreeSlot, DedupeError, PartitionLogError)
@@ -39,7 +39,7 @@ def run_checked(main: Coroutine[Any, Any, T], tape: Tape) -> T:
 
     Exceptions of `main` itself are raised unchanged.
     """
-    monitor = _Monitor()
+    monitor = Monitor()
     with observing_logical_errors(monitor.fail):
         result = run(monitor.watch(main), tape)
     if monitor.failure is not None:  # while the remaining tasks were cancelled or collected
@@ -52,7 +52,7 @@ def fail_run(problem: Exception | None) -> None:
     asyncio.get_running_loop().call_exception_handler({"message": "the run failed", "exception": problem})
 
 
-class _Monitor:
+class Monitor:
     """Keeps the first failure. It holds no reference to the loop, so that the world is collected with the run."""
 
     def __init__(self) -> None:
@@ -61,9 +61,13 @@ class _Monitor:
     async def watch(self, main: Coroutine[Any, Any, T]) -> T:
         loop = asyncio.get_running_loop()
         assert isinstance(loop, SimulatedLoop)
+        self.attach(loop)
+        return await main
+
+    def attach(self, loop: SimulatedLoop) -> None:
+        """Observe the loop's callbacks, and the tasks that are created from now on."""
         loop.set_exception_handler(self._reported)
         loop.on_task_error = self._task_failed
-        return await main
 
     def fail(self, problem: BaseException) -> None:
         if self.failure is not None:

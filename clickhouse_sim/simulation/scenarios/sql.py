@@ -53,20 +53,7 @@ class Link:
 
     async def run(self, sql: str, session: Session, *, pinned: bool = True) -> BlockOutcome | str | None:
         """Return the last result: a block's outcome, or rows in Values format. Stops at a block that fails."""
-        worker = greenlet(lambda: self._run(sql, session, pinned))
-        try:
-            value = worker.switch()
-            while not worker.dead:
-                try:
-                    result = await value
-                except ClickHouseError as error:
-                    value = worker.throw(error)
-                else:
-                    value = worker.switch(result)
-        finally:
-            worker.throw()
-        last: BlockOutcome | str | None = value
-        return last
+        return await in_greenlet(lambda: self._run(sql, session, pinned))
 
     def _run(self, sql: str, session: Session, pinned: bool) -> BlockOutcome | str | None:
         last: BlockOutcome | str | None = None
@@ -100,7 +87,7 @@ class Link:
         if isinstance(command, Question):
             return self._read(lambda server: server.execute(command))
         self.witness.executing(command)
-        return _wait(self.client.execute(self.replica, command))
+        return wait(self.client.execute(self.replica, command))
 
     def scan(
         self,
@@ -139,8 +126,8 @@ class Link:
         if self.replica not in self.cluster.world.running:
             raise NetworkError(f"{self.replica} is down")
         server = self.cluster.server(self.replica)
-        _wait(server.started.wait())
-        return _wait(read(server))
+        wait(server.started.wait())
+        return wait(read(server))
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,10 +138,29 @@ class _Sink:
     numbers: Iterator[int] = field(default_factory=count)
 
     def send(self, block: pa.Table) -> BlockOutcome:
-        return _wait(self.link.send(self.table, self.options, block, next(self.numbers)))
+        return wait(self.link.send(self.table, self.options, block, next(self.numbers)))
 
 
-def _wait(work: Awaitable[T]) -> T:
+async def in_greenlet(function: Callable[[], T]) -> T:
+    """Run a blocking function without a thread. It reaches the event loop through `wait`."""
+    worker = greenlet(function)
+    try:
+        value = worker.switch()
+        while not worker.dead:
+            try:
+                result = await value
+            except ClickHouseError as error:
+                value = worker.throw(error)
+            else:
+                value = worker.switch(result)
+    finally:
+        worker.throw()
+    last: T = value
+    return last
+
+
+def wait(work: Awaitable[T]) -> T:
+    """Await `work` from a function that runs in `in_greenlet`."""
     parent = getcurrent().parent
     assert parent is not None
     result: T = parent.switch(work)

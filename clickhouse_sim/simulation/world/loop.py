@@ -478,7 +478,7 @@ def run(main: Coroutine[Any, Any, T], tape: Tape) -> T:
     """
     if asyncio._get_running_loop() is not None:
         raise RuntimeError("a simulated run cannot start inside a running event loop")
-    with _orderly_collection():
+    with orderly_collection():
         return _run(main, tape)
 
 
@@ -492,10 +492,10 @@ def _run(main: Coroutine[Any, Any, T], tape: Tape) -> T:
 
 
 @contextmanager
-def _orderly_collection() -> Iterator[None]:
-    """The collector off, and what was there before the run out of its sight; what the run leaves is gone at its end.
+def orderly_collection() -> Iterator[None]:
+    """Disable the garbage collector during a run, and collect only the run's own objects at its end.
 
-    A world is full of cycles. Those of one history would wait for a collection of everything there is.
+    A world has many reference cycles, which would otherwise wait for a full collection.
     """
     was_enabled = gc.isenabled()
     gc.disable()

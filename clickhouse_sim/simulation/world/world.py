@@ -106,12 +106,23 @@ class World(Generic[S]):
             raise SimulationError(f"replica {name} is running already")
         self.trace.note(name, "starts", Mark.RESTART)
         gate = Gate()
+        environment = self.environment(name, gate)
+        disk, coordinator = environment.disk, environment.coordinator
+        assert isinstance(disk, SimulatedDisk)
+        assert isinstance(coordinator, LocalCoordinator)
+        context = context_of(gate)
+        server = context.run(self._make_server, name, environment)
+        task = self._loop.create_task(_serve(server), name=name, context=context)
+        life = Life(server, environment, task, gate, disk, coordinator)
+        self._lives[name] = life
+        return life
+
+    def environment(self, name: str, gate: Gate) -> Environment:
+        """Return the ports of a process on the replica's machine. They work until the gate closes."""
         image, moved, appended = self.images[name], partial(self._moved, name), partial(self._appended, name)
-        disk = SimulatedDisk(name, image, gate, self._tape, self.trace, moved, appended)
-        coordinator = LocalCoordinator(self.service, self.network.link(name, COORDINATOR, gate), name)
-        environment = Environment(
-            coordinator=coordinator,
-            disk=disk,
+        return Environment(
+            coordinator=LocalCoordinator(self.service, self.network.link(name, COORDINATOR, gate), name),
+            disk=SimulatedDisk(name, image, gate, self._tape, self.trace, moved, appended),
             transfer=SimulatedTransfer(name, self.network, gate, self.ailments[name]),
             codec=ArrowCodec(),
             workers=SimulatedWorkers(name, gate, self._tape, self.trace, self.ailments[name]),
@@ -119,12 +130,6 @@ class World(Generic[S]):
             chance=self._tape,
             query_engine=self._query_engine,
         )
-        context = context_of(gate)
-        server = context.run(self._make_server, name, environment)
-        task = self._loop.create_task(_serve(server), name=name, context=context)
-        life = Life(server, environment, task, gate, disk, coordinator)
-        self._lives[name] = life
-        return life
 
     def crash(self, name: str, *, lose_unsynced: bool) -> None:
         """End a life as SIGKILL does, and with `lose_unsynced` as a loss of power does.

@@ -16,6 +16,8 @@ from coordinator.api import CoordinatorUnreachable
 from coordinator.clients.kazoo_client import KazooCoordinator
 from coordinator.service.server import CoordinatorServer
 
+pytestmark = pytest.mark.real_time
+
 OK = b"HTTP/1.1 200 connected\r\n\r\n"
 
 

@@ -18,6 +18,8 @@ from clickhouse_sim.testing import ThrowawayCluster
 from tests.support.http_cluster import HttpReplica
 from tests.support.native import text_block
 
+pytestmark = pytest.mark.real_time
+
 BLOCK_INFO = b"\x01\x00\x02\xff\xff\xff\xff\x00"
 GO = {"default_format": "Native", "client_protocol_version": 54460}  # clickhouse-go adds these to every request
 

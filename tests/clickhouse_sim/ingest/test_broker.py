@@ -12,6 +12,8 @@ import pytest
 from clickhouse_sim.ingest.partition_log import PartitionLog, PushItem, Receipt, StorageUnavailable, broker
 from clickhouse_sim.ingest.partition_log.sqlite_storage import SqliteStorage
 
+pytestmark = pytest.mark.real_time
+
 T = TypeVar("T")
 
 

@@ -28,6 +28,8 @@ from clickhouse_sim.ingest.partition_log.broker import Broker
 from clickhouse_sim.ingest.partition_log.client import BrokerClient
 from tests.clickhouse_sim.ingest.test_broker_process import Process
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture
 def address(postgres: Callable[[], str]) -> str:

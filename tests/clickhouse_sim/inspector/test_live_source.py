@@ -16,6 +16,8 @@ from coordinator.core.processor import Processor
 from coordinator.service.server import CoordinatorServer
 from tests.support.inspected import Tree, chsim, get
 
+pytestmark = pytest.mark.real_time
+
 
 def populate(address):
     with closing(KazooClient(address, timeout=60)) as client:

@@ -22,7 +22,7 @@ from replica.api.commands import (
 )
 from tests.support.cluster import Cluster, definition
 
-pytestmark = pytest.mark.chdb
+pytestmark = [pytest.mark.chdb, pytest.mark.real_time]
 
 LOGS = "deduplication_logs"
 KEYS = range(1, 9)

@@ -22,7 +22,7 @@ from replica.api.errors import ClickHouseError
 from replica.keeper.session import ServerSession
 from replica.metadata.settings import ServerSettings
 from tests.support.cluster import Cluster, Replica, rows
-from tests.support.zookeeper_cluster import SESSION_TIMEOUT_SECONDS, SeverableKazooCoordinator, ZooKeeperCluster
+from tests.support.real_time_cluster import SESSION_TIMEOUT_SECONDS, SeverableKazooCoordinator, ZooKeeperCluster
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(240)]
 
@@ -79,11 +79,12 @@ class Ensemble:
             return b""
 
 
-@dataclass
 class EnsembleCluster(ZooKeeperCluster):
     """Each client begins with another server."""
 
-    clients: Iterator[int] = field(default_factory=itertools.count)
+    def __init__(self, folder: Path, address: str) -> None:
+        super().__init__(folder, address)
+        self.clients = itertools.count()
 
     def coordinator(self, client: str, operation_timeout_seconds: float = 0.0) -> SeverableKazooCoordinator:
         return SeverableKazooCoordinator(zookeeper.beginning_with(self.address, next(self.clients)))

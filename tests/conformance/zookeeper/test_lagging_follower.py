@@ -11,7 +11,8 @@ from clickhouse_sim.cluster import zookeeper
 from clickhouse_sim.cluster.client_ports import free_ports
 from coordinator.clients.kazoo_client import KazooCoordinator
 from replica.api.commands import InsertStatus, SyncReplica
-from tests.support.cluster import ROOT, Cluster
+from tests.support.cluster import ROOT
+from tests.support.real_time_cluster import RealTimeCluster
 
 pytestmark = pytest.mark.real
 
@@ -54,7 +55,7 @@ async def ensemble(tmp_path):
 async def test_sync_replica_waits_for_the_follower(ensemble, tmp_path):
     addresses, link_open = ensemble
     address_of = dict(zip(("r1", "r2", "r3"), addresses, strict=True))
-    cluster = Cluster(tmp_path)
+    cluster = RealTimeCluster(tmp_path)
     cluster.coordinator = lambda name: KazooCoordinator(address_of[name])
     observer = await cluster.coordinator("r3").connect()
     try:

@@ -19,6 +19,8 @@ from coordinator.clients import kazoo_client
 from coordinator.clients.kazoo_client import KazooCoordinator, KazooSession
 from coordinator.service.server import CoordinatorServer
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture
 async def server(tmp_path: Path) -> AsyncIterator[CoordinatorServer]:

@@ -13,6 +13,8 @@ from coordinator.core.requests import GetData, MultiRead
 from coordinator.service.server import CoordinatorServer
 from coordinator.wire import protocol
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture
 async def read(tmp_path, monkeypatch):

@@ -16,6 +16,8 @@ from coordinator.service.server import CoordinatorServer
 from coordinator.wire.jute import Writer
 from tests.support.raw_client import RawClient, create, multi, multi_results, set_data, versioned, watched
 
+pytestmark = pytest.mark.real_time
+
 LOGIN = Writer().int32(0).string("digest").buffer(b"me:pw").finish()
 PRIVATE = (Acl(31, digest_identity(b"me:pw")),)
 CREATED, DELETED, CHANGED, CHILDREN = 1, 2, 3, 4

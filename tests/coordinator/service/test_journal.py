@@ -25,6 +25,8 @@ from coordinator.service.server import CoordinatorServer
 from tests.coordinator.service.manual_clock import ManualClockServer
 from tests.support.raw_client import RawClient, create, handshake_frame, multi, set_data, versioned, watched
 
+pytestmark = pytest.mark.real_time
+
 TRANSACTIONS = [
     Transaction(5, 1000, (SessionOpened(1, b"0123456789abcdef", 4000),)),
     Transaction(

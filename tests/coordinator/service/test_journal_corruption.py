@@ -18,6 +18,8 @@ from coordinator.service.server import CoordinatorServer
 from tests.coordinator.service.test_journal import TRANSACTIONS, log_file, wait_for, written
 from tests.support.raw_client import RawClient, create, set_data
 
+pytestmark = pytest.mark.real_time
+
 
 def contents(folder: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in folder.iterdir()}

@@ -26,6 +26,8 @@ from tests.support.raw_client import (
     watched,
 )
 
+pytestmark = pytest.mark.real_time
+
 TICK_MS = 200
 CREATED, DELETED, CHANGED, CHILDREN = 1, 2, 3, 4
 

@@ -32,7 +32,7 @@ from replica.async_insert.queue import MOST_FLUSHED, AsyncInserts, _exception
 from replica.dedup.mode import Deduplication
 from replica.metadata.table_structure import TableStructure
 from replica.schema import conform
-from tests.support.cluster import ROOT, Cluster, Replica, definition, eventually, rows
+from tests.support.cluster import ROOT, Cluster, Replica, definition, eventually, let_run, rows
 
 SLOW = 60_000
 """Nobody waits for so many milliseconds: something else flushes."""
@@ -55,7 +55,7 @@ def statuses(outcomes: list[BlockOutcome]) -> list[InsertStatus]:
 
 
 async def flushed(r1: Replica, *waiting: asyncio.Task[BlockOutcome]) -> list[BlockOutcome]:
-    await asyncio.sleep(0.05)
+    await let_run()
     await r1.server.execute(FlushAsyncInserts())
     return await asyncio.gather(*waiting)
 
@@ -181,7 +181,9 @@ async def test_a_duplicate_in_a_batch_loses_its_rows_only(cluster: Cluster) -> N
     await flushed(r1, sent(r1, 2))
     known, new = await flushed(r1, sent(r1, 2), sent(r1, 4))
     assert statuses([known, new]) == [InsertStatus.DUPLICATE, InsertStatus.STORED]
-    first, again = await flushed(r1, sent(r1, 6), sent(r1, 6))
+    first = sent(r1, 6)
+    await let_run()
+    first, again = await flushed(r1, first, sent(r1, 6))
     assert statuses([first, again]) == [InsertStatus.STORED, InsertStatus.DUPLICATE]
     assert await r1.count() == 3
 
@@ -261,7 +263,7 @@ async def test_a_flush_of_one_table_does_not_wait_for_another_one(cluster: Clust
     for table in ("t", "u"):
         await r1.server.insert("default", table, options, 0, rows(2))
     everything = asyncio.create_task(r1.server.execute(FlushAsyncInserts()))
-    await asyncio.sleep(0)
+    await let_run()
     for table in ("t", "u"):
         await r1.server.insert("default", table, options, 0, rows(4))
     async with asyncio.timeout(10):
@@ -285,7 +287,7 @@ async def test_a_bad_insert_is_refused_before_it_waits(cluster: Cluster) -> None
 async def test_a_failed_flush_reaches_everybody_who_waits(cluster: Cluster) -> None:
     r1 = await started(cluster)
     waiting = [sent(r1, 2), sent(r1, 4)]
-    await asyncio.sleep(0.05)
+    await let_run()
     inserts = r1.server._async_inserts
 
     async def refuse(*_: object) -> BlockOutcome:
@@ -301,7 +303,7 @@ async def test_a_failed_flush_reaches_everybody_who_waits(cluster: Cluster) -> N
 async def test_a_client_that_stops_waiting_does_not_take_its_rows_back(cluster: Cluster) -> None:
     r1 = await started(cluster)
     gone, patient = sent(r1, 2), sent(r1, 4)
-    await asyncio.sleep(0.05)
+    await let_run()
     gone.cancel()
     assert statuses(await flushed(r1, patient)) == [InsertStatus.STORED]
     assert statuses(await flushed(r1, sent(r1, 2))) == [InsertStatus.DUPLICATE]
@@ -347,7 +349,7 @@ async def told(*waiting: asyncio.Task[BlockOutcome]) -> list[BlockOutcome | Base
 async def test_a_flush_that_is_cut_off_leaves_nobody_without_an_answer(cluster: Cluster, steps: int) -> None:
     r1 = await started(cluster)
     waiting = [sent(r1, 2), sent(r1, 4)]
-    await asyncio.sleep(0.05)
+    await let_run()
     inserts = r1.server._async_inserts
     (buffer,) = inserts._buffers.take()
     inserts._begin_to_flush(buffer)
@@ -366,7 +368,7 @@ async def test_a_flush_that_is_cut_off_leaves_nobody_without_an_answer(cluster: 
 async def test_an_unexpected_failure_is_told_logged_and_reported_to_the_loop(cluster: Cluster) -> None:
     r1 = await started(cluster)
     waiting = sent(r1, 2)
-    await asyncio.sleep(0.05)
+    await let_run()
     inserts = r1.server._async_inserts
 
     async def fail(*_: object) -> BlockOutcome:
@@ -389,7 +391,7 @@ async def test_a_flush_that_is_stuck_when_the_server_stops_is_cut_off(
     monkeypatch.setattr("replica.async_insert.queue._STOP_SECONDS", 0.05)
     r1 = await started(cluster)
     waiting = sent(r1, 2)
-    await asyncio.sleep(0.05)
+    await let_run()
 
     async def stuck(*_: object) -> BlockOutcome:
         await asyncio.Event().wait()

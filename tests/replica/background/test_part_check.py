@@ -161,7 +161,7 @@ async def test_a_part_is_not_fetched_again_when_the_log_says_meanwhile_that_it_i
 
 async def test_a_part_without_a_folder_is_fetched_again(r1: IdleReplica, cluster: Cluster) -> None:
     await publish(r1, "0_0_0_0")
-    (cluster.folder / "r1" / "data" / "default" / "t" / "0_0_0_0").rename(cluster.folder / "elsewhere")
+    (cluster.folder / "r1" / "data" / "default" / "t" / "0_0_0_0").rename(cluster.folder / "r1/elsewhere")
     assert await check(r1, "0_0_0_0") is None
     assert parts_here(r1) == []
     assert len(await r1.session.children(f"{MINE}/queue")) == 1

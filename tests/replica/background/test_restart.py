@@ -147,14 +147,14 @@ async def test_between_two_sessions_the_table_is_read_only_and_says_why(cluster:
         running = asyncio.create_task(keep_active(r1.state, HOST, "me"))
         await eventually(lambda: not r1.state.is_readonly)
         assert r1.state.readonly_reason == ""
-        cluster.delivery.loses = lambda label: True
+        cluster.loses = lambda label: True
         cluster.service.expire(r1.session.session_id)
         r1.coordinator.sever()
         await eventually(lambda: r1.state.readonly_reason == "its session was lost")
         (row,) = await system_rows(r1, "replicas")
         assert (row["is_readonly"], row["is_session_expired"]) == (1, 1)
         assert row["zookeeper_exception"] == "its session was lost"
-        cluster.delivery.loses = lambda label: False
+        cluster.loses = lambda label: False
         await eventually(lambda: not r1.state.is_readonly)
         (row,) = await system_rows(r1, "replicas")
         assert (row["is_readonly"], row["is_session_expired"], row["zookeeper_exception"]) == (0, 0, "")

@@ -3,20 +3,18 @@
 import asyncio
 
 from replica.protocol.part_name import PartName
-from tests.support.small_world import simulated
 
 
-@simulated
-async def test_the_part_does_not_stay_pre_active(small, monkeypatch):
-    await small.start("r1")
-    await small.create("r1")
-    await small.insert("r1", 1)
-    state, disk, name = small.state("r1"), small.world.life("r1").disk, PartName.parse("0_9_9_0")
+async def test_the_part_does_not_stay_pre_active(cluster, monkeypatch):
+    await cluster.start("r1")
+    await cluster.create("r1")
+    await cluster.insert("r1", 1)
+    state, disk, name = cluster.state("r1"), cluster.world.life("r1").disk, PartName.parse("0_9_9_0")
     await state.store.publish(await state.store.copy(state.store, state.store.active_parts()[0]), name, state.now())
     rename, session = disk.rename, state.writable_session()
 
     async def rename_as_the_session_ends(*paths, **options):
-        small.world.service.expire(session.session_id)
+        cluster.world.service.expire(session.session_id)
         await asyncio.sleep(1)
         await rename(*paths, **options)
 

@@ -40,7 +40,7 @@ from replica.api.commands import (
 from replica.api.errors import BadArguments, ClickHouseError, DeduplicationIsNotPossible, TooManyParts
 from replica.dedup.tokens import SourceToken
 from replica.engines.merge_tree import PlainTable
-from tests.support.cluster import Cluster, Replica, definition, eventually, rows
+from tests.support.cluster import Cluster, Replica, definition, eventually, let_run, rows
 
 LOGS = "data/default/t/deduplication_logs"
 LAZY = {"merge_selecting_sleep_ms": "60000", "max_merge_selecting_sleep_ms": "60000", "merge_selector_base": "100"}
@@ -404,7 +404,7 @@ async def test_a_merge_never_passes_over_an_insert(t: Plain, monkeypatch: pytest
     await waiting.wait()
     monkeypatch.undo()
     later = asyncio.create_task(t.insert_one(3))
-    await asyncio.sleep(0.05)
+    await let_run()
     assert t.active() == ["all_1_1_0"]
     go_on.set()
     assert [(await each).part_name for each in (inserting, later)] == ["all_2_2_0", "all_3_3_0"]

@@ -19,7 +19,7 @@ from replica.api.errors import (
 )
 from tests.support.cluster import ROOT, Cluster, definition, eventually, rows
 from tests.support.paths import DATA
-from tests.support.zookeeper_cluster import ANYWHERE, LOCAL
+from tests.support.real_time_cluster import ANYWHERE, LOCAL
 
 NEW_TABLES = DATA / "clickhouse-26.9" / "new-tables"
 
@@ -213,4 +213,4 @@ async def test_an_unregistered_part_is_detached_not_deleted(cluster: Cluster) ->
     folder = cluster.folder / "r1" / "data" / "default" / "t"
     (folder / "0_0_0_0").rename(folder / "0_7_7_0")
     r1 = await cluster.start("r1")
-    await eventually(lambda: [path.name for path in folder.glob("detached/*")] == ["ignored_0_7_7_0"])
+    await eventually(lambda: [path.name for path in (folder / "detached").glob("*")] == ["ignored_0_7_7_0"])

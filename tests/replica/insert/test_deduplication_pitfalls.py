@@ -149,13 +149,13 @@ async def test_a_retry_after_a_crash_between_table_and_view_leaves_both_exactly_
     for replica in cluster.replicas.values():
         await eventually(lambda replica=replica: not replica.table("big").state.is_readonly)
     crash = CrashBetween()
-    cluster.delivery.loses = crash.loses
+    cluster.loses = crash.loses
     inserting = asyncio.create_task(r1.insert(rows(1, 2), insert_deduplication_token=token))
     await crash.happened.wait()
     inserting.cancel()
     await asyncio.gather(inserting, return_exceptions=True)
     await cluster.kill("r1")
-    cluster.delivery.loses = lambda label: False
+    cluster.loses = lambda label: False
     session = await cluster.session()
     assert await session.children(f"{ROOT}/deduplication_hashes"), "the block is in its table"
     assert not await session.children("/clickhouse/tables/01/big/deduplication_hashes"), "and not behind the view"

@@ -12,7 +12,7 @@ from replica.api.commands import DeduplicateInsert, InsertOptions, InsertStatus
 from replica.api.errors import ClickHouseError, NoSuchColumnInTable, TooManyParts
 from replica.protocol.log_entry import EntryType, LogEntry
 from tests.support.cluster import IMPATIENT, ROOT, Cluster, Replica, eventually, rows
-from tests.support.zookeeper_cluster import ANYWHERE, LOCAL
+from tests.support.real_time_cluster import ANYWHERE, LOCAL
 
 
 @pytest.fixture(params=ANYWHERE)
@@ -60,7 +60,7 @@ async def test_a_part_costs_two_round_trips(cluster: Cluster) -> None:
     r1 = await one_replica(cluster)
     await r1.insert(rows(2))
     await cluster.settled()
-    await asyncio.sleep(0.1)
+    await asyncio.sleep(0.5)
     session = r1.server._share.sessions.current  # type: ignore[union-attr]
     assert session is not None
     state = r1.table().state
@@ -203,7 +203,7 @@ async def test_an_insert_whose_commit_was_applied_but_not_answered_is_stored_onc
             lost.append(label)
         return hit
 
-    cluster.delivery.loses = reply_to_the_commit
+    cluster.loses = reply_to_the_commit
     outcome = await r1.insert(rows(4))
     assert lost, "the reply to the commit was to be lost"
     assert outcome.status is InsertStatus.STORED
@@ -223,7 +223,7 @@ async def test_an_insert_whose_commit_was_lost_on_the_way_takes_a_new_number(clu
             lost.append(label)
         return hit
 
-    cluster.delivery.loses = commit_request
+    cluster.loses = commit_request
     outcome = await r1.insert(rows(4))
     assert lost
     assert outcome.status is InsertStatus.STORED
@@ -244,11 +244,11 @@ async def test_an_insert_that_never_learns_its_fate_says_unknown_and_is_settled_
             return False
         return cut[0] and label.startswith("r1")
 
-    cluster.delivery.loses = nothing_after_the_commit
+    cluster.loses = nothing_after_the_commit
     outcome = await r1.insert(rows(4))
     assert outcome.status is InsertStatus.UNKNOWN
     assert await r1.count() == 1, "what is not known to be committed is not shown"
-    cluster.delivery.loses = lambda label: False
+    cluster.loses = lambda label: False
     await cluster.writable()
     await eventually(lambda: len(r1.table().state.store.active_parts()) == 2)
     assert (await r1.insert(rows(4))).status is InsertStatus.DUPLICATE
@@ -258,12 +258,12 @@ async def test_an_insert_that_never_learns_its_fate_says_unknown_and_is_settled_
 async def test_an_insert_into_a_read_only_table_waits_then_says_not_stored(cluster: Cluster) -> None:
     cluster.settings = IMPATIENT
     r1 = await one_replica(cluster)
-    cluster.delivery.loses = lambda label: label.startswith("r1")
+    cluster.loses = lambda label: label.startswith("r1")
     await eventually(lambda: r1.table().state.is_readonly)
     outcome = await r1.insert(rows(4))
     assert outcome.status is InsertStatus.NOT_STORED
     assert "read-only" in outcome.parts[0].error
-    cluster.delivery.loses = lambda label: False
+    cluster.loses = lambda label: False
     await cluster.writable()
     assert (await r1.insert(rows(4))).status is InsertStatus.STORED
 

@@ -19,7 +19,7 @@ from replica.insert.sink import insert_block
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
 from replica.storage.part_store import PartState
-from tests.support.cluster import IMPATIENT, PATIENT, ROOT, Cluster, eventually, rows
+from tests.support.cluster import IMPATIENT, PATIENT, ROOT, Cluster, eventually, let_run, rows
 from tests.support.idle import IdleReplica, activate, idle_replica, piece_of
 
 
@@ -137,7 +137,7 @@ async def test_its_name_is_taken_on_the_disk(inserting: Inserting) -> None:
 
 
 async def test_the_disk_refuses_the_final_name(inserting: Inserting) -> None:
-    (inserting.folder / "0_0_0_0").mkdir(parents=True)
+    (inserting.folder / "0_0_0_0").mkdir()
     outcome = await inserting.insert(2)
     assert outcome.status is InsertStatus.NOT_STORED
     assert inserting.on_disk() == ["0_0_0_0"]
@@ -149,12 +149,12 @@ async def test_unknown_and_then_found_uncommitted_it_is_detached(inserting: Inse
     state = inserting.replica.state
 
     async def cut_off() -> None:
-        cluster.delivery.loses = lambda label: True
+        cluster.loses = lambda label: True
         inserting.replica.coordinator.sever()
 
     while_committing(inserting, cut_off)
     outcome = await inserting.insert(2)
-    cluster.delivery.loses = lambda label: False
+    cluster.loses = lambda label: False
     assert outcome.status is InsertStatus.UNKNOWN
     assert inserting.on_disk() == ["0_0_0_0"], "perhaps the only copy"
     settling = asyncio.create_task(settle_uncertain_parts(state, await inserting.replica.later_session()))
@@ -208,7 +208,7 @@ async def test_an_insert_waits_for_the_table_to_become_writable(inserting: Inser
     state.server = replace(state.server, settings=PATIENT)
     state.become_readonly("for a while")
     waiting = asyncio.create_task(inserting.insert(2))
-    await asyncio.sleep(0.02)
+    await let_run()
     activate(state, session)
     assert (await waiting).status is InsertStatus.STORED
 
@@ -230,7 +230,7 @@ async def test_a_session_lost_before_the_number_was_taken_costs_one_more_try(ins
 
 
 async def test_after_a_part_that_failed_the_rest_of_the_block_is_not_tried(inserting: Inserting) -> None:
-    (inserting.folder / "1_0_0_0").mkdir(parents=True)
+    (inserting.folder / "1_0_0_0").mkdir()
     block = await insert_block(inserting.replica.state, InsertOptions(), 0, rows(1, 2))
     assert [part.status for part in block.parts] == [InsertStatus.NOT_STORED, InsertStatus.NOT_STORED]
     assert "skipped because" in block.parts[1].error
@@ -242,7 +242,7 @@ async def test_after_a_part_of_unknown_fate_the_rest_of_the_block_is_not_tried(
     inserting: Inserting, cluster: Cluster
 ) -> None:
     async def cut_off() -> None:
-        cluster.delivery.loses = lambda label: True
+        cluster.loses = lambda label: True
         inserting.replica.coordinator.sever()
 
     while_committing(inserting, cut_off)

@@ -6,31 +6,28 @@ import pytest
 
 from clickhouse_sim.simulation.model.client_history import rows_of
 from clickhouse_sim.simulation.model.standard_table import DEFINITION
-from clickhouse_sim.sql.settings import insert_options
+from clickhouse_sim.sql.query_settings import insert_options
 from replica.api.errors import TooManyParts
-from tests.support.small_world import simulated
 
 
-async def insert(small, partitions, limit):
-    await small.start("r1")
-    await small.execute("r1", replace(DEFINITION, partition_by="k"))
+async def insert(cluster, partitions, limit):
+    await cluster.start("r1")
+    await cluster.execute("r1", replace(DEFINITION, partition_by="k"))
     options = insert_options({} if limit is None else {"max_partitions_per_insert_block": str(limit)})
-    return await small.server("r1").insert("default", "t", options, 0, rows_of(range(partitions)))
+    return await cluster.server("r1").insert("default", "t", options, 0, rows_of(range(partitions)))
 
 
 @pytest.mark.parametrize(("partitions", "limit"), [(1001, None), (4, 3)])
-@simulated
-async def test_a_block_above_the_limit_stores_nothing(small, partitions, limit):
+async def test_a_block_above_the_limit_stores_nothing(cluster, partitions, limit):
     with pytest.raises(TooManyParts, match=f"more than {partitions - 1}"):
-        await insert(small, partitions, limit)
-    assert small.parts("r1") == []
+        await insert(cluster, partitions, limit)
+    assert cluster.parts("r1") == []
 
 
 @pytest.mark.parametrize(
     ("partitions", "limit", "warns"), [(3, 3, False), (100, None, False), (101, None, True), (101, 0, False)]
 )
-@simulated
-async def test_only_an_unset_limit_warns_above_the_clickhouse_default(small, partitions, limit, warns):
-    outcome = await insert(small, partitions, limit)
-    assert len(small.parts("r1")) == partitions
+async def test_only_an_unset_limit_warns_above_the_clickhouse_default(cluster, partitions, limit, warns):
+    outcome = await insert(cluster, partitions, limit)
+    assert len(cluster.parts("r1")) == partitions
     assert any(part.warning for part in outcome.parts) is warns

@@ -71,13 +71,13 @@ async def replica_of(cluster: Cluster, settings: ServerSettings) -> Replica:
 async def insert(replica: Replica, fault: Fault) -> BlockOutcome | None:
     """What the insert says; None when its caller was cancelled."""
     fault.task = asyncio.create_task(replica.insert(rows(2)))
-    fault.cluster.delivery.loses = fault.loses
+    fault.cluster.loses = fault.loses
     try:
         return await fault.task
     except asyncio.CancelledError:
         return None
     finally:
-        fault.cluster.delivery.loses = lambda label: False
+        fault.cluster.loses = lambda label: False
 
 
 async def check_once_and_for_all(cluster: Cluster, replica: Replica) -> None:
@@ -162,7 +162,7 @@ async def test_a_clone_does_not_let_a_committed_part_be_inserted_again(
 
     monkeypatch.setattr(KeeperRetries, "wait", wait)
     fault = Fault(cluster, "Multi Create,Delete,Create", "session expired afterwards")
-    cluster.delivery.loses = fault.loses
+    cluster.loses = fault.loses
     inserting = asyncio.create_task(r1.insert(rows(2), deduplicate_insert=DeduplicateInsert.DISABLE))
     state = r1.table().state
     first = state.writable_session()

@@ -21,7 +21,6 @@ from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import COORDINATOR, World
 from coordinator.api import Create, Delete, Session
-from coordinator.clients.delivery import Delivery, Message
 from coordinator.clients.local_client import LocalCoordinator
 from replica.api.commands import Action, InsertOptions, InsertStatus, OptimizeTable
 from replica.api.errors import ClickHouseError, KeeperException, NoReplicaHasPart
@@ -29,6 +28,7 @@ from replica.merges import candidates
 from replica.scheduling import selection
 from replica.service.server import Server, ServerConfig
 from replica.state.replicated import TableState
+from tests.support.cluster import Reliable
 from tests.support.idle import fetch_of
 
 ONE_PARTITION = replace(DEFINITION, partition_by="")
@@ -38,11 +38,6 @@ NO_MERGES = {
     "merge_selector_base": "1000",
 }
 HOUR = 3600
-
-
-class _Instant(Delivery):
-    def delay(self, message: Message) -> float | None:
-        return 0.0001
 
 
 @dataclass
@@ -121,7 +116,7 @@ def simulated(replicas: int, story: Any) -> Any:
         world = World(tape, names, lambda name, environment: Server(environment, ServerConfig(name)))
         for name in names:
             world.start(name)
-        session = await LocalCoordinator(world.service, _Instant(), "looker-on").connect()
+        session = await LocalCoordinator(world.service, Reliable(), "looker-on").connect()
         return await story(Run(world, names, session))
 
     tape = Tape(1)

@@ -16,28 +16,28 @@ from clickhouse_sim.simulation.workloads.operator import lose_tree
 from coordinator.clients.delivery import Message
 from replica.api.commands import OptimizeTable, RestoreReplica
 from replica.api.errors import ClickHouseError
-from tests.support.small_world import SmallWorld, keys_of, play
+from tests.support.cluster import Cluster, keys_of, play
 
 WRITABLE_WITHIN_SECONDS = 20
 MOST_REQUESTS = 40
 
-Step = Callable[[SmallWorld], Awaitable[None]]
+Step = Callable[[Cluster], Awaitable[None]]
 
 
 class Death:
     """Ends the session of `victim` at its n-th request, before it arrives or when its answer is on the way."""
 
-    def __init__(self, world: SmallWorld, victim: str, nth: int, moment: str) -> None:
+    def __init__(self, cluster: Cluster, victim: str, nth: int, moment: str) -> None:
         self.happened = False
-        self._world = world
+        self._cluster = cluster
         self._left = nth
         self._victim = victim
         self._moment = moment
-        self._real = world.world.network.delay
-        world.world.network.delay = self._delay  # type: ignore[method-assign]
+        self._real = cluster.world.network.delay
+        cluster.world.network.delay = self._delay  # type: ignore[method-assign]
 
     def end(self) -> None:
-        self._world.world.network.delay = self._real  # type: ignore[method-assign]
+        self._cluster.world.network.delay = self._real  # type: ignore[method-assign]
 
     def _delay(self, one: str, other: str, what: Message | str) -> float | None:
         if (
@@ -48,38 +48,38 @@ class Death:
             self._left -= 1
             if self._left == 0:
                 self.happened = True
-                self._world.world.service.expire(what.session_id)
+                self._cluster.world.service.expire(what.session_id)
         return self._real(one, other, what)
 
 
-async def insert_on_r1(world: SmallWorld) -> None:
-    await world.insert("r1", 2)
+async def insert_on_r1(cluster: Cluster) -> None:
+    await cluster.insert("r1", 2)
 
 
-async def optimize_on_r1(world: SmallWorld) -> None:
+async def optimize_on_r1(cluster: Cluster) -> None:
     try:
-        await world.server("r1").execute(OptimizeTable("default", "t", final=True))
+        await cluster.server("r1").execute(OptimizeTable("default", "t", final=True))
     except ClickHouseError:
         await asyncio.sleep(1)
 
 
-async def join_as_r3(world: SmallWorld) -> None:
-    await world.start("r3")
-    await world.execute("r3", DEFINITION)
+async def join_as_r3(cluster: Cluster) -> None:
+    await cluster.start("r3")
+    await cluster.execute("r3", DEFINITION)
 
 
-async def restart_r1(world: SmallWorld) -> None:
-    await world.start("r1")
+async def restart_r1(cluster: Cluster) -> None:
+    await cluster.start("r1")
 
 
-async def restore_both(world: SmallWorld) -> None:
+async def restore_both(cluster: Cluster) -> None:
     """All znodes are lost; the death counts from r1's RESTORE REPLICA on."""
     for name in ("r1", "r2"):
-        while await (await world.session()).exists(TABLE.replica(name).root) is None:
+        while await (await cluster.observer()).exists(TABLE.replica(name).root) is None:
             with contextlib.suppress(ClickHouseError):
-                await world.server(name).execute(RestoreReplica("default", "t"))
+                await cluster.server(name).execute(RestoreReplica("default", "t"))
             await asyncio.sleep(1)
-    await asyncio.gather(*(world.state(name).restored.wait() for name in ("r1", "r2")))
+    await asyncio.gather(*(cluster.state(name).restored.wait() for name in ("r1", "r2")))
 
 
 STEPS: dict[str, tuple[str, Step]] = {
@@ -93,40 +93,40 @@ STEPS: dict[str, tuple[str, Step]] = {
 }
 
 
-async def story(world: SmallWorld, step: str, nth: int, moment: str) -> bool:
+async def story(cluster: Cluster, step: str, nth: int, moment: str) -> bool:
     """Whether there was an n-th request at all."""
     victim, take = STEPS[step]
-    await world.start("r1", "r2")
-    await world.create("r1", "r2")
-    await world.insert("r1", 0)
-    await world.insert("r2", 1)
-    await world.settled("r1", "r2")
+    await cluster.start("r1", "r2")
+    await cluster.create("r1", "r2")
+    await cluster.insert("r1", 0)
+    await cluster.insert("r2", 1)
+    await cluster.settled("r1", "r2")
     if step == "start-up":
-        world.world.network.cut("r1", "coordinator")
+        cluster.world.network.cut("r1", "coordinator")
         await asyncio.sleep(45)
-        world.kill("r1")
-        world.world.network.heal("r1", "coordinator")
+        await cluster.kill("r1")
+        cluster.world.network.heal("r1", "coordinator")
     if step == "restore":
-        await lose_tree(await world.session(), TABLE.root)
-        while "are gone" not in world.state("r1").readonly_reason:
+        await lose_tree(await cluster.observer(), TABLE.root)
+        while "are gone" not in cluster.state("r1").readonly_reason:
             await asyncio.sleep(0.1)
-    death = Death(world, victim, nth, moment)
-    await take(world)
+    death = Death(cluster, victim, nth, moment)
+    await take(cluster)
     running = ["r1", "r2", *(["r3"] if step == "clone" else [])]
-    await world.writable(*running, seconds=WRITABLE_WITHIN_SECONDS)
-    await world.settled(*running)
+    await cluster.writable(*running, seconds=WRITABLE_WITHIN_SECONDS)
+    await cluster.settled(*running)
     death.end()
     blocks = (0, 1, 2) if take is insert_on_r1 else (0, 1)
     for name in running:
-        assert await world.keys(name) == keys_of(*blocks), f"{name} after request {nth}"
-    assert len({tuple(world.parts(name)) for name in running}) == 1
-    session = await world.session()
+        assert await cluster.keys(name) == keys_of(*blocks), f"{name} after request {nth}"
+    assert len({tuple(cluster.parts(name)) for name in running}) == 1
+    session = await cluster.observer()
     for partition in await session.children(TABLE.block_numbers):
         assert await session.children(TABLE.partition(partition)) == []
-    assert await world.lost_parts() == 0
+    assert await cluster.lost_parts() == 0
     if step != "restore":
-        assert not any(world.detached(name) for name in running), [world.detached(name) for name in running]
-    await world.insert(victim, 9)
+        assert not any(cluster.detached(name) for name in running), [cluster.detached(name) for name in running]
+    await cluster.insert(victim, 9)
     return death.happened
 
 
@@ -136,7 +136,7 @@ def test_a_session_may_die_at_any_request(step: str) -> None:
     """It does not arrive, or is carried out and not answered: in turns, and at a restore both for each."""
     for nth in range(1, MOST_REQUESTS):
         happened = [
-            play(lambda world, nth=nth, moment=moment: story(world, step, nth, moment), seed=nth)
+            play(lambda cluster, nth=nth, moment=moment: story(cluster, step, nth, moment), seed=nth)
             for moment in (("request", "reply") if step == "restore" else ("request",) if nth % 2 else ("reply",))
         ]
         if not any(happened):
@@ -144,17 +144,14 @@ def test_a_session_may_die_at_any_request(step: str) -> None:
     assert nth > 5, "hardly a request was seen"
 
 
-def test_a_replica_is_writable_soon_after_its_session_expired() -> None:
-    async def told(world: SmallWorld) -> None:
-        await world.start("r1")
-        await world.create("r1")
-        for _ in range(5):
-            loop = asyncio.get_running_loop()
-            for session in world.world.service.session_ids():
-                world.world.service.expire(session)
-            expired = loop.time()
-            await asyncio.sleep(0.1)
-            await world.writable("r1", seconds=WRITABLE_WITHIN_SECONDS)
-            assert loop.time() - expired < WRITABLE_WITHIN_SECONDS
-
-    play(told)
+async def test_a_replica_is_writable_soon_after_its_session_expired(cluster: Cluster) -> None:
+    await cluster.start("r1")
+    await cluster.create("r1")
+    for _ in range(5):
+        loop = asyncio.get_running_loop()
+        for session in cluster.world.service.session_ids():
+            cluster.world.service.expire(session)
+        expired = loop.time()
+        await asyncio.sleep(0.1)
+        await cluster.writable("r1", seconds=WRITABLE_WITHIN_SECONDS)
+        assert loop.time() - expired < WRITABLE_WITHIN_SECONDS

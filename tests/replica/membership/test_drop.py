@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import shutil
-from pathlib import Path
 
 import pytest
 
@@ -22,8 +20,9 @@ from replica.keeper.session import SessionKeeper
 from replica.membership.registration import add_later_znodes
 from replica.membership.unregistration import unregister_replica
 from replica.protocol.znodes import TableZnodes
-from tests.support.cluster import ROOT, Cluster, Replica, definition, eventually, rows
+from tests.support.cluster import ROOT, Cluster, Replica, definition, eventually, let_run, rows
 from tests.support.idle import fetch_of, idle_replica
+from tests.support.image_path import ImagePath
 
 DROP = DropTable("default", "t")
 TABLE = TableZnodes(ROOT)
@@ -40,7 +39,7 @@ async def filled(cluster: Cluster, *names: str) -> None:
     await cluster.settled()
 
 
-def left_on_disk(cluster: Cluster, name: str) -> list[Path]:
+def left_on_disk(cluster: Cluster, name: str) -> list[ImagePath]:
     root = cluster.folder / name
     return [path for folder in ("metadata/default", "data/default") for path in (root / folder).glob("*")]
 
@@ -111,7 +110,7 @@ async def test_an_insert_that_waits_for_the_coordination_service_is_told_of_the_
     table = r1.table()
     table.state.become_readonly("a test says so")
     insert = asyncio.create_task(r1.insert(rows(100)))
-    await asyncio.sleep(0.05)
+    await let_run()
     await r1.server.execute(DROP)
     (part,) = (await insert).parts
     assert (part.status, part.error) == (InsertStatus.NOT_STORED, "Table default.t is dropped")
@@ -124,7 +123,7 @@ async def test_who_waits_for_the_queue_is_told_that_the_table_went(cluster: Clus
     r1 = cluster.replicas["r1"]
     r1.table().state.queue.insert("queue-9999999999", fetch_of("9_0_0_0"))
     waiting = asyncio.create_task(r1.server.execute(SyncReplica("default", "t")))
-    await asyncio.sleep(0.05)
+    await let_run()
     await r1.server.execute(DROP)
     with pytest.raises(Aborted, match="is dropped"):
         await waiting
@@ -226,7 +225,7 @@ async def test_create_waits_for_another_one_who_removes_the_table(cluster: Clust
     await make_left_overs(session)
     await session.create(TABLE.dropped_lock, ephemeral=True)
     creating = asyncio.create_task(create_and_close(cluster))
-    await asyncio.sleep(0.3)
+    await let_run()
     assert not creating.done()
     assert await session.exists(f"{ROOT}/log/log-0000000007") is not None
     await session.close()
@@ -272,7 +271,7 @@ async def test_a_drop_that_a_crash_interrupted_is_finished_at_the_next_start(clu
     await reached.wait()
     dropping.cancel()
     await cluster.kill("r1")
-    assert [path.name for path in left_on_disk(cluster, "r1") if path.suffix] == ["t.dropped"]
+    assert [path.name for path in left_on_disk(cluster, "r1") if "." in path.name] == ["t.dropped"]
     r1 = await cluster.start("r1")
     assert await own_tables(r1) == []
     await eventually(lambda: left_on_disk(cluster, "r1") == [])
@@ -288,7 +287,7 @@ async def test_until_then_create_says_what_is_missing(cluster: Cluster, monkeypa
     r1 = cluster.replicas["r1"]
     await cluster.stop("r1")
     path = cluster.folder / "r1" / "metadata" / "default" / "t.json"
-    path.rename(path.with_suffix(".dropped"))
+    path.rename(path.parent / "t.dropped")
     never = asyncio.Event()
 
     async def live(self: SessionKeeper) -> None:
@@ -306,7 +305,7 @@ async def test_znodes_that_another_server_made_under_the_name_stay(cluster: Clus
     await filled(cluster, "r1", "r2")
     await cluster.stop("r1")
     path = cluster.folder / "r1" / "metadata" / "default" / "t.json"
-    path.rename(path.with_suffix(".dropped"))
+    path.rename(path.parent / "t.dropped")
     session = await cluster.session()
     await session.set(f"{ROOT}/replicas/r1/creator_info", b"u|another-server")
     await cluster.start("r1")
@@ -321,7 +320,8 @@ async def test_znodes_that_another_server_made_under_the_name_stay(cluster: Clus
 async def test_a_replica_that_lost_its_disk_is_made_anew_under_its_name(cluster: Cluster) -> None:
     await filled(cluster, "r1", "r2")
     await cluster.stop("r2")
-    shutil.rmtree(cluster.folder / "r2")
+    for each in (cluster.folder / "r2").iterdir():
+        each.remove()
     r1 = cluster.replicas["r1"]
     await r1.server.execute(DropReplica("default", "t", "r2"))
     session = await cluster.session()

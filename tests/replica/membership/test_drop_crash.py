@@ -12,19 +12,14 @@ from clickhouse_sim.simulation.world.gate import context_of
 from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
-from coordinator.clients.delivery import Delivery, Message
 from coordinator.clients.local_client import LocalCoordinator
 from replica.api.commands import DropTable, InsertOptions, InsertStatus
 from replica.api.errors import ClickHouseError
 from replica.runtime.environment import Environment
 from replica.service.server import Server, ServerConfig
+from tests.support.cluster import Reliable
 
 NAMES = ["r1", "r2"]
-
-
-class _Instant(Delivery):
-    def delay(self, message: Message) -> float | None:
-        return 0.001
 
 
 def _server(name: str, environment: Environment) -> Server:
@@ -78,7 +73,7 @@ async def _history(tape: Tape, last: bool) -> list[str]:
         await _until_done(world, "r1", DropTable("default", "t", if_exists=True))
     while "t.dropped" in await disk.list("metadata/default"):
         await asyncio.sleep(1)
-    session = await LocalCoordinator(world.service, _Instant(), "checker").connect()
+    session = await LocalCoordinator(world.service, Reliable(), "checker").connect()
     assert await disk.list("metadata/default") == []
     assert not await disk.exists("data/default/t")
     assert await session.exists(TABLE.replica("r1").root) is None

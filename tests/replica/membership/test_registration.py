@@ -267,7 +267,7 @@ async def test_a_name_that_cannot_be_is_refused_before_anything_is_made(
 async def test_create_without_the_coordination_service_ends_with_its_reason(cluster: Cluster) -> None:
     cluster.settings = IMPATIENT
     r1 = await cluster.start("r1")
-    cluster.delivery.loses = lambda label: label.startswith("r1")
+    cluster.loses = lambda label: label.startswith("r1")
     with pytest.raises(KeeperException):
         await r1.server.execute(definition())
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 from pathlib import Path
 
 import pytest
@@ -73,7 +72,7 @@ async def test_an_empty_tree_is_told_from_a_lost_session(cluster: Cluster) -> No
             f"the znodes of the table are gone from {ROOT}: run SYSTEM RESTORE REPLICA default.t to recreate them"
         )
     assert await r1.count() == 2  # what is here can still be read
-    cluster.delivery.loses = lambda label: True
+    cluster.loses = lambda label: True
     await eventually(lambda: r1.server.table("default", "t").state.server.sessions.current is None)
     (row,) = (await r1.server.scan("system", "replicas")).to_pylist()
     assert row["is_session_expired"] == 1
@@ -182,11 +181,11 @@ async def test_a_part_that_is_still_put_aside_is_not_attached_twice(cluster: Clu
     r1, _, session = await two_with_parts(cluster, (2, 4), (1,))
     await wipe(session, ROOT)
     await told_gone(r1)
-    kept = cluster.folder / "kept"
-    shutil.copytree(_folder(cluster) / "0_0_0_0", kept / "0_0_0_0")
+    kept = cluster.folder / "r2" / "kept"
+    (_folder(cluster) / "0_0_0_0").copy(kept)
     await r1.server.execute(RESTORE)
     await cluster.stop("r1")
-    shutil.copytree(kept / "0_0_0_0", _folder(cluster) / "detached/restoring_0_0_0_0")
+    kept.copy(_folder(cluster) / "detached/restoring_0_0_0_0")
     r1 = await cluster.start("r1")
     await eventually(r1.table().state.restored.is_set)
     assert (await r1.count(), detached(cluster, "r1")) == (3, [])
@@ -229,7 +228,7 @@ async def test_there_must_be_something_to_restore(cluster: Cluster) -> None:
 
 async def test_nobody_knows_without_a_session(cluster: Cluster) -> None:
     r1, _, _ = await two_with_parts(cluster, (2, 4))
-    cluster.delivery.loses = lambda label: True
+    cluster.loses = lambda label: True
     await eventually(lambda: r1.table().state.server.sessions.current is None)
     with pytest.raises(KeeperException, match="cannot be restored"):
         await r1.server.execute(RESTORE)

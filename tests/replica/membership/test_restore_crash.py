@@ -17,21 +17,16 @@ from clickhouse_sim.simulation.world.loop import run
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
 from coordinator.api import Session
-from coordinator.clients.delivery import Delivery, Message
 from coordinator.clients.local_client import LocalCoordinator
 from replica.api.commands import Command, InsertOptions, InsertStatus, RestoreReplica
 from replica.api.errors import ClickHouseError
 from replica.runtime.environment import Environment
 from replica.service.server import Server, ServerConfig
+from tests.support.cluster import Reliable
 
 NAMES = ["r1", "r2"]
 BLOCKS = 4
 RESTORE = RestoreReplica("default", "t")
-
-
-class _Instant(Delivery):
-    def delay(self, message: Message) -> float | None:
-        return 0.001
 
 
 def _server(name: str, environment: Environment) -> Server:
@@ -81,7 +76,7 @@ async def _history(tape: Tape) -> str:
             await asyncio.sleep(1)
     for number in range(BLOCKS):
         await _insert(world.life("r1").server, number)
-    session = await LocalCoordinator(world.service, _Instant(), "checker").connect()
+    session = await LocalCoordinator(world.service, Reliable(), "checker").connect()
     while await _rows(world, "r2") != every_row:
         await asyncio.sleep(1)
     await lose_tree(session, TABLE.root)

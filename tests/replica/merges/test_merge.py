@@ -16,7 +16,7 @@ from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.replication.log_puller import LogPuller
 from replica.storage import current_rows
-from tests.support.cluster import QUICK_CLEANUP, ROOT, Cluster, Replica, eventually, rows
+from tests.support.cluster import QUICK_CLEANUP, ROOT, Cluster, Replica, eventually, let_run, rows
 from tests.support.idle import fetch_of, idle_replica
 
 # No merge by itself: only those that a test asks for.
@@ -245,7 +245,7 @@ async def test_nothing_to_merge_is_said(cluster: Cluster) -> None:
 
 async def test_optimize_of_a_read_only_table_is_refused(cluster: Cluster) -> None:
     r1 = await filled(cluster, "r1")
-    cluster.delivery.loses = lambda label: label.startswith("r1")
+    cluster.loses = lambda label: label.startswith("r1")
     await eventually(lambda: r1.table().state.is_readonly)
     with pytest.raises(TableIsReadOnly):
         await optimize(r1)
@@ -287,7 +287,7 @@ async def test_old_parts_leave_znodes_first_then_the_disk(cluster: Cluster) -> N
 async def test_outdated_parts_stay_for_their_lifetime(cluster: Cluster) -> None:
     r1 = await filled(cluster, "r1", **QUICK_CLEANUP)
     await optimize(r1, final=True)
-    await asyncio.sleep(0.2)
+    await let_run()
     assert len(r1.table().state.store.parts()) == 4
     assert r1.table().state.store.get(PartName.parse("all_0_0_0")) is not None
 

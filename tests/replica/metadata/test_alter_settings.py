@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 
 import pytest
@@ -19,7 +18,7 @@ from replica.api.errors import (
 )
 from replica.metadata.alter_settings import altered
 from replica.metadata.settings import SETTINGS, MergeTreeSettings
-from tests.support.cluster import Cluster, definition, eventually, rows
+from tests.support.cluster import Cluster, definition, eventually, let_run, rows
 
 CALM = {"merge_selecting_sleep_ms": "3600000", "max_merge_selecting_sleep_ms": "3600000"}
 
@@ -158,7 +157,7 @@ async def test_merges_are_looked_for_by_the_new_settings(cluster: Cluster) -> No
     for key in (2, 4, 6):
         await r1.insert(rows(key))
     await cluster.settled()  # selection sees only the parts whose entries were pulled
-    await asyncio.sleep(0.1)
+    await let_run()
     assert len(await r1.active_parts()) == 3
     await r1.server.execute(modify(merge_selector_base="2", min_age_to_force_merge_seconds="0"))
     await eventually(lambda: len(r1.table().state.store.active_parts()) == 1)

@@ -3,7 +3,6 @@
 import pytest
 
 from clickhouse_sim.endpoints.servers import LocalReplica
-from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.commands import Mutate
 from replica.api.errors import ClickHouseError, NetworkError
 
@@ -15,10 +14,10 @@ ROWS = "SELECT k, v FROM t ORDER BY k"
 
 
 @pytest.fixture
-def cluster():
-    with ThrowawayCluster(2) as cluster:
-        cluster.sql(TABLE)
-        yield cluster
+async def cluster(cluster):
+    await cluster.start("r1", "r2")
+    await cluster.sql(TABLE)
+    return cluster
 
 
 @pytest.mark.parametrize(
@@ -35,12 +34,12 @@ def cluster():
         ("ALTER TABLE t DELETE WHERE now() > 0 SETTINGS allow_nondeterministic_mutations = 1", []),
     ],
 )
-def test_the_other_replica_gets_the_result(cluster, statement, rows):
-    cluster.sql(f"SET mutations_sync = 2; {statement}", "r1")
-    assert cluster.sql(ROWS, "r2") == rows
+async def test_the_other_replica_gets_the_result(cluster, statement, rows):
+    await cluster.sql(f"SET mutations_sync = 2; {statement}", "r1")
+    assert await cluster.sql(ROWS, "r2") == rows
 
 
-def test_an_invalid_mutation_is_not_recorded(cluster):
+async def test_an_invalid_mutation_is_not_recorded(cluster):
     for action, name in {
         "UPDATE v = rand() WHERE 1": "BAD_ARGUMENTS",
         "DELETE WHERE k IN (SELECT k FROM t)": "BAD_ARGUMENTS",
@@ -51,12 +50,12 @@ def test_an_invalid_mutation_is_not_recorded(cluster):
         "DELETE WHERE _block_number = 1": "NOT_IMPLEMENTED",
     }.items():
         with pytest.raises(ClickHouseError) as raised:
-            cluster.sql(f"ALTER TABLE t {action}")
+            await cluster.sql(f"ALTER TABLE t {action}")
         assert raised.value.name == name, action
-    assert cluster.sql("SELECT count() FROM system.mutations") == [(0,)]
+    assert await cluster.sql("SELECT count() FROM system.mutations") == [(0,)]
 
 
-def test_a_lost_response_says_where_to_look(cluster, monkeypatch):
+async def test_a_lost_response_says_where_to_look(cluster, monkeypatch):
     execute = LocalReplica.execute
 
     def lose_response(replica, command):
@@ -67,33 +66,35 @@ def test_a_lost_response_says_where_to_look(cluster, monkeypatch):
 
     monkeypatch.setattr(LocalReplica, "execute", lose_response)
     with pytest.raises(NetworkError, match=r"(?i)unknown.*system\.mutations"):
-        cluster.sql("ALTER TABLE t UPDATE v = v + 1 WHERE 1 SETTINGS mutations_sync = 1")
-    assert cluster.sql(ROWS) == [(1, 2), (2, 3)]
+        await cluster.sql("ALTER TABLE t UPDATE v = v + 1 WHERE 1 SETTINGS mutations_sync = 1")
+    assert await cluster.sql(ROWS) == [(1, 2), (2, 3)]
 
 
-def test_only_an_updated_nested_column_needs_equal_lengths(cluster):
-    cluster.sql("ALTER TABLE t ADD COLUMN n.x Array(UInt8) DEFAULT [1], ADD COLUMN n.y Array(UInt8) DEFAULT [1, 2]")
-    cluster.sql("ALTER TABLE t UPDATE v = 0 WHERE 1 SETTINGS mutations_sync = 1")
+async def test_only_an_updated_nested_column_needs_equal_lengths(cluster):
+    await cluster.sql(
+        "ALTER TABLE t ADD COLUMN n.x Array(UInt8) DEFAULT [1], ADD COLUMN n.y Array(UInt8) DEFAULT [1, 2]"
+    )
+    await cluster.sql("ALTER TABLE t UPDATE v = 0 WHERE 1 SETTINGS mutations_sync = 1")
     with pytest.raises(ClickHouseError, match="equal lengths"):
-        cluster.sql("ALTER TABLE t UPDATE `n.x` = [5] WHERE 1 SETTINGS mutations_sync = 1")
+        await cluster.sql("ALTER TABLE t UPDATE `n.x` = [5] WHERE 1 SETTINGS mutations_sync = 1")
 
 
 @pytest.mark.parametrize("engine", ["Memory", "MergeTree ORDER BY ()"])
-def test_a_column_with_the_name_of_the_table_is_not_a_qualifier(cluster, engine):
-    cluster.sql(
+async def test_a_column_with_the_name_of_the_table_is_not_a_qualifier(cluster, engine):
+    await cluster.sql(
         f"CREATE TABLE u (u Tuple(x UInt8), x UInt8) ENGINE = {engine}; INSERT INTO u VALUES (tuple(1), 2)", "r1"
     )
-    cluster.sql("ALTER TABLE u UPDATE x = u.x + 10 WHERE default.u.x = 2 SETTINGS mutations_sync = 1", "r1")
-    assert cluster.sql("SELECT x FROM u", "r1") == [(11,)]
+    await cluster.sql("ALTER TABLE u UPDATE x = u.x + 10 WHERE default.u.x = 2 SETTINGS mutations_sync = 1", "r1")
+    assert await cluster.sql("SELECT x FROM u", "r1") == [(11,)]
 
 
-def test_a_lightweight_update_is_visible_when_it_returns(cluster):
-    cluster.sql("UPDATE t SET v = 7 WHERE k = 1", "r1")
-    assert cluster.sql(ROWS, "r1") == [(1, 7), (2, 2)]
+async def test_a_lightweight_update_is_visible_when_it_returns(cluster):
+    await cluster.sql("UPDATE t SET v = 7 WHERE k = 1", "r1")
+    assert await cluster.sql(ROWS, "r1") == [(1, 7), (2, 2)]
 
 
-def test_a_condition_of_any_type_selects_the_rows_where_it_is_not_zero(cluster):
-    cluster.sql(
+async def test_a_condition_of_any_type_selects_the_rows_where_it_is_not_zero(cluster):
+    await cluster.sql(
         """CREATE TABLE c (k UInt8, b Bool, n Nullable(Bool), l LowCardinality(UInt8), v UInt8)
         ENGINE = Memory; INSERT INTO c VALUES (0, false, NULL, 0, 0), (1, true, true, 2, 0)""",
         "r1",
@@ -102,14 +103,14 @@ def test_a_condition_of_any_type_selects_the_rows_where_it_is_not_zero(cluster):
     expected |= {"true": "[1,1]", "false": "[0,0]", "NULL": "[0,0]", "NOT b": "[1,0]", "NOT n": "[0,0]"}
     found = {}
     for condition in expected:
-        cluster.sql(f"ALTER TABLE c UPDATE v = 0 WHERE 1; ALTER TABLE c UPDATE v = 1 WHERE {condition}", "r1")
-        [(found[condition],)] = cluster.sql("SELECT toString(groupArray(v)) FROM c", "r1")
+        await cluster.sql(f"ALTER TABLE c UPDATE v = 0 WHERE 1; ALTER TABLE c UPDATE v = 1 WHERE {condition}", "r1")
+        [(found[condition],)] = await cluster.sql("SELECT toString(groupArray(v)) FROM c", "r1")
     assert found == expected
-    cluster.sql("ALTER TABLE c DELETE WHERE k * 256", "r1")
-    assert cluster.sql("SELECT k FROM c", "r1") == [(0,)]
+    await cluster.sql("ALTER TABLE c DELETE WHERE k * 256", "r1")
+    assert await cluster.sql("SELECT k FROM c", "r1") == [(0,)]
 
 
-def test_the_session_time_zone_applies_to_strings_next_to_a_time_column(cluster):
+async def test_the_session_time_zone_applies_to_strings_next_to_a_time_column(cluster):
     """The expected values are those of ClickHouse 26.11."""
     noon = "'2024-05-01 12:00:00'"
     conditions = {
@@ -121,11 +122,11 @@ def test_the_session_time_zone_applies_to_strings_next_to_a_time_column(cluster)
         "toHour(t) = 12": "z",
     }
     actions = ", ".join(f"UPDATE s = s || '{mark}' WHERE {each}" for each, mark in conditions.items())
-    cluster.sql(
+    await cluster.sql(
         f"""CREATE TABLE z (t DateTime, fine Nullable(DateTime64(3)), utc DateTime('UTC'), s String)
         ENGINE = ReplicatedMergeTree ORDER BY ();
         INSERT INTO z SELECT '2024-05-01 03:00:00' AS t, t, t, '';
         SET session_timezone = 'Asia/Tokyo', mutations_sync = 2;
         ALTER TABLE z {actions}, UPDATE fine = '2024-05-01 09:00:00.5' WHERE 1"""
     )
-    assert cluster.sql("SELECT s, toString(fine, 'UTC') FROM z", "r2") == [("abc", "2024-05-01 00:00:00.500")]
+    assert await cluster.sql("SELECT s, toString(fine, 'UTC') FROM z", "r2") == [("abc", "2024-05-01 00:00:00.500")]

@@ -30,7 +30,7 @@ from replica.runtime.environment import PartFiles, PartRequest
 from replica.scheduling.queue import QueuedEntry
 from replica.storage.part_files import PartImage
 from replica.storage.part_store import PartState
-from tests.support.cluster import ROOT, Cluster, eventually
+from tests.support.cluster import ROOT, Cluster, eventually, let_run
 from tests.support.idle import IdleReplica, fetch_of, idle_replica, piece_of
 
 
@@ -201,9 +201,7 @@ async def test_a_covering_part_waits_for_older_entries_that_it_covers(fetching: 
     fetching.r1.state.queue.insert("queue-0000000007", merge("0_0_1_1", "0_0_0_0", "0_1_1_0"))
     state = fetching.r1.state
     running = asyncio.create_task(execute(state, fetching.r1.session, newer))
-    for _ in range(100):
-        await asyncio.sleep(0)
-    await fetching.r1.session.get(ROOT)  # the search for a source has had its round trips
+    await let_run()
     assert fetching.sources.asked == []
     state.queue.finish_attempt(older)
     await state.note_progress()
@@ -274,7 +272,7 @@ async def test_of_two_that_would_take_the_same_covering_part_one_waits(fetching:
 
     fetching.sources.fetch = slowly  # type: ignore[method-assign]
     running = asyncio.create_task(execute(state, fetching.r1.session, second))
-    await asyncio.sleep(0.02)
+    await let_run()
     state.queue.finish_attempt(first)
     await state.note_progress()
     await eventually(lambda: len(fetching.sources.asked) == 1)

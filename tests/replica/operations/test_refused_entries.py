@@ -28,6 +28,7 @@ REFUSALS = {
 
 
 @pytest.mark.parametrize("kind", TEXTS)
+@pytest.mark.injects_bug
 async def test_it_is_kept_refused_by_name_and_holds_nobody(cluster: Cluster, kind: EntryType) -> None:
     text = TEXTS[kind]
     assert LogEntry.parse(text).to_text() == text
@@ -52,6 +53,7 @@ async def test_it_is_kept_refused_by_name_and_holds_nobody(cluster: Cluster, kin
     await eventually(lambda: not (state.server.pools.common.running or state.server.pools.merges_mutations.running))
 
 
+@pytest.mark.injects_bug
 async def test_removed_from_the_queue_it_is_gone_with_the_next_start(cluster: Cluster) -> None:
     r1 = await cluster.start("r1")
     await cluster.create_table()

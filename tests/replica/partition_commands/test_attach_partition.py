@@ -121,8 +121,7 @@ async def test_a_part_that_cannot_be_committed_lies_in_detached_again(
 async def test_rotten_parts_are_not_attached(cluster: Cluster) -> None:
     r1 = await filled(cluster, "r1")
     await r1.server.execute(DETACH)
-    (rotten,) = cluster.folder.glob("r1/data/default/t/detached/0_1_1_0/count.txt")
-    rotten.write_text("7")
+    (cluster.folder / "r1/data/default/t/detached/0_1_1_0/count.txt").write_text("7")
     with pytest.raises(Exception, match=r"count\.txt"):
         await r1.server.execute(ATTACH)
     assert len(await r1.active_parts()) == 1

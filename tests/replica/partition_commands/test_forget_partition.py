@@ -11,7 +11,7 @@ from replica.api.errors import BadArguments, CannotForgetPartition
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import TableZnodes
 from tests.support.cluster import ROOT, Cluster, Replica, eventually, rows
-from tests.support.zookeeper_cluster import ANYWHERE
+from tests.support.real_time_cluster import ANYWHERE
 
 TABLE = TableZnodes(ROOT)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 from collections.abc import AsyncIterator
 from dataclasses import replace
 
@@ -216,7 +215,7 @@ async def test_a_start_ends_what_a_crash_has_interrupted_in_detached(t: Plain) -
     folder = t.folder.parent / "detached"
     (folder / "1_1_1_0").rename(folder / "attaching_1_1_1_0")
     (folder / "0_2_2_0").rename(folder / "deleting_0_2_2_0")
-    (folder / "deleting_0_2_2_0" / "columns.txt").unlink()
+    (folder / "deleting_0_2_2_0" / "columns.txt").remove()
     await t.restart()
     assert await detached(t) == ["1_1_1_0", "1_3_3_0"]
     await t.execute(AttachPartition("default", "t"))
@@ -227,7 +226,7 @@ async def test_a_part_that_was_detached_again_meanwhile_keeps_its_name(t: Plain)
     await t.insert(1)
     await t.execute(replace(ODD, detach=True))
     folder = t.folder.parent / "detached"
-    shutil.copytree(folder / "1_1_1_0", folder / "attaching_1_1_1_0")
+    (folder / "1_1_1_0").copy(folder / "attaching_1_1_1_0")
     await t.restart()
     assert await detached(t) == ["1_1_1_0", "1_1_1_0_try1"]
 

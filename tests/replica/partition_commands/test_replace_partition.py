@@ -23,7 +23,7 @@ from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import TableZnodes
 from tests.support.cluster import ROOT, Cluster, Replica, definition, eventually, rows
-from tests.support.zookeeper_cluster import ANYWHERE
+from tests.support.real_time_cluster import ANYWHERE
 
 TABLE = TableZnodes(ROOT)
 

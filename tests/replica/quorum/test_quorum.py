@@ -414,15 +414,14 @@ async def test_whatever_happens_right_before_it_is_decided_hinders_it(
 
 
 async def test_a_part_that_failed_while_it_was_fetched_is_not_taken(cluster: Cluster) -> None:
-    _, r2 = await pending(cluster)
-    session, source = await cluster.session(), cluster.sources["r1:9009"]
+    r1, r2 = await pending(cluster)
+    session, send_part = await cluster.session(), r1.server.send_part
 
-    class Fails:
-        async def send_part(self, request: PartRequest) -> PartFiles:
-            await session.multi([Delete(f"{PARALLEL}/all_0_0_0"), Create(f"{FAILED}/all_0_0_0")])
-            return await source.send_part(request)
+    async def fail_and_send(request: PartRequest) -> PartFiles:
+        await session.multi([Delete(f"{PARALLEL}/all_0_0_0"), Create(f"{FAILED}/all_0_0_0")])
+        return await send_part(request)
 
-    cluster.sources["r1:9009"] = Fails()
+    r1.server.send_part = fail_and_send
     await fetches(r2, stop=False)
     await eventually(lambda: len(r2.table().state.queue) == 0)
     assert await session.children(f"{ROOT}/replicas/r2/parts") == []

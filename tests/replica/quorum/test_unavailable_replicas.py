@@ -12,7 +12,7 @@ from replica.api.commands import Action, BlockOutcome, DropPartition, InsertStat
 from replica.api.errors import TooFewLiveReplicas, UnsatisfiedQuorumForPreviousWrite
 from replica.insert.retries import KeeperRetries
 from replica.quorum import insert_quorum
-from tests.support.cluster import IMPATIENT, ROOT, Cluster, Replica, eventually, rows
+from tests.support.cluster import IMPATIENT, ROOT, Cluster, Replica, eventually, let_run, rows
 
 QUIET = {"merge_selecting_sleep_ms": "3600000", "max_merge_selecting_sleep_ms": "3600000"}
 KNOWN = (InsertStatus.STORED, InsertStatus.DUPLICATE)
@@ -113,7 +113,7 @@ async def test_one_decides_that_a_quorum_has_failed_and_its_writer_goes_by_that(
     for replica in (r2, r3):
         await fetches(replica, stop=True)
     lost = LostReply(cluster)
-    cluster.delivery.loses = lost.loses
+    cluster.loses = lost.loses
     options = {"insert_quorum": "2", "insert_quorum_parallel": parallel}
     inserting = asyncio.create_task(r1.insert(rows(1), **options))
     await eventually(lambda: lost.cut and len(r3.table().state.queue) == len(r2.table().state.queue) == 1)
@@ -190,7 +190,7 @@ async def test_a_member_that_only_restarts_is_waited_for(cluster: Cluster, monke
     inserting = asyncio.create_task(r1.insert(rows(1), insert_quorum="2"))
     await eventually(lambda: len(r2.table().state.queue) == 1)
     await cluster.stop("r2")
-    await asyncio.sleep(0.5)
+    await let_run()
     assert not inserting.done()
     await cluster.start("r2")
     assert (await inserting).status is InsertStatus.STORED
@@ -207,7 +207,7 @@ async def test_what_is_unknown_can_come_again_elsewhere_and_is_there_once(
     cluster.settings = IMPATIENT
     r1, r2 = await started(cluster, "r1", "r2")
     lost = LostReply(cluster)
-    cluster.delivery.loses = lost.loses
+    cluster.loses = lost.loses
     options = {
         "insert_quorum": "2",
         "insert_quorum_parallel": parallel,
@@ -239,7 +239,7 @@ async def test_a_part_that_is_dropped_before_its_writer_knows_that_it_was_commit
 
     monkeypatch.setattr(KeeperRetries, "wait", wait)
     lost = LostReply(cluster)
-    cluster.delivery.loses = lost.loses
+    cluster.loses = lost.loses
     inserting = asyncio.create_task(r1.insert(rows(1), insert_quorum="3"))
     await eventually(lambda: lost.cut and r1.table().state.is_readonly)
     lost.cut = False

@@ -22,7 +22,7 @@ from replica.replication.executor import Executor
 from replica.replication.log_puller import LogPuller
 from replica.scheduling.pools import Pool, Pools
 from replica.scheduling.queue import QueuedEntry
-from tests.support.cluster import ROOT, Cluster, eventually
+from tests.support.cluster import ROOT, Cluster, eventually, let_run
 from tests.support.idle import IdleReplica, fetch_of, idle_replica, piece_of, system_rows
 
 # Without sources, that it need not be fetched for want of them.
@@ -152,12 +152,12 @@ async def test_an_entry_whose_znode_is_gone_or_out_of_reach_is_done_all_the_same
     r1.before("delete", lambda: r1.session.delete(f"{queue}/queue-0000000000"))
     async with executing(r1, fetch_of("0_0_0_0")) as running:
         await eventually(lambda: len(r1.state.queue) == 0)
-        await asyncio.sleep(0.01)
+        await let_run()
         r1.before("delete", r1.session.close)
         r1.state.queue.insert("queue-0000000009", fetch_of("0_1_1_0"))
         r1.state.queue_changed.set()
         await eventually(lambda: len(r1.state.queue) == 0)
-        await asyncio.sleep(0.01)
+        await let_run()
         assert not running.done()
 
 
@@ -172,7 +172,7 @@ async def test_no_more_fetches_run_than_the_pool_has_slots(r1: IdleReplica, monk
     executing_as(monkeypatch, hold)
     async with executing(r1, *(fetch_of(f"0_{n}_{n}_0") for n in range(4))):
         await eventually(lambda: r1.state.server.pools.fetches.running == 1)
-        await asyncio.sleep(0.02)
+        await let_run()
         rows = await system_rows(r1, "replication_queue")
         assert [row["is_currently_executing"] for row in rows] == [0, 0, 0, 1], "the running one went to the tail"
         assert [row["position"] for row in rows] == [0, 1, 2, 3]
@@ -191,7 +191,7 @@ async def test_an_entry_without_a_slot_waits_for_one(r1: IdleReplica, monkeypatc
     pool.capacity = 0
     async with executing(r1, MERGE):
         await eventually(lambda: first(r1).num_tries == 1)
-        await asyncio.sleep(0.01)
+        await let_run()
         assert not first(r1).currently_executing
         pool.capacity, pool.running = 1, 1
         pool.finish()
@@ -231,7 +231,7 @@ async def test_an_attempt_that_ends_before_its_first_step_gives_its_slot_back(
         (MERGE, Aborted("stopped"), False),
         (MERGE, PartIsTemporarilyLocked("wait"), False),
         (MERGE, NotDone("later"), False),
-        (MERGE, ValueError("a bug"), True),
+        pytest.param(MERGE, ValueError("a bug"), True, marks=pytest.mark.injects_bug),
     ],
     ids=lambda value: f"{value.type}" if isinstance(value, LogEntry) else type(value).__name__,
 )

@@ -22,7 +22,7 @@ from replica.replication import executor
 from replica.replication.executor import Executor
 from replica.replication.log_puller import LogPuller
 from replica.scheduling.queue import QueuedEntry
-from tests.support.cluster import ROOT, Cluster, Replica, eventually, rows
+from tests.support.cluster import ROOT, Cluster, Replica, eventually, let_run, rows
 from tests.support.idle import IdleReplica, fetch_of
 from tests.support.idle_table import IdleTable, idle_table
 
@@ -136,7 +136,7 @@ async def test_a_replica_does_not_execute_the_shared_log_directly(
     await log(r1, fetch_of("0_0_0_0"))
     async with draining(r1):
         r1.state.queue_changed.set()
-        await asyncio.sleep(0.05)
+        await let_run()
         assert executed == []
         await pull(r1)
         await eventually(lambda: executed == ["0_0_0_0"])

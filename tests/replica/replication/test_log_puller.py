@@ -12,7 +12,7 @@ from coordinator.api import Create, MultiFailed, NoNode, Operation, Set, Watch
 from replica.api.errors import UnexpectedNodeInZooKeeper
 from replica.replication import log_puller
 from replica.replication.log_puller import LogPuller
-from tests.support.cluster import ROOT, Cluster, eventually
+from tests.support.cluster import ROOT, Cluster, eventually, let_run
 from tests.support.idle import IdleReplica, fetch_of, idle_replica, system_rows
 
 QUEUE = f"{ROOT}/replicas/r1/queue"
@@ -81,7 +81,7 @@ async def test_the_log_is_watched_for_him_who_asks_and_no_other(r1: IdleReplica)
     await puller.pull()
     await puller.pull(watch)
     waiting = asyncio.create_task(watch.wait())
-    await asyncio.sleep(0.01)
+    await let_run()
     assert not waiting.done()
     await log(r1, 1)
     await asyncio.wait_for(waiting, 5)

@@ -28,7 +28,6 @@ from replica.protocol.part_name import PartName
 from replica.replication import log_puller
 from replica.replication.log_puller import LogPuller
 from replica.service.catalog import Catalog
-from replica.storage.disk import LocalDisk
 from tests.support.cluster import ROOT, Cluster, Replica, definition, eventually, rows
 from tests.support.idle import HOST, IdleReplica, fetch_of, idle_replica
 
@@ -235,7 +234,7 @@ async def test_an_entry_is_read_up_to_the_version_of_the_replica(cluster: Cluste
 async def upgraded(cluster: Cluster, name: str) -> Replica:
     """The replica after an end, a change of its table's definition, and a start."""
     await cluster.stop(name)
-    disk = LocalDisk(cluster.folder / name)
+    disk = (cluster.folder / name).disk()
     (table,) = await Catalog(disk).load()
     await Catalog(disk).add(replace(table, settings=QUIET))
     return await cluster.start(name)

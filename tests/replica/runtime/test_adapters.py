@@ -14,6 +14,8 @@ from replica.runtime.environment import shuffled
 from replica.runtime.randomness import SystemChance
 from replica.runtime.workers import ThreadWorkers
 
+pytestmark = pytest.mark.real_time
+
 
 @pytest.fixture
 def workers() -> Iterator[ThreadWorkers]:

@@ -4,24 +4,25 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from clickhouse_sim.simulation.world.loop import SimulatedLoop, run
+from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.network import CALM, Weather
-from clickhouse_sim.simulation.world.tape import Tape
-from clickhouse_sim.simulation.world.world import World
 from replica.api.commands import Action, InsertOptions, OptimizeTable, SwitchAction, SyncMode, SyncReplica
 from replica.metadata.settings import ServerSettings
 from replica.replication import executor
 from replica.runtime.environment import Environment, PartFiles, PartRequest
 from replica.scheduling.queue import QueuedEntry
-from replica.service.server import Server, ServerConfig
+from replica.service.server import Server
 from replica.state.replicated import TableState
 from replica.transfer.flight_transfer import FlightTransfer
-from tests.support.cluster import Cluster, Replica, definition, eventually, rows
+from tests.support.cluster import Cluster, Replica, eventually, rows
+from tests.support.real_time_cluster import RealTimeCluster
 
 # No merge by itself.
 QUIET = {
@@ -31,28 +32,17 @@ QUIET = {
 }
 
 
-class Town:
-    """Two replicas of one table in the simulated world; r2 has the settings that the case is about."""
+@dataclass
+class Pair:
+    """Two replicas of one table. r2 has the settings that the case is about."""
 
-    def __init__(self, tape: Tape, r2: ServerSettings, partition_by: str, **table: str) -> None:
-        settings = {"r1": ServerSettings(), "r2": r2}
-        self.world: World[Server] = World(
-            tape, ["r1", "r2"], lambda name, ports: _server(name, ports, settings[name])
-        )
-        self._partition_by = partition_by
-        self._table = {**QUIET, **table}
-
-    async def build(self) -> None:
-        for name in ("r1", "r2"):
-            self.world.start(name)
-            await self.server(name).execute(definition(partition_by=self._partition_by, settings=self._table))
-        await self.until(lambda: not any(self.state(name).is_readonly for name in ("r1", "r2")))
+    cluster: Cluster
 
     def server(self, name: str) -> Server:
-        return self.world.life(name).server
+        return self.cluster.server(name)
 
     def state(self, name: str) -> TableState:
-        return self.server(name).table("default", "t").state
+        return self.cluster.state(name)
 
     async def insert(self, name: str, *keys: int) -> None:
         for key in keys:
@@ -77,109 +67,92 @@ class Town:
         return loop.time() - started
 
 
-def _server(name: str, ports: Environment, settings: ServerSettings) -> Server:
-    return Server(ports, ServerConfig(name, settings=settings))
-
-
 DEFAULTS = ServerSettings()
 
 
-def play(
-    case: Callable[[Town], Coroutine[Any, Any, None]],
-    r2: ServerSettings = DEFAULTS,
-    partition_by: str = "",
-    **table: str,
-) -> None:
-    tape = Tape(1)
-
-    async def played() -> None:
-        town = Town(tape, r2, partition_by, **table)
-        await town.build()
-        await case(town)
-
-    run(played(), tape)
+async def started(cluster: Cluster, r2: ServerSettings = DEFAULTS, partition_by: str = "", **table: str) -> Pair:
+    for name, settings in (("r1", DEFAULTS), ("r2", r2)):
+        cluster.settings = settings
+        await cluster.start(name)
+    await cluster.create_table(partition_by=partition_by, settings={**QUIET, **table})
+    return Pair(cluster)
 
 
 # --- 1: another entry for the same part ----------------------------------------------------------------------
 
 
-def test_an_entry_that_waits_for_an_overlapping_one_is_waiting_and_not_failing() -> None:
-    async def case(town: Town) -> None:
-        await town.stop("r2", Action.FETCHES)
-        await town.insert("r1", 1, 2)
-        await town.server("r1").execute(OptimizeTable("default", "t", final=True))
-        await town.until(lambda: len(town.state("r2").queue) == 3)
-        town.world.network.cut("r1", "r2")
-        await town.stop("r2", Action.FETCHES, stop=False)
-        await town.until(lambda: town.state("r2").server.pools.fetches.running == 2)
-        (waiting,) = [row for row in await town.queue() if row["type"] == "MERGE_PARTS"]
-        assert waiting["postpone_reason"] == (
-            "Not executing log entry queue-0000000002 for part all_0_1_1 "
-            "because it is not disjoint with part all_0_0_0 that is currently executing."
-        )
-        assert (waiting["num_tries"], waiting["last_exception"]) == (0, "")
-        assert waiting["num_postponed"] > 0
-        town.world.network.heal("r1", "r2")
-        await town.until(lambda: len(town.state("r2").queue) == 0)
-        assert town.parts() == ["all_0_1_1"]
-
-    play(case)
+async def test_an_entry_that_waits_for_an_overlapping_one_is_waiting_and_not_failing(cluster: Cluster) -> None:
+    pair = await started(cluster)
+    await pair.stop("r2", Action.FETCHES)
+    await pair.insert("r1", 1, 2)
+    await pair.server("r1").execute(OptimizeTable("default", "t", final=True))
+    await pair.until(lambda: len(pair.state("r2").queue) == 3)
+    cluster.world.network.cut("r1", "r2")
+    await pair.stop("r2", Action.FETCHES, stop=False)
+    await pair.until(lambda: pair.state("r2").server.pools.fetches.running == 2)
+    (waiting,) = [row for row in await pair.queue() if row["type"] == "MERGE_PARTS"]
+    assert waiting["postpone_reason"] == (
+        "Not executing log entry queue-0000000002 for part all_0_1_1 "
+        "because it is not disjoint with part all_0_0_0 that is currently executing."
+    )
+    assert (waiting["num_tries"], waiting["last_exception"]) == (0, "")
+    assert waiting["num_postponed"] > 0
+    cluster.world.network.heal("r1", "r2")
+    await pair.until(lambda: len(pair.state("r2").queue) == 0)
+    assert pair.parts() == ["all_0_1_1"]
 
 
 # --- 2: nobody spins while everything waits ------------------------------------------------------------------
 
 
-def test_a_queue_in_which_everything_waits_is_not_looked_at_again_and_again(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_queue_in_which_everything_waits_is_not_looked_at_again_and_again(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """There is no execute_merges_on_single_replica here, hence nobody who waits for somebody else to merge; what
     remains of the case is that an idle loop rests."""
     looks = itertools.count()
     real = executor.select
     monkeypatch.setattr(executor, "select", lambda *arguments: (next(looks), real(*arguments))[1])
-
-    async def case(town: Town) -> None:
-        await town.stop("r2", Action.FETCHES)
-        await town.stop("r2", Action.MERGES)
-        await town.insert("r1", *range(20))
-        await town.server("r1").execute(OptimizeTable("default", "t", final=True))
-        await town.until(lambda: len(town.state("r2").queue) == 21)
-        await asyncio.sleep(60)
-        loop = asyncio.get_running_loop()
-        assert isinstance(loop, SimulatedLoop)
-        before, callbacks = next(looks), loop.callbacks
-        postponed = [row["num_postponed"] for row in await town.queue()]
-        await asyncio.sleep(3600)
-        assert next(looks) - before == 1, "nobody has looked"
-        assert [row["num_postponed"] for row in await town.queue()] == postponed
-        assert loop.callbacks - callbacks < 3600 * 8, "heartbeats only"
-
-    play(case)
+    pair = await started(cluster)
+    await pair.stop("r2", Action.FETCHES)
+    await pair.stop("r2", Action.MERGES)
+    await pair.insert("r1", *range(20))
+    await pair.server("r1").execute(OptimizeTable("default", "t", final=True))
+    await pair.until(lambda: len(pair.state("r2").queue) == 21)
+    await asyncio.sleep(60)
+    loop = asyncio.get_running_loop()
+    assert isinstance(loop, SimulatedLoop)
+    before, callbacks = next(looks), loop.callbacks
+    postponed = [row["num_postponed"] for row in await pair.queue()]
+    await asyncio.sleep(3600)
+    assert next(looks) - before == 1, "nobody has looked"
+    assert [row["num_postponed"] for row in await pair.queue()] == postponed
+    assert loop.callbacks - callbacks < 3600 * 8, "heartbeats only"
 
 
 # --- 3: more fetches than the pool has slots -----------------------------------------------------------------
 
 
-def test_a_backlog_of_fetches_is_throttled_with_the_limit_in_the_reason_and_drains() -> None:
-    async def case(town: Town) -> None:
-        await town.stop("r2", Action.FETCHES)
-        await town.insert("r1", *range(30))
-        await town.until(lambda: len(town.state("r2").queue) == 30)
-        town.world.network.weather = Weather(quickest_seconds=1, slowest_seconds=2)
-        await town.stop("r2", Action.FETCHES, stop=False)
-        await town.until(lambda: len(town.parts()) == 3)
-        pool = town.state("r2").server.pools.fetches
-        waiting = [row for row in await town.queue() if not row["is_currently_executing"]]
-        assert pool.running <= 1
-        assert len(waiting) >= 26
-        assert {row["postpone_reason"].partition(" because ")[2] for row in waiting} == {
-            "1 fetches already executing, max 1."
-        }
-        assert {(row["num_tries"], row["last_exception"]) for row in waiting} == {(0, "")}
-        town.world.network.weather = CALM
-        seconds = await town.until(lambda: len(town.state("r2").queue) == 0)
-        assert seconds < 20, "each freed slot is taken at once"
-        assert town.parts() == [f"all_{n}_{n}_0" for n in range(30)]
-
-    play(case, ServerSettings(background_fetches_pool_size=1))
+async def test_a_backlog_of_fetches_is_throttled_with_the_limit_in_the_reason_and_drains(cluster: Cluster) -> None:
+    pair = await started(cluster, ServerSettings(background_fetches_pool_size=1))
+    await pair.stop("r2", Action.FETCHES)
+    await pair.insert("r1", *range(30))
+    await pair.until(lambda: len(pair.state("r2").queue) == 30)
+    cluster.world.network.weather = Weather(quickest_seconds=1, slowest_seconds=2)
+    await pair.stop("r2", Action.FETCHES, stop=False)
+    await pair.until(lambda: len(pair.parts()) == 3)
+    pool = pair.state("r2").server.pools.fetches
+    waiting = [row for row in await pair.queue() if not row["is_currently_executing"]]
+    assert pool.running <= 1
+    assert len(waiting) >= 26
+    assert {row["postpone_reason"].partition(" because ")[2] for row in waiting} == {
+        "1 fetches already executing, max 1."
+    }
+    assert {(row["num_tries"], row["last_exception"]) for row in waiting} == {(0, "")}
+    cluster.world.network.weather = CALM
+    seconds = await pair.until(lambda: len(pair.state("r2").queue) == 0)
+    assert seconds < 20, "each freed slot is taken at once"
+    assert pair.parts() == [f"all_{n}_{n}_0" for n in range(30)]
 
 
 # --- 4: source parts size is greater than the current maximum ------------------------------------------------
@@ -252,60 +225,58 @@ ONE_OF_EACH = ServerSettings(
 
 
 @pytest.mark.parametrize("why", ["sources are missing", "others have done it long ago"])
-def test_a_merge_that_becomes_a_fetch_takes_a_slot_of_the_fetches_and_none_of_the_merges(why: str) -> None:
-    async def case(town: Town) -> None:
-        own = range(0) if why == "sources are missing" else range(4)
-        await town.insert("r1", *own)
-        await town.until(lambda: len(town.parts()) == len(own))
-        await town.stop("r2", Action.REPLICATION_QUEUES)
-        for key in range(len(own), 4):
-            await town.insert("r1", key)
-        await town.server("r1").execute(OptimizeTable("default", "t", final=True))
-        await town.until(lambda: len(town.state("r2").queue) == 5 - len(own))
-        pools = town.state("r2").server.pools
-        assert pools.fetches.try_start()  # a fetch of another table that goes on and on
-        await town.stop("r2", Action.REPLICATION_QUEUES, stop=False)
-        await asyncio.sleep(30)
-        (merge,) = [row for row in await town.queue() if row["type"] == "MERGE_PARTS"]
-        assert merge["postpone_reason"] == (
-            "Not executing fetch of part all_0_3_1 because 1 fetches already executing, max 1."
-        )
-        assert merge["num_tries"] <= 1
-        assert pools.merges_mutations.running == 0
-        pools.fetches.finish()
-        await town.until(lambda: len(town.state("r2").queue) == 0)
-        assert town.parts() == ["all_0_3_1"]
-
+async def test_a_merge_that_becomes_a_fetch_takes_a_slot_of_the_fetches_and_none_of_the_merges(
+    cluster: Cluster, why: str
+) -> None:
     prefer = {"prefer_fetch_merged_part_time_threshold": "0", "prefer_fetch_merged_part_size_threshold": "0"}
-    play(case, ONE_OF_EACH, **({} if why == "sources are missing" else prefer))
+    pair = await started(cluster, ONE_OF_EACH, **({} if why == "sources are missing" else prefer))
+    own = range(0) if why == "sources are missing" else range(4)
+    await pair.insert("r1", *own)
+    await pair.until(lambda: len(pair.parts()) == len(own))
+    await pair.stop("r2", Action.REPLICATION_QUEUES)
+    for key in range(len(own), 4):
+        await pair.insert("r1", key)
+    await pair.server("r1").execute(OptimizeTable("default", "t", final=True))
+    await pair.until(lambda: len(pair.state("r2").queue) == 5 - len(own))
+    pools = pair.state("r2").server.pools
+    assert pools.fetches.try_start()  # a fetch of another table that goes on and on
+    await pair.stop("r2", Action.REPLICATION_QUEUES, stop=False)
+    await asyncio.sleep(30)
+    (merge,) = [row for row in await pair.queue() if row["type"] == "MERGE_PARTS"]
+    assert merge["postpone_reason"] == (
+        "Not executing fetch of part all_0_3_1 because 1 fetches already executing, max 1."
+    )
+    assert merge["num_tries"] <= 1
+    assert pools.merges_mutations.running == 0
+    pools.fetches.finish()
+    await pair.until(lambda: len(pair.state("r2").queue) == 0)
+    assert pair.parts() == ["all_0_3_1"]
 
 
-def test_real_merges_go_on_while_merges_are_fetched_over_a_slow_link() -> None:
-    async def case(town: Town) -> None:
-        await town.insert("r1", 1, 3)
-        await town.until(lambda: len(town.parts()) == 2)
-        await town.stop("r2", Action.REPLICATION_QUEUES)
-        await town.insert("r1", 0, 2)
-        for partition in ("0", "1"):
-            await town.server("r1").execute(OptimizeTable("default", "t", partition_id=partition, final=True))
-        await town.until(lambda: len(town.state("r2").queue) == 4)
-        town.world.network.cut("r1", "r2")  # the slowest link there is
-        pools = town.state("r2").server.pools
-        await town.stop("r2", Action.REPLICATION_QUEUES, stop=False)
-        await town.until(lambda: town.parts() == ["1_0_1_1"], seconds=5)
-        assert pools.fetches.running == 1, "of the other partition, for the next minute"
-        await town.until(lambda: pools.merges_mutations.running == 0, seconds=5)
-        town.world.network.heal("r1", "r2")
-        await town.until(lambda: len(town.state("r2").queue) == 0)
-        assert town.parts() == ["0_0_1_1", "1_0_1_1"]
-
-    play(case, ONE_OF_EACH, partition_by="k % 2")
+async def test_real_merges_go_on_while_merges_are_fetched_over_a_slow_link(cluster: Cluster) -> None:
+    pair = await started(cluster, ONE_OF_EACH, partition_by="k % 2")
+    await pair.insert("r1", 1, 3)
+    await pair.until(lambda: len(pair.parts()) == 2)
+    await pair.stop("r2", Action.REPLICATION_QUEUES)
+    await pair.insert("r1", 0, 2)
+    for partition in ("0", "1"):
+        await pair.server("r1").execute(OptimizeTable("default", "t", partition_id=partition, final=True))
+    await pair.until(lambda: len(pair.state("r2").queue) == 4)
+    cluster.world.network.cut("r1", "r2")  # the slowest link there is
+    pools = pair.state("r2").server.pools
+    await pair.stop("r2", Action.REPLICATION_QUEUES, stop=False)
+    await pair.until(lambda: pair.parts() == ["1_0_1_1"], seconds=5)
+    assert pools.fetches.running == 1, "of the other partition, for the next minute"
+    await pair.until(lambda: pools.merges_mutations.running == 0, seconds=5)
+    cluster.world.network.heal("r1", "r2")
+    await pair.until(lambda: len(pair.state("r2").queue) == 0)
+    assert pair.parts() == ["0_0_1_1", "1_0_1_1"]
 
 
 # --- 6: a source that has frozen -----------------------------------------------------------------------------
 
 
-class _FlightCluster(Cluster):
+class _FlightCluster(RealTimeCluster):
     """Parts cross over real sockets."""
 
     def environment(self, name: str, coordinator: Any) -> Environment:
@@ -314,11 +285,10 @@ class _FlightCluster(Cluster):
         return environment
 
 
-async def test_a_fetch_from_a_frozen_source_ends_and_gives_its_slot_back(cluster: Cluster) -> None:
-    cluster = _FlightCluster(
-        cluster.folder,
-        settings=ServerSettings(background_fetches_pool_size=1, replicated_fetches_timeout_seconds=0.3),
-    )
+@pytest.mark.real_time
+async def test_a_fetch_from_a_frozen_source_ends_and_gives_its_slot_back(tmp_path: Path) -> None:
+    cluster = _FlightCluster(tmp_path)
+    cluster.settings = ServerSettings(background_fetches_pool_size=1, replicated_fetches_timeout_seconds=0.3)
     r1 = await cluster.start("r1")
     r2 = await cluster.start("r2")
     await cluster.create_table(partition_by="", settings=QUIET)
@@ -359,24 +329,22 @@ def _freeze(source: Replica, part: str, thaw: asyncio.Event) -> None:
 # --- 9: what fails is put off longer and longer --------------------------------------------------------------
 
 
-def test_a_fetch_that_always_fails_is_tried_ever_more_rarely() -> None:
-    async def case(town: Town) -> None:
-        await town.stop("r2", Action.FETCHES)
-        await town.insert("r1", 1)
-        await town.until(lambda: len(town.state("r2").queue) == 1)
-        town.world.crash("r1", lose_unsynced=False)
-        await town.stop("r2", Action.FETCHES, stop=False)
-        tries = []
-        for _ in range(10):
-            await asyncio.sleep(60)
-            (row,) = await town.queue()
-            tries.append(row["num_tries"])
-            assert row["last_exception"]
-        assert tries[0] <= 16, "2 ms, 4 ms, … make a minute after 15 pauses"
-        assert all(later - earlier <= 2 for earlier, later in itertools.pairwise(tries[1:])), "once a minute"
-        assert "exponential backoff policy" in row["postpone_reason"]
-
-    play(case)
+async def test_a_fetch_that_always_fails_is_tried_ever_more_rarely(cluster: Cluster) -> None:
+    pair = await started(cluster)
+    await pair.stop("r2", Action.FETCHES)
+    await pair.insert("r1", 1)
+    await pair.until(lambda: len(pair.state("r2").queue) == 1)
+    cluster.world.crash("r1", lose_unsynced=False)
+    await pair.stop("r2", Action.FETCHES, stop=False)
+    tries = []
+    for _ in range(10):
+        await asyncio.sleep(60)
+        (row,) = await pair.queue()
+        tries.append(row["num_tries"])
+        assert row["last_exception"]
+    assert tries[0] <= 16, "2 ms, 4 ms, … make a minute after 15 pauses"
+    assert all(later - earlier <= 2 for earlier, later in itertools.pairwise(tries[1:])), "once a minute"
+    assert "exponential backoff policy" in row["postpone_reason"]
 
 
 # --- 10: SYNC REPLICA under steady work ----------------------------------------------------------------------

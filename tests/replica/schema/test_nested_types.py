@@ -8,11 +8,11 @@ import pytest
 from clickhouse_sim.simulation.model.standard_table import DEFINITION
 from replica.api.commands import ColumnDefinition, Engine
 from replica.api.errors import UnknownType
+from replica.schema import Column, TableSchema, readable
 from replica.schema.types import converted, parse_type
 from replica.schema.types.depth import check_depth
 from replica.service.catalog import Catalog
 from replica.storage.part_codec import ArrowCodec, ParquetCodec
-from tests.support.small_world import simulated
 
 
 @pytest.mark.parametrize(("opening", "deepest"), [("Array(", 49), ("Tuple(", 63), ("Map(Int8, ", 31)])
@@ -32,19 +32,19 @@ def test_a_variant_distinguishes_an_unused_array_from_an_empty_one():
     given = pa.array([{"Array(UInt8)": [1]}, {"String": "x"}, None, {"Array(UInt8)": []}])
     values = converted(converted(given, variant), variant)
     stored = ParquetCodec().decode(ParquetCodec().encode(pa.table({"a": values})))["a"].combine_chunks()
-    assert variant.readable(stored).to_pylist() == ["[1]", "x", None, "[]"]
+    shown = readable(pa.table({"a": stored}), TableSchema((Column("a", variant),)))
+    assert shown["a"].to_pylist() == ["[1]", "x", None, "[]"]
     with pytest.raises(ValueError, match="more than one alternative"):
         converted(pa.array([{"Array(UInt8)": [], "String": "x"}]), variant)
 
 
-@simulated
-async def test_depth_limits_refuse_a_new_table_but_not_a_stored_one(small):
+async def test_depth_limits_refuse_a_new_table_but_not_a_stored_one(cluster):
     columns = (*DEFINITION.columns, ColumnDefinition("deep", "Array(" * 55 + "Int8" + ")" * 55))
     definition = replace(DEFINITION, columns=columns, engine=Engine.MERGE_TREE)
-    await small.start("r1")
+    await cluster.start("r1")
     with pytest.raises(UnknownType, match="nested too deeply"):
-        await small.server("r1").execute(definition)
-    await Catalog(small.world.life("r1").environment.disk).add(definition)
-    await small.world.stop("r1")
-    await small.start("r1")
-    assert small.state("r1").definition == definition
+        await cluster.server("r1").execute(definition)
+    await Catalog(cluster.world.life("r1").environment.disk).add(definition)
+    await cluster.world.stop("r1")
+    await cluster.start("r1")
+    assert cluster.state("r1").definition == definition

@@ -23,21 +23,20 @@ from replica.api.commands import (
 )
 from replica.api.errors import NotImplementedInModel, ReplicaAlreadyExists, TooDeepRecursion
 from replica.service.catalog import Catalog
-from tests.support.cluster import rows
-from tests.support.small_world import play
+from tests.support.cluster import play, rows
 from tests.support.sql_session import SqlSession
 
 OTHER = replace(DEFINITION, zookeeper_path="/other/{uuid}", or_replace=True, comment="new")
 VIEW = CreateView("default", "v", "", "", "default", "t", "SELECT k FROM t", inner=replace(OTHER, or_replace=False))
 
 
-async def state(small):
-    server = small.server("r1")
+async def state(cluster):
+    server = cluster.server("r1")
     tables = await server.scan("system", "tables", ["database", "name", "engine", "comment", "total_rows"])
     # The names of inner tables contain a UUID, which depends on the seed.
     listed = [{**row, "name": row["name"][:9]} for row in tables.to_pylist()]
     databases = await server.scan("system", "databases", ["name"])
-    return listed, databases.to_pylist(), await (await small.session()).exists(TABLE.log) is not None
+    return listed, databases.to_pylist(), await (await cluster.session()).exists(TABLE.log) is not None
 
 
 @pytest.mark.slow
@@ -71,13 +70,13 @@ async def state(small):
 def test_a_power_loss_at_any_disk_operation_leaves_the_old_or_the_new_state(commands, monkeypatch):
     perform = SimulatedDisk._perform
 
-    async def run(step, small):
-        await small.start("r1")
-        await small.create("r1")
+    async def run(step, cluster):
+        await cluster.start("r1")
+        await cluster.create("r1")
         for command in commands[:-1]:
-            await small.execute("r1", command)
-        await small.insert("r1", 1)
-        old, steps, over = await state(small), count(), asyncio.Event()
+            await cluster.execute("r1", command)
+        await cluster.insert("r1", 1)
+        old, steps, over = await state(cluster), count(), asyncio.Event()
 
         async def counted(*arguments, **options):
             if next(steps) >= step:
@@ -86,15 +85,15 @@ def test_a_power_loss_at_any_disk_operation_leaves_the_old_or_the_new_state(comm
 
         with monkeypatch.context() as patch:
             patch.setattr(SimulatedDisk, "_perform", counted)
-            gate = small.world.life("r1").gate
-            task = asyncio.create_task(small.server("r1").execute(commands[-1]), context=context_of(gate))
+            gate = cluster.world.life("r1").gate
+            task = asyncio.create_task(cluster.server("r1").execute(commands[-1]), context=context_of(gate))
             task.add_done_callback(lambda _: over.set())
             await over.wait()
-        new = await state(small) if task.done() else None
-        small.world.crash("r1", lose_unsynced=True)
-        await small.start("r1")
+        new = await state(cluster) if task.done() else None
+        cluster.world.crash("r1", lose_unsynced=True)
+        await cluster.start("r1")
         await asyncio.sleep(60)
-        return old, new, await state(small)
+        return old, new, await state(cluster)
 
     found, new = [], None
     while new is None:

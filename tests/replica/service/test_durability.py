@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
 from typing import TypeVar
 
 import pytest
@@ -18,9 +15,8 @@ from replica.api.commands import InsertStatus, ListTables, to_json
 from replica.api.errors import CorruptedData, TableAlreadyExists
 from replica.protocol.part_name import PartName
 from replica.service.catalog import Catalog
-from replica.service.server import Server, ServerConfig
 from replica.storage.part_store import PartStore
-from tests.support.cluster import Cluster, Replica, definition, eventually, rows
+from tests.support.cluster import Cluster, definition, rows
 from tests.support.idle import idle_replica, piece_of
 
 T = TypeVar("T")
@@ -38,61 +34,34 @@ def disk_over(image: DiskImage) -> SimulatedDisk:
     return SimulatedDisk("r1", image, Gate(), Worst(), Trace(lambda: 0.0))
 
 
-@dataclass
-class OneServer:
-    """Server r1 on a disk that loses what was not synced; its coordination service lives on."""
-
-    cluster: Cluster
-    image: DiskImage
-
-    async def start(self) -> Replica:
-        coordinator = self.cluster.coordinator("r1")
-        environment = replace(self.cluster.environment("r1", coordinator), disk=disk_over(self.image))
-        server = Server(environment, ServerConfig("r1", settings=self.cluster.settings))
-        replica = Replica(server, coordinator, asyncio.create_task(server.run()))
-        await server.started.wait()
-        self.cluster.replicas["r1"] = replica
-        return replica
-
-    async def lose_power(self) -> None:
-        self.image.lose_power(Worst())
-        replica = self.cluster.replicas.pop("r1")
-        replica.coordinator.sever()
-        replica.task.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await replica.task
-        for session_id in self.cluster.service.session_ids():
-            self.cluster.service.expire(session_id)
+async def lose_power(cluster: Cluster) -> None:
+    await cluster.kill("r1")
+    cluster.world.images["r1"].lose_power(Worst())
 
 
-@pytest.fixture
-async def server(cluster: Cluster) -> OneServer:
-    return OneServer(cluster, DiskImage())
-
-
-async def test_a_table_and_its_rows_survive(server: OneServer) -> None:
-    r1 = await server.start()
-    await server.cluster.create_table()
+async def test_a_table_and_its_rows_survive(cluster: Cluster) -> None:
+    r1 = await cluster.start("r1")
+    await cluster.create_table()
     for key in range(4):
         assert (await r1.insert(rows(key))).status is InsertStatus.STORED
-    uuid = server.image.read("uuid")
-    await server.lose_power()
-    r1 = await server.start()
-    assert server.image.read("uuid") == uuid
+    uuid = cluster.world.images["r1"].read("uuid")
+    await lose_power(cluster)
+    r1 = await cluster.start("r1")
+    assert cluster.world.images["r1"].read("uuid") == uuid
     with pytest.raises(TableAlreadyExists):
         await r1.server.execute(definition())
     assert await r1.count() == 4
-    await server.cluster.writable()
+    await cluster.writable()
     assert await r1.count() == 4, "none was found unregistered or broken"
-    assert "detached" not in server.image.names(FOLDER)
+    assert "detached" not in cluster.world.images["r1"].names(FOLDER)
 
 
-async def test_a_server_is_the_same_one_again_from_its_first_start_on(server: OneServer) -> None:
-    await server.start()
-    uuid = server.image.read("uuid")
-    await server.lose_power()
-    await server.start()
-    assert server.image.read("uuid") == uuid
+async def test_a_server_is_the_same_one_again_from_its_first_start_on(cluster: Cluster) -> None:
+    await cluster.start("r1")
+    uuid = cluster.world.images["r1"].read("uuid")
+    await lose_power(cluster)
+    await cluster.start("r1")
+    assert cluster.world.images["r1"].read("uuid") == uuid
 
 
 async def test_a_definition_is_durable_when_it_is_added() -> None:
@@ -155,26 +124,11 @@ async def test_a_published_part_is_durable_if_asked(cluster: Cluster, fsync: boo
         assert image.names(FOLDER) == (["0_0_0_0"] if fsync else [])
 
 
-async def test_parts_are_synced_unless_the_table_says_otherwise(cluster: Cluster) -> None:
-    synced: list[str] = []
-
-    class Noting(SimulatedDisk):
-        async def write_folder(self, path: str, files: Sequence[tuple[str, bytes]], fsync: bool) -> None:
-            synced.extend([path] * fsync)
-            await super().write_folder(path, files, fsync)
-
-    for name, settings in (("a", {}), ("b", {"fsync_after_insert": "0"})):
-        disk = Noting("r1", DiskImage(), Gate(), Worst(), Trace(lambda: 0.0))
-        coordinator = cluster.coordinator("r1")
-        environment = replace(cluster.environment("r1", coordinator), disk=disk)
-        replica_server = Server(environment, ServerConfig("r1", settings=cluster.settings))
-        replica = Replica(replica_server, coordinator, asyncio.create_task(replica_server.run()))
-        cluster.replicas["r1"] = replica
-        await replica_server.started.wait()
-        path = f"/clickhouse/tables/{name}"
-        await replica_server.execute(definition(zookeeper_path=path, settings=settings))
-        await eventually(lambda replica=replica: not replica.table().state.is_readonly)
-        synced.clear()
-        await replica.insert(rows(2))
-        assert bool(synced) == (name == "a")
-        await cluster.stop("r1")
+@pytest.mark.parametrize(("settings", "durable"), [({}, True), ({"fsync_after_insert": "0"}, False)])
+async def test_parts_are_synced_unless_the_table_says_otherwise(
+    cluster: Cluster, settings: dict, durable: bool
+) -> None:
+    r1 = await cluster.start("r1")
+    await cluster.create_table(settings=settings)
+    await r1.insert(rows(2))
+    assert cluster.world.images["r1"].is_durable(f"{FOLDER}/0_0_0_0") == durable

@@ -31,7 +31,7 @@ from replica.engines import merge_tree, replicated_merge_tree
 from replica.replication.log_puller import LogPuller
 from replica.service.catalog import Catalog
 from replica.system_tables import SYSTEM_TABLES
-from tests.support.small_world import FOLDER, SmallWorld, keys_of, play
+from tests.support.cluster import FOLDER, Cluster, keys_of, play
 
 OTHER = replace(DEFINITION, table="other", zookeeper_path="/other")
 PLAIN = replace(
@@ -51,73 +51,73 @@ def tolerating(story) -> list[dict]:
 
     async def main():
         asyncio.get_running_loop().set_exception_handler(lambda loop, context: reported.append(context))
-        await story(SmallWorld(tape))
+        await story(Cluster(tape))
 
     run(main(), tape)
     return reported
 
 
-async def prepared(world: SmallWorld, definition=DEFINITION) -> None:
-    await world.start("r1")
+async def prepared(cluster: Cluster, definition=DEFINITION) -> None:
+    await cluster.start("r1")
     for each in (OTHER, definition):
-        await world.execute("r1", each)
-    await world.insert("r1", 0)
+        await cluster.execute("r1", each)
+    await cluster.insert("r1", 0)
 
 
-async def restarted(world: SmallWorld) -> None:
-    await world.world.stop("r1")
-    await world.start("r1")
+async def restarted(cluster: Cluster) -> None:
+    await cluster.world.stop("r1")
+    await cluster.start("r1")
     await asyncio.sleep(5)
 
 
-async def insert(world: SmallWorld, table: str, number: int):
-    return await world.server("r1").insert("default", table, InsertOptions(), 0, block_of(number))
+async def insert(cluster: Cluster, table: str, number: int):
+    return await cluster.server("r1").insert("default", table, InsertOptions(), 0, block_of(number))
 
 
-async def rows(world: SmallWorld, table: str) -> list[dict]:
-    return (await world.server("r1").scan("system", table)).to_pylist()
+async def rows(cluster: Cluster, table: str) -> list[dict]:
+    return (await cluster.server("r1").scan("system", table)).to_pylist()
 
 
-async def assert_others_serve(world: SmallWorld) -> None:
-    assert (await insert(world, "other", 7)).status is InsertStatus.STORED
+async def assert_others_serve(cluster: Cluster) -> None:
+    assert (await insert(cluster, "other", 7)).status is InsertStatus.STORED
     for table in SYSTEM_TABLES.keys() - {"zookeeper"}:
-        await rows(world, table)
+        await rows(cluster, table)
 
 
-async def assert_read_only(world: SmallWorld, reason: str, table: str = "t") -> None:
-    await assert_others_serve(world)
-    (row,) = [each for each in await rows(world, "replicas") if each["is_readonly"]]
+async def assert_read_only(cluster: Cluster, reason: str, table: str = "t") -> None:
+    await assert_others_serve(cluster)
+    (row,) = [each for each in await rows(cluster, "replicas") if each["is_readonly"]]
     assert row["table"] == table
     assert reason in row["zookeeper_exception"]
-    assert not world.server("r1").is_writable
-    assert table in [each["name"] for each in await rows(world, "tables")]
+    assert not cluster.server("r1").is_writable
+    assert table in [each["name"] for each in await rows(cluster, "tables")]
     try:
-        error = (await insert(world, "t", 1)).failure()
+        error = (await insert(cluster, "t", 1)).failure()
     except TableIsReadOnly as refusal:
         error = refusal
     assert error.code == TableIsReadOnly.code
     assert reason in error.message
 
 
-async def assert_repaired(world: SmallWorld) -> None:
+async def assert_repaired(cluster: Cluster) -> None:
     await asyncio.sleep(61)
-    assert world.server("r1").is_writable
-    assert (await insert(world, "t", 0)).status is InsertStatus.DUPLICATE
-    assert (await insert(world, "t", 1)).status is InsertStatus.STORED
-    assert await world.keys("r1") == keys_of(0, 1)
+    assert cluster.server("r1").is_writable
+    assert (await insert(cluster, "t", 0)).status is InsertStatus.DUPLICATE
+    assert (await insert(cluster, "t", 1)).status is InsertStatus.STORED
+    assert await cluster.keys("r1") == keys_of(0, 1)
 
 
-async def assert_can_be_dropped(world: SmallWorld) -> None:
-    await world.server("r1").execute(DropTable("default", "t"))
-    assert not world.world.images["r1"].exists(FOLDER)
+async def assert_can_be_dropped(cluster: Cluster) -> None:
+    await cluster.server("r1").execute(DropTable("default", "t"))
+    assert not cluster.world.images["r1"].exists(FOLDER)
     await asyncio.sleep(120)
-    assert world.server("r1").is_writable
-    await restarted(world)
-    assert [each["name"] for each in await rows(world, "tables")] == ["other"]
+    assert cluster.server("r1").is_writable
+    await restarted(cluster)
+    assert [each["name"] for each in await rows(cluster, "tables")] == ["other"]
 
 
-async def add_intersecting(world: SmallWorld, prefix: str) -> list[str]:
-    session = await world.session()
+async def add_intersecting(cluster: Cluster, prefix: str) -> list[str]:
+    session = await cluster.observer()
     head = "format version: 4\ncreate_time: 2026-01-01 00:00:00\nsource replica: r2\nblock_id: \nget\n"
     return [
         await session.create(prefix, f"{head}{part}\n".encode(), sequential=True) for part in ("9_1_3_1", "9_2_5_1")
@@ -130,19 +130,19 @@ async def add_intersecting(world: SmallWorld, prefix: str) -> list[str]:
 @pytest.mark.parametrize("repair", [True, False])
 @pytest.mark.parametrize("while_running", [True, False])
 def test_intersecting_entries(while_running, repair):
-    async def story(world):
-        await prepared(world)
-        await add_intersecting(world, f"{TABLE.log}/log-" if while_running else f"{R1.queue}/queue-")
-        await (asyncio.sleep(5) if while_running else restarted(world))
-        session = await world.session()
+    async def story(cluster):
+        await prepared(cluster)
+        await add_intersecting(cluster, f"{TABLE.log}/log-" if while_running else f"{R1.queue}/queue-")
+        await (asyncio.sleep(5) if while_running else restarted(cluster))
+        session = await cluster.observer()
         assert await session.exists(R1.is_active) is None
-        await assert_read_only(world, "9_2_5_1 intersects previous part 9_1_3_1")
-        assert await world.keys("r1") == keys_of(0)
+        await assert_read_only(cluster, "9_2_5_1 intersects previous part 9_1_3_1")
+        assert await cluster.keys("r1") == keys_of(0)
         if not repair:
-            return await assert_can_be_dropped(world)
+            return await assert_can_be_dropped(cluster)
         for name in await session.children(R1.queue):
             await session.delete(R1.queue_entry(name))
-        return await assert_repaired(world)
+        return await assert_repaired(cluster)
 
     tolerating(story)
 
@@ -154,24 +154,24 @@ def test_intersecting_entries_that_a_statement_pulls(monkeypatch):
         await wait(self, watch)
         await asyncio.sleep(2)
 
-    async def story(world):
-        await prepared(world)
+    async def story(cluster):
+        await prepared(cluster)
         await asyncio.sleep(10)
-        await add_intersecting(world, f"{TABLE.log}/log-")
+        await add_intersecting(cluster, f"{TABLE.log}/log-")
         with pytest.raises(LogicalError):
-            await world.server("r1").execute(SyncReplica("default", "t"))
+            await cluster.server("r1").execute(SyncReplica("default", "t"))
         await asyncio.sleep(5)
-        await assert_read_only(world, "intersects")
+        await assert_read_only(cluster, "intersects")
 
     monkeypatch.setattr(LogPuller, "_wait_for_change", late)
     tolerating(story)
 
 
 def test_a_simulation_still_fails_on_intersecting_entries():
-    async def story(world):
-        await prepared(world)
-        await add_intersecting(world, f"{R1.queue}/queue-")
-        await restarted(world)
+    async def story(cluster):
+        await prepared(cluster)
+        await add_intersecting(cluster, f"{R1.queue}/queue-")
+        await restarted(cluster)
 
     with pytest.raises(PropertyBroken, match=r"LogicalError: .* intersects"):
         play(story)
@@ -188,20 +188,20 @@ async def all_znodes(session, path: str) -> list[str]:
 def test_garbage_in_any_znode_stops_no_other_table(garbage):
     """None stands for a child with a meaningless name."""
 
-    async def story(world):
-        await prepared(world)
-        session = await world.session()
+    async def story(cluster):
+        await prepared(cluster)
+        session = await cluster.observer()
         for number, path in enumerate(await all_znodes(session, TABLE.root)):
             if path == R1.is_active or await session.exists(path) is None:
                 continue
             old, _ = await session.get(path)
             await (session.set(path, garbage) if garbage else session.create(f"{path}/x", b"x"))
-            await restarted(world)
-            assert (await insert(world, "other", number)).status is InsertStatus.STORED, path
-            await rows(world, "replicas")
+            await restarted(cluster)
+            assert (await insert(cluster, "other", number)).status is InsertStatus.STORED, path
+            await rows(cluster, "replicas")
             if await session.exists(changed := path if garbage else f"{path}/x"):
                 await (session.set(changed, old) if garbage else session.delete(changed))
-        await assert_can_be_dropped(world)
+        await assert_can_be_dropped(cluster)
 
     tolerating(story)
 
@@ -226,59 +226,59 @@ DAMAGE = {
 }
 
 
-async def damaged(world: SmallWorld, kind: str):
+async def damaged(cluster: Cluster, kind: str):
     """Return the function that undoes the damage."""
     definition, path, change, _ = DAMAGE[kind]
-    await prepared(world, definition)
-    image = world.world.images["r1"]
+    await prepared(cluster, definition)
+    image = cluster.world.images["r1"]
     old = image.read(path) if image.exists(path) else None
     image.write(path, change(old))
-    await restarted(world)
+    await restarted(cluster)
     return lambda: image.remove(path) if old is None else image.write(path, old)
 
 
 @pytest.mark.parametrize("repair", [True, False])
 @pytest.mark.parametrize("kind", DAMAGE)
 def test_a_damaged_file(kind, repair):
-    async def story(world):
-        undo = await damaged(world, kind)
-        await assert_read_only(world, DAMAGE[kind][-1])
+    async def story(cluster):
+        undo = await damaged(cluster, kind)
+        await assert_read_only(cluster, DAMAGE[kind][-1])
         if kind in ("log", "mutation"):
-            assert await world.keys("r1") == keys_of(0)
+            assert await cluster.keys("r1") == keys_of(0)
         else:
             with pytest.raises(TableIsReadOnly):
-                await world.keys("r1")  # never an empty or partial result
+                await cluster.keys("r1")  # never an empty or partial result
         with pytest.raises(TableAlreadyExists):
-            await world.server("r1").execute(DEFINITION)
+            await cluster.server("r1").execute(DEFINITION)
         if not repair:
-            return await assert_can_be_dropped(world)
+            return await assert_can_be_dropped(cluster)
         undo()
-        return await assert_repaired(world)
+        return await assert_repaired(cluster)
 
     assert tolerating(story)
 
 
 def test_a_simulation_still_fails_on_a_table_that_cannot_be_loaded():
     with pytest.raises(PropertyBroken, match=r"default\.t cannot be loaded"):
-        play(lambda world: damaged(world, "log"))
+        play(lambda cluster: damaged(cluster, "log"))
 
 
 @pytest.mark.parametrize(
     "commands", [[RestartReplica("default", "t")], [DetachTable("default", "t"), AttachTable("default", "t")]]
 )
 def test_statements_report_the_reason_and_load_a_repaired_table_at_once(commands):
-    async def story(world):
-        undo = await damaged(world, "catalog")
+    async def story(cluster):
+        undo = await damaged(cluster, "catalog")
 
         async def execute():
             for command in commands:
-                await world.server("r1").execute(command)
+                await cluster.server("r1").execute(command)
 
         with pytest.raises(CorruptedData, match=r"t\.json"):
             await execute()
         undo()
         await execute()
-        assert await world.keys("r1") == keys_of(0)
+        assert await cluster.keys("r1") == keys_of(0)
 
     tolerating(story)
 
@@ -287,19 +287,19 @@ def test_statements_report_the_reason_and_load_a_repaired_table_at_once(commands
     "command", [RenameTable("default", "t", "default", "u"), DropTable("default", "t", if_empty=True)]
 )
 def test_statements_that_need_the_definition_or_the_rows_change_nothing(command):
-    async def story(world):
-        undo = await damaged(world, "catalog")
+    async def story(cluster):
+        undo = await damaged(cluster, "catalog")
         with pytest.raises(TableIsReadOnly):
-            await world.server("r1").execute(command)
+            await cluster.server("r1").execute(command)
         undo()
-        await assert_repaired(world)
+        await assert_repaired(cluster)
 
     tolerating(story)
 
 
 def test_a_view_that_cannot_be_loaded_is_not_bypassed_and_keeps_its_table():
-    async def story(world):
-        await prepared(world)
+    async def story(cluster):
+        await prepared(cluster)
         view = CreateView(
             "default",
             "v",
@@ -310,20 +310,20 @@ def test_a_view_that_cannot_be_loaded_is_not_bypassed_and_keeps_its_table():
             select="SELECT * FROM default.t",
             inner=PLAIN,
         )
-        await world.server("r1").execute(view)
-        await insert(world, "t", 2)
-        image, path = world.world.images["r1"], "metadata/default/v.json"
+        await cluster.server("r1").execute(view)
+        await insert(cluster, "t", 2)
+        image, path = cluster.world.images["r1"], "metadata/default/v.json"
         old = image.read(path)
         image.write(path, without_checksum(old).replace(b"UInt64", b"Gone"))
-        await restarted(world)
-        await assert_read_only(world, "Gone", "v")
+        await restarted(cluster)
+        await assert_read_only(cluster, "Gone", "v")
         image.write(path, old)
         await asyncio.sleep(61)
-        assert sorted((await world.server("r1").scan("default", "v"))["k"].to_pylist()) == keys_of(2)
+        assert sorted((await cluster.server("r1").scan("default", "v"))["k"].to_pylist()) == keys_of(2)
 
         image.write(path, b"{")  # now it is not even known to be a view
         with pytest.raises(CorruptedData, match=r"v\.json"):
-            await Catalog(world.world.life("r1").environment.disk).contents()
+            await Catalog(cluster.world.life("r1").environment.disk).contents()
 
     tolerating(story)
 
@@ -343,13 +343,13 @@ def test_a_bug_makes_one_table_read_only(owner, name, monkeypatch):
             raise KeyError("a bug")
         await original(state, *arguments, **options)
 
-    async def story(world):
-        await prepared(world)
+    async def story(cluster):
+        await prepared(cluster)
         monkeypatch.setattr(owner, name, failing)
-        await restarted(world)
-        await assert_read_only(world, "KeyError: 'a bug'")
+        await restarted(cluster)
+        await assert_read_only(cluster, "KeyError: 'a bug'")
         monkeypatch.undo()
-        await assert_repaired(world)
+        await assert_repaired(cluster)
 
     assert tolerating(story)
 
@@ -368,12 +368,12 @@ def test_a_task_that_fails_twice_is_restarted_and_does_not_block_a_drop(definiti
             finally:
                 raise KeyError("a bug")
 
-    async def story(world):
-        await prepared(world, definition)
+    async def story(cluster):
+        await prepared(cluster, definition)
         await asyncio.sleep(30)
         assert len(calls) == 2
         async with asyncio.timeout(300):
-            await assert_can_be_dropped(world)
+            await assert_can_be_dropped(cluster)
 
     monkeypatch.setattr(owner, name, failing)
     assert len(tolerating(story)) == 2

@@ -46,6 +46,8 @@ from replica.service.flight_endpoint import Endpoint
 from replica.transfer import flight_host
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.real_time
+
 T = TypeVar("T")
 
 SCHEMA = pa.schema([pa.field("k", pa.uint64(), nullable=False), pa.field("s", pa.large_binary())])

@@ -20,32 +20,31 @@ from replica.api.commands import (
     RenameTable,
 )
 from replica.api.errors import NotEnoughSpace
-from tests.support.small_world import keys_of, simulated
+from tests.support.cluster import keys_of
 
 PLAIN = replace(DEFINITION, engine=Engine.MERGE_TREE, zookeeper_path="", replica_name="")
 OTHER = replace(DEFINITION, table="u", zookeeper_path="/u")
 
 
-async def with_a_full_disk(world, definition):
-    await world.start("r1")
-    await world.execute("r1", definition)
-    await world.insert("r1", 0, 1)
-    world.world.images["r1"].full = True
+async def with_a_full_disk(cluster, definition):
+    await cluster.start("r1")
+    await cluster.execute("r1", definition)
+    await cluster.insert("r1", 0, 1)
+    cluster.world.images["r1"].full = True
 
 
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize("definition", [DEFINITION, PLAIN], ids=["replicated", "plain"])
-@simulated
-async def test_insert(world, definition, is_async):
+async def test_insert(cluster, definition, is_async):
     async def insert():
-        return await world.server("r1").insert("default", "t", InsertOptions(async_insert=is_async), 0, block_of(2))
+        return await cluster.server("r1").insert("default", "t", InsertOptions(async_insert=is_async), 0, block_of(2))
 
-    await with_a_full_disk(world, definition)
+    await with_a_full_disk(cluster, definition)
     assert (await insert()).failure().code == 243
-    assert await world.keys("r1") == keys_of(0, 1)
-    world.world.images["r1"].full = False
+    assert await cluster.keys("r1") == keys_of(0, 1)
+    cluster.world.images["r1"].full = False
     assert (await insert()).status is InsertStatus.STORED
-    assert await world.keys("r1") == keys_of(0, 1, 2)
+    assert await cluster.keys("r1") == keys_of(0, 1, 2)
 
 
 @pytest.mark.parametrize(
@@ -61,14 +60,13 @@ async def test_insert(world, definition, is_async):
     ],
     ids=lambda command: type(command).__name__,
 )
-@simulated
-async def test_statement(world, command):
-    await with_a_full_disk(world, PLAIN)
+async def test_statement(cluster, command):
+    await with_a_full_disk(cluster, PLAIN)
     with pytest.raises(NotEnoughSpace):
-        await world.server("r1").execute(command)
-    world.world.images["r1"].full = False
-    world.kill("r1")
-    await world.start("r1")
+        await cluster.server("r1").execute(command)
+    cluster.world.images["r1"].full = False
+    await cluster.kill("r1")
+    await cluster.start("r1")
     await asyncio.sleep(5)
-    assert await world.keys("r1") == keys_of(0, 1)
-    await world.server("r1").execute(command)
+    assert await cluster.keys("r1") == keys_of(0, 1)
+    await cluster.server("r1").execute(command)

@@ -14,6 +14,7 @@ from replica.api.errors import (
     ClickHouseError,
     IncompatibleColumns,
     KeeperException,
+    NetworkError,
     NoSuchDataPart,
     ReplicaAlreadyExists,
     TableAlreadyExists,
@@ -66,11 +67,11 @@ async def test_a_table_that_cannot_be_registered_leaves_nothing_on_the_server(cl
     cluster.settings = IMPATIENT
     r1 = await cluster.start("r1")
     await r1.server._share.sessions.live()  # type: ignore[union-attr]
-    cluster.delivery.loses = lambda label: "Create" in label
+    cluster.loses = lambda label: "Create" in label
     with pytest.raises(KeeperException, match="could not be registered"):
         await r1.server.execute(definition())
     assert await own_tables(r1) == definitions_on_disk(cluster) == []
-    cluster.delivery.loses = lambda label: False
+    cluster.loses = lambda label: False
     await cluster.create_table()
     assert definitions_on_disk(cluster) == ["t.json"]
 
@@ -85,7 +86,7 @@ async def test_a_registration_whose_answer_is_lost_is_repeated_and_found(cluster
         lost.extend([label] * hit)
         return hit
 
-    cluster.delivery.loses = reply_to_the_multi
+    cluster.loses = reply_to_the_multi
     await cluster.create_table()
     assert lost
     assert await own_tables(r1) == ["t"]
@@ -146,7 +147,8 @@ async def test_a_server_that_stops_ends_its_session_and_serves_no_parts(cluster:
     await cluster.create_table()
     await cluster.stop("r1")
     assert cluster.service.session_ids() == []
-    assert cluster.sources == {}
+    with pytest.raises(NetworkError, match="connection refused"):
+        await cluster.world.network.ask("r2", "r1:9009", "fetch", b"")
 
 
 async def test_a_server_starts_while_the_coordination_service_is_out_of_reach(cluster: Cluster) -> None:
@@ -161,11 +163,11 @@ async def test_a_server_starts_while_the_coordination_service_is_out_of_reach(cl
         lost.extend([label] * hit)
         return hit
 
-    cluster.delivery.loses = the_first_connects
+    cluster.loses = the_first_connects
     r1 = await cluster.start("r1")
     assert await r1.count() == 1, "what is on the disk can be read"
     await eventually(lambda: "no answer" in r1.server._share.sessions.last_error)  # type: ignore[union-attr]
-    cluster.delivery.loses = lambda label: False
+    cluster.loses = lambda label: False
     await cluster.writable()
 
 

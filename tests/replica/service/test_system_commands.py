@@ -29,7 +29,7 @@ from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.replication.sync import everything, those_of_now
 from replica.scheduling.queue import ReplicationQueue
-from tests.support.cluster import PATIENT, ROOT, Cluster, Replica, definition, eventually, rows
+from tests.support.cluster import PATIENT, ROOT, Cluster, Replica, definition, eventually, let_run, rows
 from tests.support.idle import fetch_of
 
 QUIET = {
@@ -127,10 +127,9 @@ async def test_a_merge_that_was_under_way_is_given_up_without_a_trace_and_done_l
 ) -> None:
     r1 = await made(cluster, "r1")
     state, real = r1.table().state, merging.merged_image
-    loop = asyncio.get_running_loop()
 
     def stopping(*arguments: Any) -> Any:
-        loop.call_soon_threadsafe(state.blockers.stop, Action.MERGES)
+        state.blockers.stop(Action.MERGES)
         return real(*arguments)
 
     monkeypatch.setattr(merging, "merged_image", stopping)
@@ -154,7 +153,7 @@ async def test_nobody_assigns_merges_while_they_are_stopped(cluster: Cluster) ->
         await r1.insert(rows(key))
     with pytest.raises(Aborted, match="SYSTEM START MERGES"):
         await r1.server.execute(OptimizeTable("default", "t", final=True))
-    await asyncio.sleep(0.2)
+    await let_run()
     session = await cluster.session()
     entries = await session.children(f"{ROOT}/log")
     assert len(entries) == 12
@@ -168,7 +167,7 @@ async def test_a_stopped_queue_is_not_looked_at(cluster: Cluster) -> None:
     await stop(r2, Action.REPLICATION_QUEUES)
     await r1.insert(rows(10))
     await sync(r2, SyncMode.PULL)
-    await asyncio.sleep(0.1)
+    await let_run()
     (entry,) = await queue_rows(r2)
     assert (entry["num_tries"], entry["num_postponed"]) == (0, 0)
     await start(r2, Action.REPLICATION_QUEUES)
@@ -182,7 +181,7 @@ async def test_a_stopped_log_is_not_pulled_and_who_pulls_is_told(cluster: Cluste
     await stop(r2, Action.PULLING_REPLICATION_LOG)
     pointer, _ = await session.get(f"{ROOT}/replicas/r2/log_pointer")
     await r1.insert(rows(10))
-    await asyncio.sleep(0.2)
+    await let_run()
     assert (await session.get(f"{ROOT}/replicas/r2/log_pointer"))[0] == pointer
     for command in (SyncReplica("default", "t"), OptimizeTable("default", "t")):
         with pytest.raises(Aborted, match="Log pulling is cancelled"):
@@ -370,7 +369,7 @@ async def test_a_waiting_sync_is_told_of_the_restart(cluster: Cluster) -> None:
     await r1.server.execute(SwitchAction(Action.FETCHES, True, "default", "t"))
     r1.table().state.queue.insert("queue-9999999999", fetch_of("9_0_0_0"))
     waiting = asyncio.create_task(sync(r1))
-    await asyncio.sleep(0.05)
+    await let_run()
     await r1.server.execute(RestartReplica("default", "t"))
     with pytest.raises(Aborted, match="is restarting"):
         await waiting

@@ -15,7 +15,7 @@ from replica.api.commands import (
     SwitchAction,
     SyncReplica,
 )
-from tests.support.small_world import SESSION_SECONDS, simulated
+from tests.support.cluster import SESSION_SECONDS
 
 
 @pytest.mark.parametrize("restart", [False, True])
@@ -23,11 +23,10 @@ from tests.support.small_world import SESSION_SECONDS, simulated
     "command",
     [SyncReplica("default", "t"), DropPartition("default", "t"), SwitchAction(Action.PULLING_REPLICATION_LOG, True)],
 )
-@simulated
-async def test_the_next_statement_succeeds(small, command, restart):
-    await small.start("r1", "r2")
+async def test_the_next_statement_succeeds(cluster, command, restart):
+    await cluster.start("r1", "r2")
     for number, name in enumerate(["r1", "r2"]):
-        server = small.server(name)
+        server = cluster.server(name)
         await server.execute(DEFINITION)
         if restart:
             await server.execute(RestartReplica("default", "t"))
@@ -37,24 +36,22 @@ async def test_the_next_statement_succeeds(small, command, restart):
         ).status is InsertStatus.STORED
 
 
-async def restarted(small):
-    small.world.start("r1")
-    await small.server("r1").wait_for_stored_tables()
-    return small.state("r1")
+async def restarted(cluster):
+    cluster.world.start("r1")
+    await cluster.server("r1").wait_for_stored_tables()
+    return cluster.state("r1")
 
 
-@simulated
-async def test_a_stored_table_is_writable_when_its_server_is_ready(small):
-    await small.start("r1")
-    await small.create("r1")
-    small.kill("r1")
+async def test_a_stored_table_is_writable_when_its_server_is_ready(cluster):
+    await cluster.start("r1")
+    await cluster.create("r1")
+    await cluster.kill("r1")
     await asyncio.sleep(2 * SESSION_SECONDS)
-    assert (await restarted(small)).readonly_reason == ""
+    assert (await restarted(cluster)).readonly_reason == ""
 
 
-@simulated
-async def test_a_server_is_ready_before_its_previous_session_expires(small):
-    await small.start("r1")
-    await small.create("r1")
-    small.kill("r1")
-    assert "already active" in (await restarted(small)).readonly_reason
+async def test_a_server_is_ready_before_its_previous_session_expires(cluster):
+    await cluster.start("r1")
+    await cluster.create("r1")
+    await cluster.kill("r1")
+    assert "already active" in (await restarted(cluster)).readonly_reason

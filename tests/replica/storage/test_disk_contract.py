@@ -27,7 +27,7 @@ DISKS: dict[str, Callable[[Path], Disk]] = {
 }
 
 
-@pytest.fixture(params=sorted(DISKS))
+@pytest.fixture(params=[pytest.param("local", marks=pytest.mark.real_time), "simulated"])
 def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Disk:
     return DISKS[request.param](tmp_path)
 
@@ -227,8 +227,12 @@ async def test_syncing_changes_nothing_that_can_be_seen(disk: Disk) -> None:
     assert await disk.read("a/file") == b"x"
 
 
-@pytest.mark.parametrize("path", ["/etc/passwd", "..", "a/../b", "a//b", "a/", ".", "./a", "a\0b", "/", "a/\ud800"])
-async def test_paths_stay_below_the_root(disk: Disk, path: str) -> None:
+async def test_paths_stay_below_the_root(disk: Disk) -> None:
+    for path in ["/etc/passwd", "..", "a/../b", "a//b", "a/", ".", "./a", "a\0b", "/", "a/\ud800"]:
+        await assert_refused(disk, path)
+
+
+async def assert_refused(disk: Disk, path: str) -> None:
     for operation in (
         disk.make_folder(path),
         disk.write(path, b""),
@@ -259,6 +263,7 @@ async def test_the_root_itself_is_not_touched(disk: Disk) -> None:
             await operation
 
 
+@pytest.mark.real_time
 async def test_a_symbolic_link_leads_nowhere(tmp_path: Path) -> None:
     disk = LocalDisk(tmp_path / "root")
     (tmp_path / "secret").write_bytes(b"secret")
@@ -279,6 +284,7 @@ async def test_a_symbolic_link_leads_nowhere(tmp_path: Path) -> None:
     assert (tmp_path / "secret").read_bytes() == b"secret"
 
 
+@pytest.mark.real_time
 async def test_of_a_folder_that_cannot_be_written_nothing_is_left(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -292,6 +298,7 @@ async def test_of_a_folder_that_cannot_be_written_nothing_is_left(
     assert await disk.list("") == []
 
 
+@pytest.mark.real_time
 async def test_left_overs_of_a_killed_write_are_neither_seen_nor_kept(tmp_path: Path) -> None:
     left_over = tmp_path / "root" / ".writing" / "17"
     left_over.parent.mkdir(parents=True)

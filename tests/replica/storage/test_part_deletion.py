@@ -4,17 +4,16 @@ import asyncio
 
 import pytest
 
-from tests.support.small_world import FOLDER, simulated
+from tests.support.cluster import FOLDER
 
 
 @pytest.mark.parametrize("ways", [("cleanup", "drop"), ("drop", "cleanup"), ("cleanup",), ("drop",)])
-@simulated
-async def test_the_part_is_gone_and_no_deletion_fails(small, ways):
-    await small.start("r1")
-    await small.create("r1")
-    await small.insert("r1", 1)
-    await small.settled("r1")
-    store, image = small.state("r1").store, small.world.images["r1"]
+async def test_the_part_is_gone_and_no_deletion_fails(cluster, ways):
+    await cluster.start("r1")
+    await cluster.create("r1")
+    await cluster.insert("r1", 1)
+    await cluster.settled("r1")
+    store, image = cluster.state("r1").store, cluster.world.images["r1"]
     part = store.active_parts()[0]
     store.drop(part.name)
     if len(ways) == 1:

@@ -23,6 +23,7 @@ from replica.storage.disk import LocalDisk
 from replica.storage.file_names import escape_for_file_name, table_folder
 from replica.storage.part_codec import ArrowCodec, ParquetCodec
 from replica.storage.part_files import build_part, load_part, part_columns_text, part_header, read_part, write_part
+from tests.support.image_path import ImagePath
 
 CODECS: list[PartCodec] = [ParquetCodec(), ArrowCodec()]
 
@@ -295,6 +296,7 @@ def synced(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return paths
 
 
+@pytest.mark.real_time
 async def test_a_part_goes_to_the_disk_and_comes_back(codec: PartCodec, tmp_path: Path, synced: list[str]) -> None:
     disk = LocalDisk(tmp_path)
     part = build_part(ROWS, SCHEMA, codec).files
@@ -307,6 +309,7 @@ async def test_a_part_goes_to_the_disk_and_comes_back(codec: PartCodec, tmp_path
     assert synced[-1] == f"{tmp_path}/{table}"
 
 
+@pytest.mark.real_time
 async def test_without_fsync_nothing_is_synced(tmp_path: Path, synced: list[str]) -> None:
     disk = LocalDisk(tmp_path)
     await write_part(disk, "tmp", build_part(ROWS, SCHEMA, ArrowCodec()).files, fsync=False)
@@ -314,8 +317,8 @@ async def test_without_fsync_nothing_is_synced(tmp_path: Path, synced: list[str]
     assert synced == []
 
 
-async def test_left_overs_of_an_earlier_try_do_not_get_into_the_part(tmp_path: Path) -> None:
-    disk = LocalDisk(tmp_path)
+async def test_left_overs_of_an_earlier_try_do_not_get_into_the_part(machine: ImagePath) -> None:
+    disk = machine.disk()
     await disk.make_folder("tmp")
     await disk.write("tmp/stale", b"")
     part = build_part(ROWS, SCHEMA, ArrowCodec()).files
@@ -323,17 +326,17 @@ async def test_left_overs_of_an_earlier_try_do_not_get_into_the_part(tmp_path: P
     assert await load_part(disk, "tmp") == part
 
 
-async def test_foreign_files_are_not_written(tmp_path: Path) -> None:
-    disk = LocalDisk(tmp_path)
+async def test_foreign_files_are_not_written(machine: ImagePath) -> None:
+    disk = machine.disk()
     for name in ("../../evil", "/evil", "other.txt", ""):
         with pytest.raises(CorruptedData):
             await write_part(disk, "tmp", PartFiles(((name, b""),)), fsync=False)
     assert await disk.list("") == []
 
 
-async def test_a_part_that_is_not_there_cannot_be_loaded(tmp_path: Path) -> None:
+async def test_a_part_that_is_not_there_cannot_be_loaded(machine: ImagePath) -> None:
     with pytest.raises(FileNotFoundError):
-        await load_part(LocalDisk(tmp_path), "nowhere")
+        await load_part(machine.disk(), "nowhere")
 
 
 @given(st.text(st.characters(exclude_categories=["Cs"]), min_size=1))

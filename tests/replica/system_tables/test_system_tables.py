@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from clickhouse_sim.simulation.world.transfer import SimulatedTransfer
 from coordinator.api import SessionLost
 from replica.api.commands import AlterSettings, CreateTable, DescribeTable, OptimizeTable, ShowCreateTable
 from replica.api.errors import (
@@ -25,7 +26,7 @@ from replica.schema import TableSchema
 from replica.system_tables import SYSTEM_TABLES
 from replica.telemetry.part_log import MOST_EVENTS, PartEventType
 from replica.telemetry.zookeeper_log import MOST_CHILDREN, MOST_ROWS, Children, Get, Multi, ZooKeeperLog
-from tests.support.cluster import QUICK_CLEANUP, ROOT, Cluster, DirectTransfer, Replica, eventually, rows
+from tests.support.cluster import QUICK_CLEANUP, ROOT, Cluster, Replica, eventually, rows
 from tests.support.paths import DATA
 
 CAPTURES = DATA / "clickhouse-26.9"
@@ -157,13 +158,13 @@ async def test_replicas_tells_the_oldest_work_and_the_delay(
 ) -> None:
     r1 = await started(cluster, "r1", "r2")
     gate = asyncio.Event()
-    fetch = DirectTransfer.fetch
+    fetch = SimulatedTransfer.fetch
 
     async def waiting_fetch(*arguments: Any) -> Any:
         await gate.wait()
         return await fetch(*arguments)
 
-    monkeypatch.setattr(DirectTransfer, "fetch", waiting_fetch)
+    monkeypatch.setattr(SimulatedTransfer, "fetch", waiting_fetch)
     await r1.insert(rows(1))
     await r1.insert(rows(2))
     r2 = cluster.replicas["r2"]

@@ -23,6 +23,8 @@ from replica.transfer import flight_client
 from replica.transfer.flight_client import connect
 from replica.transfer.flight_transfer import FlightTransfer
 
+pytestmark = pytest.mark.real_time
+
 REQUEST = PartRequest("/clickhouse/tables/1/t/replicas/r1", "all_0_0_0")
 PART = PartFiles((("data.parquet", bytes(range(256)) * 20_000), ("empty", b""), ("count.txt", b"17")))
 

@@ -12,6 +12,8 @@ from clickhouse_driver.errors import ServerException
 
 from tests.support.http_cluster import FAILS_LATE, HttpReplica
 
+pytestmark = pytest.mark.real_time
+
 VALUES = {
     "Int128": -(2**100),
     "Bool": True,
