@@ -7,10 +7,11 @@ import io
 from collections.abc import Iterator
 from functools import partial
 from itertools import chain
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
 import pyarrow as pa
 
+from clickhouse_sim.formats.chunked_file import as_file
 from replica.api.errors import BadArguments, CannotDecompress, CannotParseText
 
 _READ_BYTES = 1 << 20
@@ -28,23 +29,9 @@ _ENCODINGS = {  # the mark of UTF-32LE begins with that of UTF-16LE
 }
 
 
-class _Pieces(io.RawIOBase):
-    def __init__(self, pieces: Iterator[bytes]) -> None:
-        self._pieces, self._left = filter(None, pieces), memoryview(b"")
-
-    def readable(self) -> bool:
-        return True
-
-    def readinto(self, target: Any) -> int:
-        left = self._left or memoryview(next(self._pieces, b""))
-        size = min(len(left), len(target))
-        target[:size], self._left = left[:size], left[size:]
-        return size
-
-
 def prepended(head: bytes, source: BinaryIO) -> BinaryIO:
     """Return a stream of `head` followed by the rest of the source."""
-    return io.BufferedReader(_Pieces(chain([head], _pieces(source))))
+    return as_file(chain([head], _pieces(source)))
 
 
 def peeked(source: BinaryIO, size: int) -> tuple[bytes, BinaryIO]:
@@ -62,7 +49,7 @@ def decompressed(source: BinaryIO) -> BinaryIO:
     if head in (b"PK\3\4", b"\xd0\xcf\x11\xe0"):
         raise BadArguments("the file is a ZIP archive or a workbook: extract it, or save it as CSV")
     codec = next((codec for mark, codec in _COMPRESSIONS.items() if head.startswith(mark)), None)
-    return source if codec is None else io.BufferedReader(_Pieces(_decompress(source, codec)))
+    return source if codec is None else as_file(_decompress(source, codec))
 
 
 def as_utf8(source: BinaryIO) -> BinaryIO:
@@ -72,7 +59,7 @@ def as_utf8(source: BinaryIO) -> BinaryIO:
     encoding = next((encoding for mark, encoding in _ENCODINGS.items() if head.startswith(mark)), None)
     if [byte == 0 for byte in head] in ([False, True] * 2, [True, False] * 2):
         encoding = "utf-16-le" if head[0] else "utf-16-be"
-    return source if encoding is None else io.BufferedReader(_Pieces(_recode(source, encoding)))
+    return source if encoding is None else as_file(_recode(source, encoding))
 
 
 def _pieces(source: BinaryIO) -> Iterator[bytes]:

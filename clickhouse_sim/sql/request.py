@@ -7,10 +7,11 @@ from collections.abc import Callable, Generator, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
 import pyarrow as pa
 
+from clickhouse_sim.formats.streams import prepended
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.dispatch import Dispatcher, is_read_only
@@ -143,25 +144,12 @@ def _read_statement(source: BinaryIO, settings: Mapping[str, str]) -> tuple[str,
         raise SqlSyntaxError("Empty query")
     if not data_format and any(token[0] != ";" for token in tokens(text, end)):
         raise SqlSyntaxError("Multi-statements are not allowed: send one statement in each request")
-    rest = io.BytesIO(head[len(text[:end].encode("utf-8", "surrogateescape")) :])
-    return sql, rest if len(head) <= limit else io.BufferedReader(_Joined(rest, source))
+    rest = head[len(text[:end].encode("utf-8", "surrogateescape")) :]
+    return sql, io.BytesIO(rest) if len(head) <= limit else prepended(rest, source)
 
 
 def _is_blank(data: BinaryIO) -> bool:
     return isinstance(data, io.BytesIO) and data.getvalue().strip() in (b"", b";")
-
-
-class _Joined(io.RawIOBase):
-    def __init__(self, first: BinaryIO, second: BinaryIO) -> None:
-        self._first, self._second = first, second
-
-    def readable(self) -> bool:
-        return True
-
-    def readinto(self, buffer: Any) -> int:
-        data = self._first.read(len(buffer)) or self._second.read(len(buffer))
-        buffer[: len(data)] = data
-        return len(data)
 
 
 def _insert(insert: PendingInsert, summary: Summary, cancellation: Cancellation) -> None:
