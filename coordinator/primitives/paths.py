@@ -26,7 +26,3 @@ def is_valid_new_path(path: str, sequential: bool) -> bool:
 def parent_path(path: str) -> str:
     """`/a` for `/a/b`, `/` for `/a` and for `/` itself."""
     return path[: path.rindex("/")] or ROOT
-
-
-def child_name(path: str) -> str:
-    return path[path.rindex("/") + 1 :]

@@ -55,17 +55,10 @@ class Catalog:
 
     async def load(self) -> list[Definition]:
         """Return all definitions, sorted by name. Raises CorruptedData and UnknownFormatVersion."""
-        return (await self._intact_contents()).definitions
-
-    async def load_dropped(self) -> list[CreateTable]:
-        """Return the tables whose drop is not finished. Raises as `load`."""
-        return (await self._intact_contents()).dropped
-
-    async def _intact_contents(self) -> Contents:
         found = await self.contents()
         if found.corrupted:
             raise found.corrupted[0]
-        return found
+        return found.definitions
 
     async def read_again(self, definition: Definition) -> Definition:
         """Return what is stored under this name now. Raises as `load`, and OSError."""

@@ -42,10 +42,6 @@ def is_text(source: pa.DataType) -> bool:
     return bool(is_string or is_bytes or pa.types.is_fixed_size_binary(source))
 
 
-def is_fixed_binary(source: pa.DataType, width: int) -> bool:
-    return bool(pa.types.is_fixed_size_binary(source) and source.byte_width == width)
-
-
 def is_number(source: pa.DataType) -> bool:
     return bool(pa.types.is_integer(source) or pa.types.is_floating(source) or pa.types.is_decimal(source))
 
