@@ -93,7 +93,7 @@ def inserted_blocks(
 
 
 def result_of(query: Query, servers: Servers, cancellation: Cancellation) -> QueryResult:
-    return QueryResult(query.sql, query.context, ClusterSource(servers, query.sequential_consistency), cancellation)
+    return query.result(ClusterSource(servers, query.sequential_consistency), cancellation)
 
 
 def answer(query: Query, client: Replica) -> Answer:

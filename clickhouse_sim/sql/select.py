@@ -7,10 +7,11 @@ from dataclasses import dataclass, field
 
 import pyarrow as pa
 
+from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.readable_tables import typed_rows
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.query.sources import GivenSource
+from clickhouse_sim.sql.query.sources import GivenSource, Source
 from clickhouse_sim.sql.query.usage import mentioned_names, needed_columns, takes_all_columns
 from clickhouse_sim.sql.references import TableName, references, table_references
 from clickhouse_sim.sql.result_values import Answer
@@ -41,6 +42,11 @@ class Query:
     znode_paths: tuple[str, ...] = ()
     sequential_consistency: bool = False
     context: Context = field(default_factory=Context, hash=False)
+    # Saves parsing `sql` again. It is not an argument, so that `replace(query, sql=…)` cannot keep a stale tree.
+    _tree: Node | None = field(default=None, init=False, repr=False, compare=False)
+
+    def result(self, source: Source, cancellation: Cancellation | None = None) -> QueryResult:
+        return QueryResult(self._tree or self.sql, self.context, source, cancellation or Cancellation())
 
     def needed(self, schema: TableSchema) -> list[str]:
         """Return the columns to scan from a table with this schema."""
@@ -56,8 +62,7 @@ class Query:
         return pa.ipc.open_stream(output.data).read_all()
 
     def _over(self, tables: Mapping[TableName, pa.Table]) -> QueryResult:
-        source = GivenSource({name: typed_rows(rows) for name, rows in tables.items()})
-        return QueryResult(self.sql, self.context, source)
+        return self.result(GivenSource({name: typed_rows(rows) for name, rows in tables.items()}))
 
 
 def scanned(rows: pa.Table, schema: TableSchema | None = None) -> pa.Table:
@@ -83,7 +88,7 @@ def query_of(tree: Node, context: Context) -> Query:
     inner = [parse_change(node["settings"]).applied_to(context) for node in walk(tree) if "settings" in node]
     znodes = [each for each in references(tree, context.database) if each.name == ZOOKEEPER]
     paths = {string_of(value) for each in znodes for value in path_expressions(each)}
-    return Query(
+    query = Query(
         to_sql(tree),
         tuple(sorted(table_references(tree, context.database))),
         tuple(sorted(mentioned_names(tree))),
@@ -93,3 +98,5 @@ def query_of(tree: Node, context: Context) -> Query:
         sequential_consistency=any(each.is_on(_SEQUENTIAL) for each in (context, *inner)),
         context=context,
     )
+    object.__setattr__(query, "_tree", tree)
+    return query

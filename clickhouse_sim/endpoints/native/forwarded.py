@@ -15,7 +15,7 @@ from clickhouse_sim.sql.query_settings import amount
 from clickhouse_sim.sql.script import tokens
 from replica.api.errors import NotImplementedInModel
 from replica.sql_engine.configuration import FILE_SETTINGS
-from replica.sql_engine.syntax import Node, children, parse, walk
+from replica.sql_engine.syntax import Node, children, walk
 
 _APPLIED_BY_INITIATOR = ("run_query_in_background", *FILE_SETTINGS)
 _OF_INITIATOR = frozenset(
@@ -52,12 +52,12 @@ def require_independent(sql: str) -> None:
             raise NotImplementedInModel(f"{name} is not supported in a forwarded query: {advice}")
 
 
-def require_no_positions(sql: str) -> None:
+def require_no_positions(tree: Node) -> None:
     """Raise NotImplementedInModel for an integer key: the initiator means a constant, and the engine a position.
 
     `enable_positional_arguments = 0` would not do, because it also changes the meaning of views.
     """
-    for select in (node for node in walk(parse(sql)) if node["type"] == "SelectQuery"):
+    for select in (node for node in walk(tree) if node["type"] == "SelectQuery"):
         if any(
             _is_integer(key) for clause in ("group_by", "order_by", "limit_by") for key in children(select, clause)
         ):

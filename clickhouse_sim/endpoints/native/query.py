@@ -147,7 +147,7 @@ class NativeQuery:
 
     def _send_rows(self, result: QueryResult) -> bytes:
         if self._query.is_forwarded:
-            forwarded.require_no_positions(result.sql)
+            forwarded.require_no_positions(result.tree())
         rows = blocks = size = 0
         with closing(result_blocks(result, self._check_result)) as items:
             for item in items:

@@ -15,6 +15,7 @@ from clickhouse_sim.sql.query.sources import Source
 from clickhouse_sim.sql.query.staging import stage
 from clickhouse_sim.sql.result_values import Answer, fetch_answer
 from replica.sql_engine.port import Connection, Output
+from replica.sql_engine.syntax import Node, copied, parse
 
 # The engine streams each block as a document of its own. These formats can be joined, once the header is cut.
 _JOINABLE = re.compile(
@@ -31,16 +32,20 @@ _BINARY_TYPES = "output_format_binary_encode_types_in_binary_format"
 class QueryResult:
     """Each method runs the query and raises its ClickHouseError."""
 
-    sql: str
+    select: str | Node
     context: Context
     source: Source
     cancellation: Cancellation = field(default_factory=Cancellation)
+
+    def tree(self) -> Node:
+        """Return a new syntax tree of the query."""
+        return parse(self.select) if isinstance(self.select, str) else copied(self.select)
 
     @contextmanager
     def staged(self) -> Iterator[tuple[Connection, str]]:
         """Yield a connection that holds the query's tables, and the SQL to run on it."""
         with self.cancellation.connect() as connection:
-            yield connection, stage(connection, self.sql, self.context, self.source)
+            yield connection, stage(connection, self.tree(), self.context, self.source)
 
     def answer(self) -> Answer:
         with self.staged() as (connection, sql):

@@ -56,12 +56,11 @@ _ONE = TableName("system", "one")
 _ONE_STORAGE = Storage(TableSchema((Column("dummy", parse_type("UInt8")),)), {})
 
 
-def stage(connection: Connection, sql: str, context: Context, source: Source) -> str:
-    """Prepare the connection for a query, and return the SQL to run on it. Raises ClickHouseError."""
+def stage(connection: Connection, tree: Node, context: Context, source: Source) -> str:
+    """Prepare the connection for a query, and return the SQL to run on it. Changes `tree`. Raises ClickHouseError."""
     if context.database != "default":  # for currentDatabase()
         database = backquote(context.database)
         connection.query(f"CREATE DATABASE IF NOT EXISTS {database} ENGINE = Memory; USE {database}")
-    tree = parse(sql)
     if isinstance(source, ClusterSource) and (rows := rows_for_limit(tree, context.effective_settings)):
         source = replace(source, enough_rows={each.name: rows for each in references(tree, context.database)})
     tree = _Staging(connection, context, source).rewritten(tree, final=context.is_on("final"))
@@ -205,7 +204,9 @@ class _Staging:
         for each in group:
             if each.table_expression and ((merging and all_replicas) or storage.clauses == INSERTED_BLOCK):
                 each.table_expression.pop("final", None)
-            each.replace(identifier(table), "" if table == name.table else name.table)
+            # An unchanged tree needs no call to the engine to be printed again.
+            if each.node["type"] == "Function" or (name_parts(each.node), table) != ([name.table], name.table):
+                each.replace(identifier(table), "" if table == name.table else name.table)
 
     def _create(self, table: str, schema: TableSchema, engine: str) -> None:
         create_table(self._connection, table, ", ".join(map(declaration, schema.columns)), engine)

@@ -13,7 +13,6 @@ import pyarrow as pa
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, GivenSource, Storage
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.select import Query
@@ -213,7 +212,7 @@ def _failure(sql: str, sources: Mapping[str, _Settled], *, is_first: bool) -> st
     query, outcomes = _query(sql), defaultdict(list)
     for replica, source in sources.items():
         try:
-            rows = QueryResult(query.sql, query.context, source).answer().rows
+            rows = query.result(source).answer().rows
             values = [value for row in rows for value in row]
             if other := [value for value in values if value not in (0, 1, None)]:
                 raise BadArguments(
