@@ -135,10 +135,6 @@ class Array(_Nesting):
             elements.append(self.element.read(text))
         return elements
 
-    def readable(self, values: pa.Array) -> pa.Array:
-        offsets = pa.array(np.concatenate([[0], np.cumsum(lengths(values))]), pa.int64())
-        return pa.LargeListArray.from_arrays(offsets, self.element.readable(values.flatten()))
-
 
 def lengths(values: pa.Array) -> np.ndarray:
     """How many elements each list has; a NULL has none."""
@@ -147,12 +143,6 @@ def lengths(values: pa.Array) -> np.ndarray:
         return np.where(null_map(values), 0, np.diff(offsets)).astype(np.int64)
     counted = pc.fill_null(pc.cast(pc.list_value_length(values), pa.int64()), 0)
     return np.asarray(counted.to_numpy(zero_copy_only=False))
-
-
-def _distinct(*columns: pa.Array | np.ndarray) -> int:
-    """How many different rows the columns have."""
-    names = [str(place) for place in range(len(columns))]
-    return int(pa.table(list(columns), names=names).group_by(names).aggregate([]).num_rows)
 
 
 def pairs_of(values: pa.Array) -> tuple[pa.Array, pa.Array]:
@@ -282,11 +272,6 @@ class Tuple(_Nesting):
         text.expect(")")
         return values
 
-    def readable(self, values: pa.Array) -> pa.Array:
-        columns = [each.readable(column) for each, column in zip(self.elements, values.flatten(), strict=True)]
-        mask = pc.is_null(values) if values.null_count else None
-        return pa.StructArray.from_arrays(columns, names=list(self.field_names), mask=mask)
-
 
 @dataclass(frozen=True)
 class Map(_Nesting):
@@ -333,12 +318,9 @@ class Map(_Nesting):
 
     def own_rows(self, values: pa.Array) -> pa.Array:
         pairs = Tuple((self.key, self.value), ("key", "value"))
-        return Array(pairs).own_rows(self._as_list(values, pairs))
-
-    def _as_list(self, values: pa.Array, pairs: Tuple) -> pa.Array:
         offsets = pa.array(np.concatenate([[0], np.cumsum(lengths(values))]), pa.int64())
         entries = pa.StructArray.from_arrays(list(pairs_of(values)), fields=pairs.fields)
-        return pa.LargeListArray.from_arrays(offsets, entries)
+        return Array(pairs).own_rows(pa.LargeListArray.from_arrays(offsets, entries))
 
     def conversion(self, source: pa.DataType) -> Conversion | None:
         if is_text(source):
@@ -355,9 +337,6 @@ class Map(_Nesting):
     def _of(self, lengths: np.ndarray, keys: pa.Array, items: pa.Array) -> pa.Array:
         offsets = pa.array(np.concatenate([[0], np.cumsum(lengths)]), pa.int32())
         return pa.MapArray.from_arrays(offsets, keys, items, type=self.arrow)
-
-    def _has_duplicates(self, values: pa.Array, keys: pa.Array) -> bool:
-        return _distinct(np.repeat(np.arange(len(values)), lengths(values)), self.key.rows(keys)) < len(keys)
 
     @property
     def text_shape(self) -> pa.DataType:
@@ -379,15 +358,6 @@ class Map(_Nesting):
             text.expect(":")
             pairs.append((key, self.value.read(text)))
         return pairs
-
-    def readable(self, values: pa.Array) -> pa.Array:
-        """A map; where a key comes twice, which DuckDB does not have, an array of pairs."""
-        keys, items = pairs_of(values)
-        if self._has_duplicates(values, keys):
-            pairs = Tuple((self.key, self.value), ("key", "value"))
-            return Array(pairs).readable(self._as_list(values, pairs))
-        offsets = pa.array(np.concatenate([[0], np.cumsum(lengths(values))]), pa.int32())
-        return pa.MapArray.from_arrays(offsets, self.key.readable(keys), self.value.readable(items))
 
 
 def _is_pair(source: pa.DataType) -> bool:

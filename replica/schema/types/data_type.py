@@ -223,10 +223,6 @@ class DataType(ABC):
         """For sentences: from where to where its values go, if that needs saying."""
         return ""
 
-    def readable(self, values: pa.Array) -> pa.Array:
-        """The values as SELECT works with them."""
-        return values
-
 
 def null_map(values: pa.Array) -> np.ndarray:
     """One byte a row: 1 where the value is NULL."""

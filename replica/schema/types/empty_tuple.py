@@ -59,9 +59,6 @@ class EmptyTuple(DataType):
         text.expect(")")
         return self.default_text
 
-    def readable(self, values: pa.Array) -> pa.Array:
-        return pa.repeat("()", len(values))
-
 
 def _the_one(value: object) -> bool:
     if value not in ("()", "[]", {}, False):

@@ -182,10 +182,6 @@ class DateTime(Numeric):
         has_zone = pc.match_substring_regex(pa.scalar(text), ENDS_WITH_ZONE).as_py()
         return _can_be_cast(text, pa.timestamp("s", "UTC" if has_zone else None))
 
-    def readable(self, values: pa.Array) -> pa.Array:
-        """The time of day in the zone."""
-        return pc.local_timestamp(values.cast(pa.timestamp(self.arrow.unit, self.zone)))
-
 
 @dataclass(frozen=True)
 class DateTime64(DateTime):
@@ -266,11 +262,6 @@ class DateTime64(DateTime):
             if np.any(numbers % self._units_in_a_tick):
                 raise OutOfRange("more fractional digits than the type allows")
         return instants
-
-    def readable(self, values: pa.Array) -> pa.Array:
-        """The time of day in the zone; nanoseconds, for which Python has no type, as text."""
-        local = super().readable(values)
-        return pc.cast(local, pa.large_string()) if self.unit == "ns" else local
 
 
 def _spelled_instants(texts: pa.Array, target: pa.DataType, zone: str) -> pa.Array:
@@ -353,12 +344,3 @@ class Time(Numeric):
         if abs(seconds) > _LAST_TIME:
             raise OutOfRange(f"{seconds} seconds")
         return seconds
-
-    def readable(self, values: pa.Array) -> pa.Array:
-        return pa.array([None if value is None else self._text(value) for value in values.to_pylist()], pa.string())
-
-    def _text(self, ticks: int) -> str:
-        seconds, fraction = divmod(abs(ticks), self._ticks_in_a_second)
-        minutes, second = divmod(seconds, 60)
-        text = f"{'-' if ticks < 0 else ''}{minutes // 60:02}:{minutes % 60:02}:{second:02}"
-        return f"{text}.{fraction:0{self.scale}}" if self.scale else text

@@ -167,13 +167,6 @@ class WideInteger(FixedWidth):
     def spells_another(self, text: str) -> bool:
         return WHOLE_NUMBER.fullmatch(text) is not None
 
-    def readable(self, values: pa.Array) -> pa.Array:
-        """128 bits as DuckDB's own integers; it has none of 256, which are text."""
-        if self.bits == 128:
-            return pa.opaque(self.arrow, "hugeint" if self.signed else "uhugeint", "DuckDB").wrap_array(values)
-        texts = (None if value is None else str(self.number(value)) for value in values.to_pylist())
-        return pa.array(texts, pa.large_string())
-
 
 @dataclass(frozen=True)
 class Float(Numeric):
@@ -376,10 +369,3 @@ class DecimalType(FixedWidth):
             return exact_number(text).is_finite()
         except ValueError:
             return False
-
-    def readable(self, values: pa.Array) -> pa.Array:
-        """DuckDB has up to 38 digits; more are text."""
-        if self.precision <= 38:
-            return values
-        texts = (None if value is None else f"{value.normalize():f}" for value in values.to_pylist())
-        return pa.array(texts, pa.large_string())

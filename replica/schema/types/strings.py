@@ -19,7 +19,7 @@ import pyarrow.compute as pc
 
 from replica.hashing.chunks import Piece
 from replica.protocol.plurals import counted
-from replica.protocol.quoting import STAND_IN, string_literal
+from replica.protocol.quoting import string_literal
 from replica.schema.types.conversions import OutOfRange, each, is_text, text_of, within
 from replica.schema.types.data_type import Conversion, DataType, Kind, fixed_bytes, with_length_before
 from replica.schema.types.numbers import FixedWidth, Numeric
@@ -69,9 +69,6 @@ class String(DataType):
             return lambda values: pc.cast(values, self.arrow)
         return None
 
-    def readable(self, values: pa.Array) -> pa.Array:
-        return as_text(values)
-
 
 @dataclass(frozen=True)
 class FixedString(FixedWidth):
@@ -120,9 +117,6 @@ class FixedString(FixedWidth):
 
     def spells_another(self, text: str) -> bool:
         return True
-
-    def readable(self, values: pa.Array) -> pa.Array:
-        return as_text(pc.cast(values, pa.large_binary()))
 
 
 @dataclass(frozen=True)
@@ -202,9 +196,6 @@ class EnumType(Numeric):
     def spells_another(self, text: str) -> bool:
         return False
 
-    def readable(self, values: pa.Array) -> pa.Array:
-        return pa.array([self._names.get(value) for value in values.to_pylist()], pa.large_string())
-
 
 @dataclass(frozen=True)
 class UuidType(FixedWidth):
@@ -240,9 +231,6 @@ class UuidType(FixedWidth):
 
     def conversion(self, source: pa.DataType) -> Conversion | None:
         return each(_uuid_bytes, self.arrow) if is_text(source) else None
-
-    def readable(self, values: pa.Array) -> pa.Array:
-        return pa.uuid().wrap_array(values)
 
 
 def _uuid_bytes(text: str) -> bytes:
@@ -280,10 +268,6 @@ class IPv4(Numeric):
             return lambda values: pc.cast(within(values, 0, 2**32 - 1), self.arrow)
         return None
 
-    def readable(self, values: pa.Array) -> pa.Array:
-        texts = (None if value is None else str(ipaddress.IPv4Address(value)) for value in values.to_pylist())
-        return pa.array(texts, pa.string())
-
 
 @dataclass(frozen=True)
 class IPv6(FixedWidth):
@@ -316,37 +300,9 @@ class IPv6(FixedWidth):
     def conversion(self, source: pa.DataType) -> Conversion | None:
         return each(_ipv6_bytes, self.arrow) if is_text(source) else None
 
-    def readable(self, values: pa.Array) -> pa.Array:
-        texts = (None if value is None else _ipv6_text(value) for value in values.to_pylist())
-        return pa.array(texts, pa.string())
-
 
 def _ipv6_bytes(text: str) -> bytes:
     address = ipaddress.ip_address(text.strip())
     if isinstance(address, ipaddress.IPv4Address):
         return bytes(10) + b"\xff\xff" + address.packed
     return address.packed
-
-
-def _ipv6_text(packed: bytes) -> str:
-    address = ipaddress.IPv6Address(packed)
-    return f"::ffff:{address.ipv4_mapped}" if address.ipv4_mapped else str(address)
-
-
-_STAND_INS = {0xDC00 + byte: STAND_IN + byte for byte in range(0x80, 0x100)}
-
-
-def as_text(values: pa.Array | pa.ChunkedArray) -> pa.Array | pa.ChunkedArray:
-    """Bytes as Arrow text, in which `STAND_IN` + b stands for a byte b that is no UTF-8.
-
-    So different bytes stay different texts, and what is printed in the end can be the bytes again.
-    """
-    try:
-        return pc.cast(values, pa.large_string())
-    except pa.ArrowInvalid:
-        texts = (None if value is None else _with_stand_ins(value) for value in values.to_pylist())
-        return pa.array(texts, pa.large_string())
-
-
-def _with_stand_ins(value: bytes) -> str:
-    return value.decode("utf-8", "surrogateescape").translate(_STAND_INS)

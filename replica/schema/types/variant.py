@@ -104,13 +104,6 @@ class Variant(DataType):
     def _is_null(self, columns: list[pa.Array]) -> pa.Array:
         return pa.array(np.all([null_map(column) == 1 for column in columns], axis=0))
 
-    def readable(self, values: pa.Array) -> pa.Array:
-        """The text of each value."""
-        shown = [each.readable(column) for each, column in zip(self.alternatives, values.flatten(), strict=True)]
-        shown = [masked(each, null_map(column)) for each, column in zip(shown, values.flatten(), strict=True)]
-        rows = zip(*(column.to_pylist() for column in shown), strict=True)
-        return pa.array([next((str(item) for item in row if item is not None), None) for row in rows], pa.string())
-
 
 def _alternative(values: pa.Array, data_type: DataType) -> pa.Array:
     """Convert one alternative. Unused rows stay NULL, although arrays and maps convert NULL to an empty value."""

@@ -104,9 +104,6 @@ class _Wrapper(DataType):
     def range_text(self) -> str:
         return self.inner.range_text
 
-    def readable(self, values: pa.Array) -> pa.Array:
-        return self.inner.readable(values)
-
 
 @dataclass(frozen=True)
 class Alias(_Wrapper):
