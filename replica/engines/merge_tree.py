@@ -1,24 +1,19 @@
-"""One table that is not replicated (ENGINE = MergeTree): nobody else knows of it, and it needs no session.
+"""A non-replicated table (ENGINE = MergeTree). It needs no session, and has its own deduplication log.
 
-ClickHouse: StorageMergeTree. What it has besides a replicated table is its own deduplication log; what it shares with
-one stands in `replica.state.stored_table`.
+ClickHouse: StorageMergeTree.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
 
 import pyarrow as pa
 
-from replica.api.commands import BlockOutcome, CreateTable, InsertOptions, OptimizeTable, PartitionCommand
+from replica.api.commands import CreateTable, OptimizeTable, PartitionCommand
 from replica.api.errors import ClickHouseError
 from replica.background.old_parts import delete_old_parts
-from replica.dedup.tokens import SourceToken
-from replica.insert.dependents import DIRECT, Route
-from replica.insert.sink import insert_block, insert_tokens
+from replica.engines.with_parts import TableWithParts
 from replica.merges.non_replicated import PlainMerges
-from replica.metadata.table_structure import TableStructure
 from replica.mutations.non_replicated import load_local_mutations
 from replica.partition_commands.plain import carry_out_plain
 from replica.partition_commands.replace_local import settle_replacement
@@ -27,32 +22,18 @@ from replica.state.non_replicated import PlainState
 from replica.state.optimize import asked_by
 from replica.state.scan import scan_parts
 from replica.state.stored_table import ServerShare
-from replica.storage.file_names import table_folder
-from replica.storage.part_store import PartStore
 
 _RETRY_SECONDS = 10.0
 
 
-class PlainTable:
+class PlainTable(TableWithParts[PlainState]):
     """A table: `load` it at every start, then let it `begin`."""
 
     def __init__(self, server: ServerShare, definition: CreateTable) -> None:
         """Raises the ClickHouseError of whatever is wrong in the definition."""
-        structure = TableStructure.from_definition(definition)
-        store = PartStore(
-            server.environment.disk,
-            server.environment.codec,
-            table_folder(definition.database, definition.table),
-            fsync=bool(structure.settings.fsync_after_insert),
-        )
-        self.state = PlainState(server, definition, structure, store)
+        super().__init__(PlainState(server, definition))
         self._merges = PlainMerges(self.state)
-        self._life: asyncio.Task[None] | None = None
         self.is_readable = False
-
-    @property
-    def definition(self) -> CreateTable:
-        return self.state.definition
 
     async def load(self) -> None:
         """Find the parts and the deduplication log on disk. After an error, the table may be `is_readable`."""
@@ -79,26 +60,9 @@ class PlainTable:
             await asyncio.sleep(_RETRY_SECONDS)
 
     async def shut_down(self, refusal: ClickHouseError) -> None:
-        """End everything that runs and waits; whoever asks from now on gets the refusal. Inserts run to their end."""
-        if self._life is not None:
-            self._life.cancel()
-            await asyncio.wait([self._life])
+        """Stop background work and waits, and answer later requests with `refusal`. Running inserts finish."""
+        await self._stop_background_work()
         await self.state.requests.end(refusal)
-
-    # --- what it is asked ------------------------------------------------------------------------------------
-
-    async def insert(
-        self, options: InsertOptions, source_number: int, block: pa.Table, route: Route = DIRECT
-    ) -> BlockOutcome:
-        with self.state.requests.insert():
-            return await insert_block(self.state, options, source_number, block, route)
-
-    async def insert_together(
-        self, options: InsertOptions, tokens: Sequence[SourceToken], block: pa.Table, route: Route = DIRECT
-    ) -> BlockOutcome:
-        """A block that several asynchronous inserts have put together, each with its token, in the order of rows."""
-        with self.state.requests.insert():
-            return await insert_tokens(self.state, options, tokens, block, route, is_async=True)
 
     async def optimize(self, command: OptimizeTable) -> list[dict[str, str]]:
         """Merge what OPTIMIZE asks for. Raises as `PlainMerges.optimize`, and what is wrong with the command."""
@@ -106,12 +70,11 @@ class PlainTable:
         return [each.to_row() for each in await self.state.requests.wait_for(self._merges.optimize(asked))]
 
     async def alter_partition(self, command: PartitionCommand) -> None:
-        """Carry out a statement about whole partitions or parts. Raises as `carry_out_plain`."""
+        """Execute a command on whole partitions or parts. Raises as `carry_out_plain`."""
         await self.state.requests.wait_for(carry_out_plain(self.state, command))
 
     async def alter_settings(self, definition: CreateTable) -> None:
-        """Go by a definition that differs in its settings only."""
-        self.state.change_settings(definition)
+        await super().alter_settings(definition)
         await self.state.resize_log()
 
     async def scan(

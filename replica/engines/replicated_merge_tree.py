@@ -1,6 +1,6 @@
 """One replicated table on this server: from its definition to a running replica.
 
-ClickHouse: StorageReplicatedMergeTree. The state that its parts share stands in `replica.state.replicated`.
+ClickHouse: StorageReplicatedMergeTree. Its in-memory state is in `replica.state.replicated`.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 
@@ -17,11 +17,9 @@ import pyarrow as pa
 from coordinator.api import CoordinationError, CoordinatorUnreachable, Delete
 from replica.api.commands import (
     Action,
-    BlockOutcome,
     CreateTable,
     Definition,
     Engine,
-    InsertOptions,
     OptimizeTable,
     PartitionCommand,
     SyncMode,
@@ -29,13 +27,10 @@ from replica.api.commands import (
 from replica.api.errors import BadDataPartName, ClickHouseError, KeeperException, TimeoutExceeded, as_clickhouse_error
 from replica.background.attach import check_up_parts
 from replica.background.restart import LONGEST_RETRY_SECONDS, keep_active
-from replica.dedup.tokens import SourceToken
-from replica.insert.dependents import DIRECT, Route
-from replica.insert.sink import insert_block, insert_tokens
+from replica.engines.with_parts import TableWithParts
 from replica.membership.registration import add_later_znodes, create_or_join
 from replica.membership.restoration import check_registered
 from replica.membership.unregistration import drop_other_replica
-from replica.metadata.table_structure import TableStructure
 from replica.partition_commands import carry_out
 from replica.partition_commands.logged import Logged, wait_until_done
 from replica.protocol.macros import expanded
@@ -49,9 +44,7 @@ from replica.state.replicated import TableState
 from replica.state.scan import scan_parts
 from replica.state.stored_table import ServerShare
 from replica.storage.checksums import compare
-from replica.storage.file_names import table_folder
 from replica.storage.part_files import check_checksums, checked_header
-from replica.storage.part_store import PartStore
 
 log = logging.getLogger(__name__)
 
@@ -59,25 +52,12 @@ _RETRY_SECONDS = 1.0
 _OPTIMIZE_SECONDS = 600
 
 
-class ReplicatedTable:
+class ReplicatedTable(TableWithParts[TableState]):
     """A table: `register` it once, `load` it at every start, then `run` it."""
 
     def __init__(self, server: ServerShare, definition: CreateTable, macros: dict[str, str]) -> None:
         """Raises the ClickHouseError of whatever is wrong in the definition."""
-        structure = TableStructure.from_definition(definition)
-        store = PartStore(
-            server.environment.disk,
-            server.environment.codec,
-            table_folder(definition.database, definition.table),
-            fsync=bool(structure.settings.fsync_after_insert),
-        )
-        znodes = replica_znodes(definition, macros)
-        self._life: asyncio.Task[None] | None = None
-        self.state = TableState(server, definition, structure, znodes, store)
-
-    @property
-    def definition(self) -> CreateTable:
-        return self.state.definition
+        super().__init__(TableState(server, definition, replica_znodes(definition, macros)))
 
     @property
     def creator_info(self) -> str:
@@ -115,14 +95,12 @@ class ReplicatedTable:
                     await attempted.wait()
 
     async def shut_down(self, refusal: ClickHouseError) -> None:
-        """End everything that runs and waits; whoever asks from now on gets the refusal.
+        """Stop background work and waits, and answer later requests with `refusal`.
 
-        Running inserts end as stored or, with the refusal, as not stored. The replica is not active afterwards; when
-        the coordination service does not answer, only once its session has ended.
+        A running insert is either stored, or fails with the refusal and is not stored. The replica becomes inactive;
+        if the coordinator does not respond, only when its session expires.
         """
-        assert self._life is not None
-        self._life.cancel()
-        await asyncio.wait([self._life])
+        await self._stop_background_work()
         state = self.state
         session = None if state.is_readonly else state.writable_session()
         await state.requests.end(refusal)
@@ -156,21 +134,6 @@ class ReplicatedTable:
                 state.become_readonly(as_clickhouse_error(problem).message)
                 await asyncio.sleep(LONGEST_RETRY_SECONDS)
 
-    # --- what it is asked ------------------------------------------------------------------------------------
-
-    async def insert(
-        self, options: InsertOptions, source_number: int, block: pa.Table, route: Route = DIRECT
-    ) -> BlockOutcome:
-        with self.state.requests.insert():
-            return await insert_block(self.state, options, source_number, block, route)
-
-    async def insert_together(
-        self, options: InsertOptions, tokens: Sequence[SourceToken], block: pa.Table, route: Route = DIRECT
-    ) -> BlockOutcome:
-        """A block that several asynchronous inserts have put together, each with its token, in the order of rows."""
-        with self.state.requests.insert():
-            return await insert_tokens(self.state, options, tokens, block, route, is_async=True)
-
     async def optimize(self, command: OptimizeTable) -> list[dict[str, str]]:
         """Assign the merges that OPTIMIZE asks for and wait for their results according to `alter_sync`.
 
@@ -191,17 +154,13 @@ class ReplicatedTable:
                 await wait_until_done(self.state, [Logged(*each.log_entry) for each in assigned if each.log_entry], 2)
         return [each.to_row() for each in assigned]
 
-    async def alter_settings(self, definition: CreateTable) -> None:
-        """Go by a definition that differs in its settings only."""
-        self.state.change_settings(definition)
-
     async def sync(self, mode: SyncMode, timeout: float = 0) -> None:
         """SYSTEM SYNC REPLICA. Raises as `sync_replica`, and KeeperException."""
         with self._as_keeper_exception("SYNC REPLICA"):
             await self.state.requests.wait_for(sync_replica(self.state, mode, timeout))
 
     async def alter_partition(self, command: PartitionCommand) -> None:
-        """Carry out a statement about whole partitions or parts. Raises as `carry_out`, but KeeperException."""
+        """Execute a command on whole partitions or parts. Raises as `carry_out`, but KeeperException."""
         with self._as_keeper_exception("ALTER"):
             await self.state.requests.wait_for(carry_out(self.state, command))
 

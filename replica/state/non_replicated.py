@@ -12,12 +12,10 @@ from replica.api.commands import CreateTable, InsertOptions
 from replica.api.errors import Aborted
 from replica.dedup.local_log import LocalLog
 from replica.dedup.mode import Deduplication, deduplication_of
-from replica.metadata.table_structure import TableStructure
 from replica.protocol.part_name import MAX_BLOCK_NUMBER, PartName
 from replica.state.stored_table import ServerShare, StoredTable
 from replica.storage.file_names import table_folder
 from replica.storage.local_log_files import LocalLogFiles
-from replica.storage.part_store import PartStore
 
 log = logging.getLogger(__name__)
 
@@ -31,10 +29,8 @@ class PlainState(StoredTable):
 
     commit_failure = Aborted
 
-    def __init__(
-        self, server: ServerShare, definition: CreateTable, structure: TableStructure, store: PartStore
-    ) -> None:
-        super().__init__(server, definition, structure, store)
+    def __init__(self, server: ServerShare, definition: CreateTable) -> None:
+        super().__init__(server, definition)
         self.committing = asyncio.Lock()
         self.known_blocks = LocalLog(0, {})
         self._log_files = LocalLogFiles(server.environment.disk, table_folder(definition.database, definition.table))

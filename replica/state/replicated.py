@@ -29,7 +29,6 @@ from replica.dedup.recent_ids import RecentIds
 from replica.keeper.block_number import BlockNumbers
 from replica.keeper.replica_list import ReplicaList
 from replica.keeper.session import ServerSession
-from replica.metadata.table_structure import TableStructure
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import ReplicaZnodes
 from replica.scheduling.queue import ReplicationQueue
@@ -37,7 +36,6 @@ from replica.state.mutations import Mutation
 from replica.state.optimize import Optimizer
 from replica.state.parts_to_check import PartsToCheck
 from replica.state.stored_table import ServerShare, StoredTable
-from replica.storage.part_store import PartStore
 
 
 class Puller(Protocol):
@@ -53,15 +51,8 @@ class TableState(StoredTable):
 
     commit_failure = KeeperException
 
-    def __init__(
-        self,
-        server: ServerShare,
-        definition: CreateTable,
-        structure: TableStructure,
-        znodes: ReplicaZnodes,
-        store: PartStore,
-    ) -> None:
-        super().__init__(server, definition, structure, store)
+    def __init__(self, server: ServerShare, definition: CreateTable, znodes: ReplicaZnodes) -> None:
+        super().__init__(server, definition)
         self.znodes = znodes
         self.queue = ReplicationQueue()
         self.block_numbers = BlockNumbers(znodes)

@@ -28,6 +28,7 @@ from replica.state.blockers import Blockers
 from replica.state.failed import FailedTable
 from replica.state.mutations import Failure, Mutation, Mutations
 from replica.state.table_requests import TableRequests
+from replica.storage.file_names import table_folder
 from replica.storage.part_store import PartStore, StoredPart
 from replica.telemetry.part_log import PartEventType, PartLog, TableOfEvents, TablePartLog
 from replica.telemetry.profile_events import CurrentMetrics, ProfileEvents
@@ -59,17 +60,20 @@ class StoredTable(ABC):
 
     commit_failure: type[ClickHouseError]  # raised when an awaited commit fails
 
-    def __init__(
-        self, server: ServerShare, definition: CreateTable, structure: TableStructure, store: PartStore
-    ) -> None:
+    def __init__(self, server: ServerShare, definition: CreateTable) -> None:
         self.server = server
         self.environment = server.environment
         self.definition = definition
         self.database = definition.database
         self.name = definition.table
         self.uuid = definition.uuid
-        self.structure = structure
-        self.store = store
+        self.structure = structure = TableStructure.from_definition(definition)
+        self.store = PartStore(
+            self.environment.disk,
+            self.environment.codec,
+            table_folder(self.database, self.name),
+            fsync=bool(structure.settings.fsync_after_insert),
+        )
         self.parts_changed = asyncio.Event()
         self.settings_changed = asyncio.Event()
         self.part_log = TablePartLog(
