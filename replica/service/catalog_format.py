@@ -18,7 +18,7 @@ from replica.api.commands import (
     CreateView,
     Definition,
 )
-from replica.api.commands.serialization import definition_fields
+from replica.api.commands.serialization import from_record
 from replica.api.errors import CorruptedData, UnknownFormatVersion
 from replica.storage import versioned_json
 
@@ -57,7 +57,7 @@ def decode_definition(data: bytes, path: str) -> Entry:
     try:
         record = versioned_json.decode(data, FORMAT_VERSION)
         cls, _ = _KINDS[record.pop("kind")]
-        return cls(**definition_fields(record))
+        return from_record(cls, record)
     except versioned_json.NewerFormat as problem:
         raise UnknownFormatVersion(f"{path} {problem}") from None
     except (ValueError, KeyError, TypeError, AttributeError) as problem:

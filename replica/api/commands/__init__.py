@@ -24,7 +24,7 @@ from replica.api.commands.partitions import (
     PartitionCommand,
     ReplacePartition,
 )
-from replica.api.commands.serialization import from_json, to_json
+from replica.api.commands.serialization import Command, from_json, to_json
 from replica.api.commands.system import (
     Action,
     DropReplica,
@@ -64,24 +64,6 @@ from replica.api.commands.tables import (
     Question,
     ShowCreateTable,
     TableDefinition,
-)
-
-Command = (
-    Definition
-    | DatabaseCommand
-    | DropTable
-    | Question
-    | OptimizeTable
-    | Mutate
-    | KillMutation
-    | AlterCommand
-    | AlterTable
-    | ModifyQuery
-    | PartitionCommand
-    | SystemCommand
-    | FaultCommand
-    | NameCommand
-    | CheckTable
 )
 
 __all__ = [
