@@ -75,10 +75,13 @@ def _compiled_hash() -> None:
 
 
 @pytest.fixture(scope="module", autouse=True)
-def _short_collections() -> None:
-    """To look through all that thousands of tests keep takes a second: long enough for a session to time out."""
+def _short_collections() -> Iterator[None]:
+    """Keep the objects of earlier modules from the collector. Scanning them takes a second each time."""
     gc.collect()
     gc.freeze()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(gc, "unfreeze", lambda: None)  # which every simulation calls
+        yield
 
 
 def _free_port() -> int:

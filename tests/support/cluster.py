@@ -102,7 +102,7 @@ class Cluster:
     def __init__(self, tape: Tape) -> None:
         self.settings = PATIENT
         self.names: dict[str, str] = {}
-        self.loses: Callable[[str], bool] = lambda label: False
+        self.loses: Callable[[str], bool] | None = None
         self.world: World[Server] = World(tape, MACHINES, self._new_server, query_engine=ViewEngine())
         self.service = self.world.service
         self.destruction = Destruction(self.world, TABLE)
@@ -110,7 +110,7 @@ class Cluster:
         self._observer: Session | None = None
         delay = self.world.network.delay
         self.world.network.delay = lambda source, target, what: (
-            None if self.loses(str(what)) else delay(source, target, what)
+            None if self.loses and self.loses(str(what)) else delay(source, target, what)
         )
 
     def _new_server(self, name: str, environment: Environment) -> Server:
