@@ -19,7 +19,7 @@ from clickhouse_sim.cli.main import main
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.processes import ProcessId, start_of
 from clickhouse_sim.cluster.settings import COORDINATOR, Settings
-from clickhouse_sim.testing.replica_host import owned_task
+from clickhouse_sim.testing.replica_host import ReplicaHost, owned_task
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from coordinator.api import Session
 from coordinator.clients.local_client import LocalCoordinator
@@ -63,6 +63,16 @@ class _Link:
     async def connect(self) -> Session:
         await self.is_up.wait()
         return await self.coordinator.connect()
+
+
+class _Hosted:
+    """Runs a server's methods inside its host, which can then end the tasks that they start."""
+
+    def __init__(self, host: ReplicaHost) -> None:
+        self._host = host
+
+    def __getattr__(self, name: str) -> Callable[..., Coroutine[Any, Any, Any]]:
+        return lambda *arguments, **options: self._host.call(getattr(self._host.server, name)(*arguments, **options))
 
 
 class ServedCluster:
@@ -130,8 +140,8 @@ class ServedCluster:
     async def _start(self, workers: ThreadWorkers) -> None:
         self._replicas = ReplicaSet(("r1", "r2"), ServerSettings(), workers, self._make_server)
         await self._replicas.heal()
-        for name, server in self.servers.items():
-            self._endpoints.append(Endpoint(server))
+        for name, host in self._replicas.running.items():
+            self._endpoints.append(Endpoint(_Hosted(host)))
             _write_running(self.folder, name, f"127.0.0.1:{self._endpoints[-1].port}")
 
     def _make_server(self, environment: Environment, config: ServerConfig) -> Server:

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from clickhouse_sim.cluster.cluster import Cluster
+from coordinator.api import Create
 from coordinator.clients.kazoo_client import KazooCoordinator
 from replica.dedup.block_id import block_id
 from scripts.check_block_ids import main as check
@@ -62,8 +63,7 @@ def test_blocks_are_numbered_as_they_come(served_cluster: Any, files: tuple[str,
 
 async def _make(address: str, znodes: dict[str, str]) -> None:
     session = await KazooCoordinator(address).connect()
-    for path, data in znodes.items():
-        await session.create(path, data.encode())
+    await session.multi([Create(path, data.encode()) for path, data in znodes.items()])
     await session.close()
 
 

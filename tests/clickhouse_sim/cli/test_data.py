@@ -29,7 +29,8 @@ CREATE = (
 
 @pytest.fixture
 def cluster(served_cluster: Any) -> Any:
-    assert served_cluster.chsim("sql", CREATE).exit_code == 0
+    """Only r1 has the table."""
+    served_cluster.records("sql", CREATE, "--replica", "r1")
     return served_cluster
 
 
@@ -78,9 +79,10 @@ def test_ddl_that_fails_somewhere_fails_and_says_where(served_cluster: Any) -> N
 
 
 def test_ddl_that_fails_everywhere_is_one_sentence(cluster: Any) -> None:
+    cluster.records("sql", CREATE, "--replica", "r2")
     result = cluster.chsim("sql", CREATE)
     assert (result.exit_code, result.stdout) == (1, "")
-    assert result.stderr == "Error: Table t exists already (TABLE_ALREADY_EXISTS)\n"
+    assert result.stderr == "Error: Table default.t already exists (TABLE_ALREADY_EXISTS)\n"
 
 
 def test_statements_come_from_standard_input(served_cluster: Any) -> None:
@@ -89,7 +91,7 @@ def test_statements_come_from_standard_input(served_cluster: Any) -> None:
 
 
 def test_insert_values_and_select(cluster: Any) -> None:
-    cluster.records("sql", "SYSTEM STOP FETCHES t", "--replica", "r2")
+    cluster.records("sql", f"{CREATE}; SYSTEM STOP FETCHES t", "--replica", "r2")
     [outcome] = cluster.records("sql", "INSERT INTO t VALUES (1, 'one', '2024-01-01'), (2, NULL, '2024-02-01')")
     assert (outcome["status"], outcome["rows"]) == ("stored", 2)
     assert [part["part_name"] for part in outcome["parts"]] == ["202401_0_0_0", "202402_0_0_0"]
@@ -111,23 +113,23 @@ def test_statements_run_in_order_and_none_when_one_cannot_be_read(cluster: Any) 
     assert cluster.records("sql", "SELECT count() AS n FROM t") == [{"n": 1}]
 
 
-def test_sql_is_read_from_standard_input(cluster: Any) -> None:
-    result = cluster.chsim("sql", stdin="SELECT 1 AS one")
+def test_sql_is_read_from_standard_input(served_cluster: Any) -> None:
+    result = served_cluster.chsim("sql", stdin="SELECT 1 AS one")
     assert (result.exit_code, result.stdout) == (0, '{"one": 1}\n')
 
 
-def test_sql_is_read_from_a_file(cluster: Any, tmp_path: Path) -> None:
+def test_sql_is_read_from_a_file(served_cluster: Any, tmp_path: Path) -> None:
     path = tmp_path / "statements.sql"
     path.write_text("SELECT 1 AS one; SELECT 2 AS two")
-    assert cluster.records("sql", "-f", str(path)) == [{"one": 1}, {"two": 2}]
-    assert cluster.chsim("sql", "--file", "-", stdin="SELECT 1 AS one").stdout == '{"one": 1}\n'
-    assert cluster.chsim("sql", "SELECT 1", "-f", str(path)).exit_code == 2
-    assert cluster.chsim("sql", "-f", str(tmp_path / "nowhere.sql")).exit_code == 2
+    assert served_cluster.records("sql", "-f", str(path)) == [{"one": 1}, {"two": 2}]
+    assert served_cluster.chsim("sql", "--file", "-", stdin="SELECT 1 AS one").stdout == '{"one": 1}\n'
+    assert served_cluster.chsim("sql", "SELECT 1", "-f", str(path)).exit_code == 2
+    assert served_cluster.chsim("sql", "-f", str(tmp_path / "nowhere.sql")).exit_code == 2
     path.write_bytes(b"SELECT '\xff'")
-    assert cluster.chsim("sql", "-f", str(path)).exit_code == 2
+    assert served_cluster.chsim("sql", "-f", str(path)).exit_code == 2
 
 
-def test_an_answer_in_every_format(cluster: Any) -> None:
+def test_an_answer_in_every_format(served_cluster: Any) -> None:
     outputs = {
         "json": '[\n{"a": 1, "b": "x"}\n]\n',
         "jsonl": '{"a": 1, "b": "x"}\n',
@@ -136,7 +138,7 @@ def test_an_answer_in_every_format(cluster: Any) -> None:
         "vertical": "Row 1:\n──────\na: 1\nb: x\n",
     }
     for name, output in outputs.items():
-        assert cluster.chsim("sql", "SELECT 1 AS a, 'x' AS b", "--format", name).stdout == output
+        assert served_cluster.chsim("sql", "SELECT 1 AS a, 'x' AS b", "--format", name).stdout == output
 
 
 def test_show_and_describe(cluster: Any) -> None:
@@ -145,8 +147,8 @@ def test_show_and_describe(cluster: Any) -> None:
     assert cluster.records("sql", "DESCRIBE TABLE t")[1]["type"] == "Nullable(String)"
 
 
-def test_pretty_output_is_a_table(cluster: Any) -> None:
-    result = cluster.chsim("sql", "SELECT 1 AS one, 'x' AS letter, NULL AS nothing", "--format", "pretty")
+def test_pretty_output_is_a_table(served_cluster: Any) -> None:
+    result = served_cluster.chsim("sql", "SELECT 1 AS one, 'x' AS letter, NULL AS nothing", "--format", "pretty")
     assert "one" in result.stdout
     assert "NULL" in result.stdout
     assert "│" in result.stdout
@@ -176,6 +178,7 @@ def test_a_parquet_file_and_a_token(cluster: Any, tmp_path: Path) -> None:
     pq.write_table(
         pa.table({"id": pa.array([1, 2], pa.int32()), "name": pa.array(["a", None]).dictionary_encode()}), path
     )
+    cluster.records("sql", CREATE, "--replica", "r2")
     [block] = cluster.records("insert", "default.t", str(path), "--token", "load-1", "--replica", "r2")
     assert block["rows"] == 2
     assert cluster.records("sql", "SELECT count() AS n FROM t", "--replica", "r2") == [{"n": 2}]
@@ -285,13 +288,13 @@ def test_a_table_of_an_odd_name_needs_no_quotes(cluster: Any, three_rows: Path) 
     assert [part["rows"] for part in cluster.records("parts", "my-events 1", "--replica", "r1")] == [2, 1]
 
 
-def test_a_failing_statement_is_named_and_so_are_those_that_did_not_run(cluster: Any) -> None:
-    result = cluster.chsim("sql", "SELECT 1; INSERT INTO nope VALUES (1); SELECT 2; SELECT 3")
+def test_a_failing_statement_is_named_and_so_are_those_that_did_not_run(served_cluster: Any) -> None:
+    result = served_cluster.chsim("sql", "SELECT 1; INSERT INTO nope VALUES (1); SELECT 2; SELECT 3")
     assert result.exit_code == 1
     assert (
         "Statement 2 of 4 failed (INSERT INTO nope VALUES (1)); 2 statements after it did not run." in result.stderr
     )
-    assert "Statement" not in cluster.chsim("sql", "INSERT INTO nope VALUES (1)").stderr
+    assert "Statement" not in served_cluster.chsim("sql", "INSERT INTO nope VALUES (1)").stderr
 
 
 @pytest.mark.parametrize("error", [TableIsReadOnly("read-only"), KeeperException("gone"), Aborted("no session")])
@@ -310,9 +313,11 @@ def test_what_fails_for_want_of_a_coordinator_is_unreachable(
 @pytest.mark.parametrize(
     "command", [["sql", "SELECT 1"], ["queue"], ["parts"], ["insert", "t", "{file}"]], ids=lambda command: command[0]
 )
-def test_a_member_that_is_no_replica_is_wrong_usage(cluster: Any, three_rows: Path, command: list[str]) -> None:
+def test_a_member_that_is_no_replica_is_wrong_usage(
+    served_cluster: Any, three_rows: Path, command: list[str]
+) -> None:
     for name in ("coordinator", "r9"):
-        result = cluster.chsim(*(part.format(file=three_rows) for part in command), "--replica", name)
+        result = served_cluster.chsim(*(part.format(file=three_rows) for part in command), "--replica", name)
         assert result.exit_code == 2
         assert f"{name} is not a replica; replicas are r1, r2" in result.stderr
 
@@ -384,15 +389,15 @@ def test_bad_statements_are_one_sentence_and_exit_code_1(cluster: Any, statement
     assert result.stderr.endswith(f"({complaint})\n")
 
 
-def test_an_unknown_replica_is_wrong_usage_and_a_dead_one_is_unreachable(cluster: Any) -> None:
-    assert cluster.chsim("sql", "SELECT 1", "--replica", "r9").exit_code == 2
-    cluster.bury("r2")
-    result = cluster.chsim("sql", "SELECT 1", "--replica", "r2")
+def test_an_unknown_replica_is_wrong_usage_and_a_dead_one_is_unreachable(served_cluster: Any) -> None:
+    assert served_cluster.chsim("sql", "SELECT 1", "--replica", "r9").exit_code == 2
+    served_cluster.bury("r2")
+    result = served_cluster.chsim("sql", "SELECT 1", "--replica", "r2")
     assert result.exit_code == 69
     assert "chsim start r2" in result.stderr
 
 
-def test_without_a_cluster_everything_says_so(tmp_path: Path, cluster: Any) -> None:
+def test_without_a_cluster_everything_says_so(tmp_path: Path, served_cluster: Any) -> None:
     for command in (
         ["sql", "SELECT 1"],
         ["status"],
@@ -403,14 +408,14 @@ def test_without_a_cluster_everything_says_so(tmp_path: Path, cluster: Any) -> N
         ["down"],
         ["kill", "r1"],
     ):
-        result = cluster.chsim(*command, "--dir", str(tmp_path / "nowhere"))
+        result = served_cluster.chsim(*command, "--dir", str(tmp_path / "nowhere"))
         assert result.exit_code == 69, command
         assert "chsim up" in result.stderr
 
 
-def test_a_server_that_does_not_answer_is_unreachable(cluster: Any) -> None:
-    ready = cluster.folder.data("r1") / "ready.json"
+def test_a_server_that_does_not_answer_is_unreachable(served_cluster: Any) -> None:
+    ready = served_cluster.folder.data("r1") / "ready.json"
     ready.write_text(json.dumps(json.loads(ready.read_text()) | {"addresses": {"endpoint": "127.0.0.1:1"}}))
-    result = cluster.chsim("sql", "SELECT 1 FROM t")
+    result = served_cluster.chsim("sql", "SELECT 1 FROM t")
     assert result.exit_code == 69
     assert "127.0.0.1:1" in result.stderr

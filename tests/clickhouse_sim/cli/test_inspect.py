@@ -17,6 +17,7 @@ from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.cluster.cluster import Cluster
+from coordinator.api import Create
 from coordinator.clients.kazoo_client import KazooCoordinator
 from tests.support.paths import ROOT
 
@@ -57,8 +58,7 @@ def cluster(coordinated_cluster: Any) -> Any:
 def _write(cluster: Any, znodes: dict[str, str]) -> None:
     async def write() -> None:
         session = await KazooCoordinator(Cluster(cluster.folder).coordinator_address()).connect()
-        for path, data in znodes.items():
-            await session.create(path, data.encode())
+        await session.multi([Create(path, data.encode()) for path, data in znodes.items()])
         await session.close()
 
     asyncio.run(write())

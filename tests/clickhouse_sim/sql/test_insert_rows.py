@@ -26,7 +26,7 @@ CREATE = (
 
 @pytest.fixture
 def cluster(served_cluster: Any) -> Any:
-    assert served_cluster.chsim("sql", CREATE).exit_code == 0
+    served_cluster.records("sql", CREATE, "--replica", "r1")
     return served_cluster
 
 
