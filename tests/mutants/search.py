@@ -10,7 +10,7 @@ import click
 from benchmarks.postgres_server import postgres_binaries
 from tests.mutants.detection import DETECTED, Result, detect
 from tests.mutants.ingest import INGEST_MUTANTS
-from tests.mutants.mutant import IngestMutant, InvalidMutant, protocol_mutants
+from tests.mutants.mutant import IngestMutant, InvalidMutant, Mutant, protocol_mutants
 
 
 @click.command()
@@ -38,10 +38,7 @@ def main(names: tuple[str, ...], first_seed: int, seeds: int, seconds: int, only
         if names and not any(fnmatchcase(mutant.name, name) for name in names):
             continue
         if only_list:
-            expected = (
-                mutant.tests if isinstance(mutant, IngestMutant) else f"{mutant.invariant}\t{mutant.description}"
-            )
-            click.echo(f"{mutant.name}\t{expected}")
+            click.echo(f"{mutant.name}\t{_expected(mutant)}")
             continue
         if isinstance(mutant, IngestMutant) and mutant.needs_postgres and postgres_binaries() is None:
             result = Result("skipped", "PostgreSQL is not installed; run scripts/peers postgres")
@@ -52,6 +49,16 @@ def main(names: tuple[str, ...], first_seed: int, seeds: int, seconds: int, only
     if counts:
         click.echo(", ".join(f"{count} {status}" for status, count in counts.items()))
     raise SystemExit(int(counts[DETECTED] != counts.total()))
+
+
+def _expected(mutant: Mutant) -> str:
+    if isinstance(mutant, IngestMutant):
+        return mutant.tests
+    # Imported late: a worker process imports this module before it installs its patches.
+    import clickhouse_sim.simulation.reports.verdict  # noqa: F401  (declares the invariants)
+    from clickhouse_sim.simulation.model.names import display
+
+    return f"{display(mutant.invariant)}\t{mutant.description}"
 
 
 if __name__ == "__main__":

@@ -3,18 +3,12 @@
 from __future__ import annotations
 
 import re
-from importlib import import_module
 
 import pytest
 
-from clickhouse_sim.simulation.properties.mutations.row_model import APPLIES_ONCE, DONE_IS_TRUE
+from clickhouse_sim.simulation.model.names import display
+from clickhouse_sim.simulation.properties.broken import INVARIANTS
 from clickhouse_sim.simulation.properties.no_unhandled_exception import NAME as PROGRAMMING_ERROR
-from clickhouse_sim.simulation.properties.schema_model import (
-    ALTER_IS_KEPT,
-    ONE_SCHEMA,
-    OWN_PARTS_FIT,
-    VALUES_ARE_KEPT,
-)
 from clickhouse_sim.simulation.reports.verdict import Ending
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS
 from tests.mutants.detection import DETECTED, detect
@@ -44,17 +38,14 @@ def test_no_mutant_is_missing() -> None:
 
 
 def test_each_protocol_mutant_names_a_plan_and_an_invariant() -> None:
-    files = (ROOT / "clickhouse_sim/simulation/properties").rglob("[a-z]*.py")
-    modules = [import_module(".".join(file.relative_to(ROOT).with_suffix("").parts)) for file in files]
-    invariants = {module.NAME for module in modules if hasattr(module, "NAME")} - {PROGRAMMING_ERROR}
-    invariants |= {APPLIES_ONCE, DONE_IS_TRUE, ONE_SCHEMA, ALTER_IS_KEPT, VALUES_ARE_KEPT, OWN_PARTS_FIT}
+    invariants = set(map(display, INVARIANTS)) - {PROGRAMMING_ERROR}
     for mutant in PROTOCOL:
         assert mutant.plan in ALL_PLANS, mutant.name
         assert mutant.frequency in ("common", "rare"), mutant.name
         if mutant.invariant == Ending.DID_NOT_CONVERGE:
             assert mutant.evidence, f"{mutant.name} must say what is stuck"
         else:
-            assert mutant.invariant in invariants, mutant.name
+            assert display(mutant.invariant) in invariants, mutant.name
 
 
 def test_each_ingest_mutant_names_existing_tests() -> None:

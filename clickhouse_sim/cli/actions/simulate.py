@@ -23,7 +23,9 @@ from clickhouse_sim.cli.output.simulation_reports import (
 )
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.errors import ScenarioError
+from clickhouse_sim.simulation.model.names import Name, display
 from clickhouse_sim.simulation.model.standard_table import TABLE
+from clickhouse_sim.simulation.properties.broken import INVARIANTS
 from clickhouse_sim.simulation.reports.batch import judge_seeds, silence
 from clickhouse_sim.simulation.reports.replay import replay as replayed
 from clickhouse_sim.simulation.reports.run_folder import RecordedRun, read_run, replay_command, write_run
@@ -35,6 +37,8 @@ from clickhouse_sim.simulation.scenarios.scenario import Scenario
 from clickhouse_sim.simulation.world.tape import Draw, Tape
 from clickhouse_sim.simulation.world.trace import first_difference
 from clickhouse_sim.terminal.escaping import printable
+
+_GOLDEN = INVARIANTS.add("the transcript is the golden one", "the transcript matches the .golden file")
 
 
 def one_seed(seed: int, plan_name: str, runs: Path, renderer: Renderer) -> int:
@@ -48,7 +52,7 @@ def one_seed(seed: int, plan_name: str, runs: Path, renderer: Renderer) -> int:
 def many_seeds(seeds: range, plan_name: str, jobs: int, runs: Path, renderer: Renderer) -> int:
     """Run many seeds and record the failures. Return the exit code of the worst result."""
     failures: list[Verdict] = []
-    sometimes: Counter[str] = Counter()
+    sometimes: Counter[Name] = Counter()
     played, begun = 0, time.monotonic()
     try:
         with renderer.records() as tell:
@@ -74,7 +78,7 @@ def scenario(file: Path, accept: bool, runs: Path) -> int:
     """Run a scenario and print its transcript. Return the exit code. Raises ScenarioError, OSError."""
     story = Scenario.parse(_text_of(file))
     silence()
-    recording, tape = _recording(), Tape.replaying(())
+    recording, tape = Recording(TABLE), Tape.replaying(())
     transcript: list[str] = []
 
     def tell(line: str) -> None:
@@ -108,7 +112,7 @@ def _compared(transcript: list[str], golden: list[str], file: Path) -> Verdict:
         return Verdict(Ending.HELD)
     where = f"line {difference.position + 1} of {file}"
     message = f"{where} is {difference.other!r}, the transcript has {difference.one!r}"
-    return Verdict(Ending.BROKEN, "the transcript is the golden one", message)
+    return Verdict(Ending.BROKEN, _GOLDEN, message)
 
 
 def replay(folder: Path, renderer: Renderer) -> int:
@@ -167,15 +171,11 @@ def _failing(run: RecordedRun, draws: Sequence[Draw]) -> Sequence[Draw] | None:
 
 def _record(seed: int, plan_name: str, tape: Tape, runs: Path) -> tuple[Verdict, Path]:
     silence()
-    recording = _recording()
+    recording = Recording(TABLE)
     verdict = judge(seed, ALL_PLANS[plan_name], tape=tape, recording=recording)
     folder = _new_folder(runs, seed)
     write_run(folder, f"seed {seed}", (seed, plan_name), tape, verdict, recording)
     return verdict, folder
-
-
-def _recording() -> Recording:
-    return Recording(TABLE)
 
 
 def _new_folder(runs: Path, what: int | str) -> Path:
@@ -198,11 +198,11 @@ def _worst(verdicts: Iterable[Verdict]) -> int:
     return next((ending.exit_code for ending in order if ending in endings), 0)
 
 
-def _tell_sometimes(counts: Counter[str]) -> None:
-    """What was reached, most often first, and what never was."""
-    reached = [f"{count} × {state}" for state, count in counts.most_common() if count]
+def _tell_sometimes(counts: Counter[Name]) -> None:
+    """Print the reached states, most frequent first, and then the others."""
+    reached = [f"{count} × {display(state)}" for state, count in counts.most_common() if count]
     narrate(f"Reached: {', '.join(reached) or 'nothing'}")
-    if never := [state for state, count in counts.items() if not count]:
+    if never := [display(state) for state, count in counts.items() if not count]:
         narrate(f"Never reached: {', '.join(never)}")
 
 
@@ -217,8 +217,8 @@ def _values(seed: int, verdict: Verdict, folder: Path) -> dict[str, object]:
 
 
 def _sentence(what: str, verdict: Verdict) -> str:
-    about = ": ".join(filter(None, (verdict.property, verdict.message)))
-    return f"{what}: {verdict.ending}" + (f"\n  {about}" if about else "")
+    about = verdict.failure_text()
+    return f"{what}: {display(verdict.ending)}" + (f"\n  {about}" if about else "")
 
 
 def _tell_more(verdict: Verdict, folder: Path) -> None:

@@ -7,11 +7,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from clickhouse_sim.simulation.faults.kinds import End, Scene, fill_disk
+from clickhouse_sim.simulation.model.names import Name
 
 
 @dataclass(frozen=True, slots=True)
 class Strike:
-    """A fault: what to call it, how it begins, and how many seconds it may last."""
+    """A fault, with the function that begins it and its possible durations."""
 
     name: str
     begin: Callable[[Scene, str], End | None]
@@ -32,23 +33,19 @@ FULL_DISK = Strike("full disk", fill_disk, (0.01, 0.1, 1, 5))
 class AtAMoment:
     """At one in `one_of` such moments, a fault hits the replica within a delay drawn from `after`.
 
-    `moment` is what to call them. `heal` ends it: nothing strikes any more, and what lasts is over. `seen` counts.
+    `name` is that of the fault at this moment, and `seen` counts it. `heal` ends all faults and prevents new ones.
     """
 
-    def __init__(self, scene: Scene, strike: Strike, moment: str, one_of: int, after: Sequence[float]) -> None:
+    def __init__(self, scene: Scene, strike: Strike, name: Name, one_of: int, after: Sequence[float]) -> None:
         self._scene = scene
         self._strike = strike
-        self._moment = moment
+        self.name = name
         self._is_the_one = (False,) * (one_of - 1) + (True,)
         self._after = after
         self._timers: list[asyncio.TimerHandle] = []
         self._lasting: dict[int, End] = {}
         self._healed = False
         self.seen = 0
-
-    @property
-    def name(self) -> str:
-        return f"{self._strike.name} {self._moment}"
 
     def comes(self, name: str) -> None:
         """It is such a moment at a replica."""

@@ -6,6 +6,7 @@ from collections import Counter
 
 from clickhouse_sim.simulation.faults.at_a_moment import CRASH, FULL_DISK, AtAMoment
 from clickhouse_sim.simulation.faults.kinds import Scene
+from clickhouse_sim.simulation.model.names import Name, named
 from replica.protocol.part_name import PartName
 from replica.storage.file_names import DETACHED
 
@@ -15,25 +16,26 @@ _AT_ONCE = (0.0,)
 
 
 class AtDiskOperations:
-    """A server with a table in a folder crashes, or its disk is full, when a part or a line of its log has come."""
+    """Crashes the server or fills its disk right after a part is renamed or a log record is appended."""
 
     def __init__(self, scene: Scene, name: str, folder: str) -> None:
         self._name = name
         self._folder = folder
-        self._part_came = AtAMoment(scene, CRASH, "when a part has come", 25, _AFTER)
-        self._part_went = AtAMoment(scene, CRASH, "when a part has gone", 12, _AFTER)
-        self._line_came = AtAMoment(scene, CRASH, "when a line has come", 25, _AFTER)
-        self._detached = AtAMoment(scene, CRASH, "in detached/", 3, _AFTER)
-        self._no_room = AtAMoment(scene, FULL_DISK, "when a part has come", 25, _AT_ONCE)
+        came = named("crash when a part has come", "crash after a part is added")
+        went = named("crash when a part has gone", "crash after a part is removed")
+        logged = named("crash when a line has come", "crash after a log append")
+        no_room = named("full disk when a part has come", "full disk after a part is added")
+        self._part_came = AtAMoment(scene, CRASH, came, 25, _AFTER)
+        self._part_went = AtAMoment(scene, CRASH, went, 12, _AFTER)
+        self._line_came = AtAMoment(scene, CRASH, logged, 25, _AFTER)
+        self._detached = AtAMoment(scene, CRASH, named("crash in detached/"), 3, _AFTER)
+        self._no_room = AtAMoment(scene, FULL_DISK, no_room, 25, _AT_ONCE)
+        self._all = self._part_came, self._part_went, self._line_came, self._detached, self._no_room
 
     @property
-    def seen(self) -> Counter[str]:
-        """How often each struck."""
+    def seen(self) -> Counter[Name]:
+        """How often each fault was injected."""
         return Counter({each.name: each.seen for each in self._all if each.seen})
-
-    @property
-    def _all(self) -> tuple[AtAMoment, ...]:
-        return self._part_came, self._part_went, self._line_came, self._detached, self._no_room
 
     def moved(self, source: str, target: str) -> None:
         """A path has another name now, "" for none any more."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from clickhouse_sim.simulation.model.names import named
 from clickhouse_sim.simulation.model.standard_table import FOLDER, keys_in
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from clickhouse_sim.simulation.world.world import World
@@ -74,13 +75,13 @@ class Destruction:
 
     def rot(self, name: str, chance: Chance) -> bool:
         """A bit flips in one file of one part, here or in every copy; False if the replica has no part."""
-        parts = self._parts(self._world.images[name])
-        if not parts:
+        image = self._world.images[name]
+        if not (parts := self._parts(image)):
             return False
-        part = chance.choose("rotten part", parts)
-        file = chance.choose("rotten file", self._world.images[name].names(f"{FOLDER}/{part}"))
-        byte = chance.choose("rotten byte", range(1 << 16))
-        for each in chance.choose("rots where", ([name], sorted(self._world.images))):
+        part = chance.choose(named("rotten part", "corrupted part"), parts)
+        file = chance.choose(named("rotten file", "corrupted file"), image.names(f"{FOLDER}/{part}"))
+        byte = chance.choose(named("rotten byte", "corrupted byte"), range(1 << 16))
+        for each in chance.choose(named("rots where", "corrupted replicas"), ([name], sorted(self._world.images))):
             self._rot(each, part, file, byte)
         return True
 

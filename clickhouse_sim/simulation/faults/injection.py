@@ -18,6 +18,7 @@ from clickhouse_sim.simulation.faults.kinds import (
 )
 from clickhouse_sim.simulation.faults.swarm import drawn_rates
 from clickhouse_sim.simulation.harness.report import Course
+from clickhouse_sim.simulation.model.names import DISPLAY_NAMES, Name, display, named
 
 
 class Faults:
@@ -29,9 +30,11 @@ class Faults:
     def __init__(
         self, scene: Scene, longest_down_seconds: int, always: Collection[str] = (), *, quorums: bool = False
     ) -> None:
-        """Kinds of all sorts, the destructive ones where the scene allows it, those that make quorums fail where
-        `quorums` matter; those of `always` in any case.
+        """Enable destructive kinds if the scene allows them, and quorum faults with `quorums`.
+
+        The kinds in `always`, given by key or display name, are enabled in every run.
         """
+        always = [key for key, shown in DISPLAY_NAMES.items() if key in always or shown in always]
         kinds = (
             *(KINDS if len(scene.names) > 1 else KINDS_ALONE),
             *(DESTRUCTIVE_KINDS if scene.destruction is not None else ()),
@@ -44,7 +47,7 @@ class Faults:
         self._lasting: dict[int, tuple[End, asyncio.TimerHandle]] = {}
         self.rates = drawn_rates(scene.chance, (kind.name for kind in kinds), always)
         self._enabled = [kind for kind in kinds for _ in range(self.rates[kind.name])]
-        self.seen: Counter[str] = Counter()
+        self.seen: Counter[Name] = Counter()
 
     async def inject(self, count: int, pause_seconds: int) -> None:
         """Inject faults at random replicas, each after a random pause of up to `pause_seconds`."""
@@ -62,11 +65,11 @@ class Faults:
         self._lasting.clear()
 
     @property
-    def enabled(self) -> dict[str, int]:
+    def enabled(self) -> dict[Name, int]:
         """The rates of those kinds that this history has at all."""
         return {kind: rate for kind, rate in self.rates.items() if rate}
 
-    def course(self, sometimes: dict[str, int]) -> Course:
+    def course(self, sometimes: dict[Name, int]) -> Course:
         """Of the history so far, which has reached these states."""
         return Course(self._scene.world.now(), dict(sorted(self.seen.items())), self.enabled, sometimes)
 
@@ -77,7 +80,8 @@ class Faults:
         self.seen[kind.name] += 1
         longest = self._longest_down_seconds if kind.longest_seconds is None else kind.longest_seconds
         if longest:
-            seconds = self._drawn_seconds(f"duration of {kind.name}", longest)
+            label = named(f"duration of {kind.name}", f"duration of {display(kind.name)}")
+            seconds = self._drawn_seconds(label, longest)
             number = self.seen.total()
             timer = asyncio.get_running_loop().call_later(seconds, self._end, number)
             self._lasting[number] = end, timer

@@ -8,10 +8,11 @@ already ended.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from clickhouse_sim.simulation.faults.destruction import Destruction
+from clickhouse_sim.simulation.model.names import Name, named
 from clickhouse_sim.simulation.world.ailments import Habits
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.network import CALM, Weather
@@ -46,15 +47,30 @@ class Scene:
 
 @dataclass(frozen=True, slots=True)
 class FaultKind:
-    """`longest_seconds` that one lasts: 0 for what is over at once, None for as long as a replica may be down."""
+    """`longest_seconds` is 0 for an instant fault, and None for one that lasts as long as a replica may be down.
 
-    name: str
+    With `alone`, it also applies to a single server without a coordinator.
+    """
+
+    name: Name
     begin: Callable[[Scene, str], End | None]
     longest_seconds: int | None = 0
+    alone: bool = False
 
 
 def _over() -> None:
     pass
+
+
+def _lasting(fault: Callable[[Scene, str], Iterator[None]]) -> Callable[[Scene, str], End]:
+    """Make a fault from a generator. The fault lasts while the generator is suspended at its one `yield`."""
+
+    def begin(scene: Scene, name: str) -> End:
+        steps = fault(scene, name)
+        next(steps)
+        return lambda: next(steps, None)
+
+    return begin
 
 
 # --- replicas ------------------------------------------------------------------------------------------------
@@ -100,7 +116,8 @@ def _leave_alone(scene: Scene, name: str) -> End | None:
 _PULLS = ("Create,SetData", "Create,Create,SetData")  # of one entry, of two
 
 
-def _leave_pull_unanswered(scene: Scene, name: str) -> End:
+@_lasting
+def _leave_pull_unanswered(scene: Scene, name: str) -> Iterator[None]:
     """Other replicas cannot be reached, so entries stay in the queue; then one more is copied from the log, and the
     session ends before the replica knows.
     """
@@ -109,14 +126,11 @@ def _leave_pull_unanswered(scene: Scene, name: str) -> End:
     seconds = scene.chance.choose("seconds until a pull is unanswered", range(1, 6))
     pull = scene.chance.choose("pull that is unanswered", _PULLS)
     losing = asyncio.get_running_loop().call_later(seconds, network.lose_next_reply, name, pull)
-
-    def end() -> None:
-        losing.cancel()
-        network.deliver_multis(name)
-        for heal in ends:
-            heal()
-
-    return end
+    yield
+    losing.cancel()
+    network.deliver_multis(name)
+    for heal in ends:
+        heal()
 
 
 def _cut_from_others(scene: Scene, name: str) -> list[End]:
@@ -190,31 +204,27 @@ def _pause(scene: Scene, name: str) -> End | None:
     return lambda: scene.world.resume(name)
 
 
-def _slow_down(scene: Scene, name: str) -> End:
+@_lasting
+def _slow_down(scene: Scene, name: str) -> Iterator[None]:
     ailments = scene.world.ailments[name]
     ailments.slowdown = scene.chance.choose("slowdown", (3, 30, 300))
     scene.note(name, f"works {ailments.slowdown} times as slowly", Mark.SLOW)
-
-    def end() -> None:
-        ailments.slowdown = 1
-        scene.note(name, "works as fast as before", Mark.HEALED)
-
-    return end
+    yield
+    ailments.slowdown = 1
+    scene.note(name, "works as fast as before", Mark.HEALED)
 
 
 # --- disks and clocks ----------------------------------------------------------------------------------------
 
 
-def fill_disk(scene: Scene, name: str) -> End:
+@_lasting
+def fill_disk(scene: Scene, name: str) -> Iterator[None]:
     image = scene.world.images[name]
     image.full = True
     scene.note(name, "has a full disk", Mark.DISK_FAULT)
-
-    def end() -> None:
-        image.full = False
-        scene.note(name, "has room on its disk", Mark.HEALED)
-
-    return end
+    yield
+    image.full = False
+    scene.note(name, "has room on its disk", Mark.HEALED)
 
 
 def _rot(scene: Scene, name: str) -> End | None:
@@ -225,16 +235,14 @@ def _rot(scene: Scene, name: str) -> End | None:
 _SKEWS = tuple(sign * seconds for seconds in (1.0, 60.0, 3600.0, 7 * 86_400.0) for sign in (1, -1))
 
 
-def _skew_clock(scene: Scene, name: str) -> End:
+@_lasting
+def _skew_clock(scene: Scene, name: str) -> Iterator[None]:
     clock = scene.world.clocks[name]
     clock.skew_seconds = scene.chance.choose("skew of a clock", _SKEWS)
     scene.note(name, f"has a clock that is {clock.skew_seconds:+.0f} s off", Mark.CLOCK_JUMP)
-
-    def end() -> None:
-        clock.skew_seconds = 0.0
-        scene.note(name, "has a clock that is right", Mark.CLOCK_JUMP)
-
-    return end
+    yield
+    clock.skew_seconds = 0.0
+    scene.note(name, named("has a clock that is right", "has a correct clock again"), Mark.CLOCK_JUMP)
 
 
 # --- the coordination service ----------------------------------------------------------------------------------
@@ -248,16 +256,14 @@ def _expire_session(scene: Scene, name: str) -> End | None:
     return _over
 
 
-def _lag_follower(scene: Scene, name: str) -> End:
+@_lasting
+def _lag_follower(scene: Scene, name: str) -> Iterator[None]:
     seconds = scene.chance.choose("follower lag", (0.1, 3, 20))
     scene.world.service.set_follower_lag(name, seconds)
     scene.note(name, f"reads from a follower that lags by {seconds} s", Mark.SLOW)
-
-    def end() -> None:
-        scene.world.service.set_follower_lag(name, 0)
-        scene.note(name, "reads current data again", Mark.HEALED)
-
-    return end
+    yield
+    scene.world.service.set_follower_lag(name, 0)
+    scene.note(name, "reads current data again", Mark.HEALED)
 
 
 def _restart_coordinator(scene: Scene, name: str) -> End:
@@ -306,11 +312,10 @@ def _delay_commit(scene: Scene, name: str) -> End:
 
 
 def _crash_at_commit(scene: Scene, name: str) -> End:
-    lose_unsynced = scene.chance.choose("with the power", (False, True))
+    lose_unsynced = scene.chance.choose(named("with the power", "power loss at a commit"), (False, True))
 
     def crash() -> None:
-        if name in scene.world.running:
-            scene.world.crash(name, lose_unsynced=lose_unsynced)
+        _bring_down(scene, name, lose_unsynced=lose_unsynced)
 
     return _strike_at_commit(scene, name, crash, lambda: scene.start_if_down(name))
 
@@ -344,18 +349,23 @@ def _lose_one_reply(scene: Scene, name: str) -> End:
 # --- the network -----------------------------------------------------------------------------------------------
 
 
+_ONE_WAY = named("cut one way", "one-way partition")
+
+
 def _cut_off(scene: Scene, name: str) -> End:
     return _cut(scene, name, COORDINATOR, one_way=False)
 
 
 def _cut_one_way(scene: Scene, name: str) -> End:
-    one, other = scene.chance.choose("way that is cut", ((name, COORDINATOR), (COORDINATOR, name)))
+    label = named("way that is cut", "direction of a partition")
+    one, other = scene.chance.choose(label, ((name, COORDINATOR), (COORDINATOR, name)))
     return _cut(scene, one, other, one_way=True)
 
 
 def _cut_replicas(scene: Scene, name: str) -> End:
-    other = scene.chance.choose("replica cut off from", [each for each in scene.names if each != name])
-    return _cut(scene, name, other, one_way=scene.chance.choose("cut one way", (False, True)))
+    label = named("replica cut off from", "other side of a partition")
+    other = scene.chance.choose(label, [each for each in scene.names if each != name])
+    return _cut(scene, name, other, one_way=scene.chance.choose(_ONE_WAY, (False, True)))
 
 
 def _cut(scene: Scene, one: str, other: str, *, one_way: bool) -> End:
@@ -363,6 +373,7 @@ def _cut(scene: Scene, one: str, other: str, *, one_way: bool) -> End:
     return lambda: scene.world.network.heal(one, other)
 
 
+_CONDITIONS = named("weather", "network conditions")
 _WEATHERS = (
     Weather(slowest_seconds=0.1),
     Weather(slowest_seconds=1.0),
@@ -372,41 +383,38 @@ _WEATHERS = (
 )
 
 
-def _turn_weather(scene: Scene, name: str) -> End:
+@_lasting
+def _turn_weather(scene: Scene, name: str) -> Iterator[None]:
     network = scene.world.network
-    network.weather = scene.chance.choose("weather", _WEATHERS)
+    network.weather = scene.chance.choose(_CONDITIONS, _WEATHERS)
     scene.note("network", str(network.weather), Mark.BAD_WEATHER)
-
-    def end() -> None:
-        network.weather = CALM
-        scene.note("network", "is calm", Mark.HEALED)
-
-    return end
+    yield
+    network.weather = CALM
+    scene.note("network", named("is calm", "is back to normal"), Mark.HEALED)
 
 
 def _slow_down_link(scene: Scene, name: str) -> End:
     network = scene.world.network
     other = scene.chance.choose("end of a slow link", [COORDINATOR, *(each for each in scene.names if each != name)])
-    network.slow_down(name, other, scene.chance.choose("weather", _WEATHERS))
+    network.slow_down(name, other, scene.chance.choose(_CONDITIONS, _WEATHERS))
     return lambda: network.heal(name, other)
 
 
-def _spoil_parts(scene: Scene, name: str) -> End:
+@_lasting
+def _spoil_parts(scene: Scene, name: str) -> Iterator[None]:
     ailments = scene.world.ailments[name]
     ailments.spoil = lambda part: _spoiled(part, scene.chance)
-    scene.note(name, "gets parts that are spoiled on the way", Mark.SPOILED)
-
-    def end() -> None:
-        ailments.spoil = None
-        scene.note(name, "gets parts as they are", Mark.HEALED)
-
-    return end
+    scene.note(name, named("gets parts that are spoiled on the way", "receives corrupted parts"), Mark.SPOILED)
+    yield
+    ailments.spoil = None
+    scene.note(name, named("gets parts as they are", "receives intact parts again"), Mark.HEALED)
 
 
 def _spoiled(part: PartFiles, chance: Chance) -> PartFiles:
     """The part with one bit flipped in one file."""
-    spoiled, content = chance.choose("spoiled file", [file for file in part.files if file[1]])
-    position = chance.choose("spoiled byte", range(len(content)))
+    label = named("spoiled file", "file corrupted in transfer")
+    spoiled, content = chance.choose(label, [file for file in part.files if file[1]])
+    position = chance.choose(named("spoiled byte", "byte corrupted in transfer"), range(len(content)))
     changed = content[:position] + bytes([content[position] ^ 1]) + content[position + 1 :]
     return PartFiles(tuple((name, changed if name == spoiled else old) for name, old in part.files))
 
@@ -414,91 +422,83 @@ def _spoiled(part: PartFiles, chance: Chance) -> PartFiles:
 # --- clients -----------------------------------------------------------------------------------------------------
 
 
-def _lose_patience(scene: Scene, name: str) -> End:
-    scene.habits.patience_seconds = scene.chance.choose("patience of clients", (1.0, 0.2, 0.05))
+@_lasting
+def _lose_patience(scene: Scene, name: str) -> Iterator[None]:
+    scene.habits.patience_seconds = scene.chance.choose(
+        named("patience of clients", "client timeout"), (1.0, 0.2, 0.05)
+    )
     scene.note("clients", f"wait no longer than {scene.habits.patience_seconds:g} s", Mark.IMPATIENT)
-
-    def end() -> None:
-        scene.habits.patience_seconds = Habits().patience_seconds
-        scene.note("clients", "are patient", Mark.HEALED)
-
-    return end
+    yield
+    scene.habits.patience_seconds = Habits().patience_seconds
+    scene.note("clients", named("are patient", "use their normal timeout"), Mark.HEALED)
 
 
-def _hang_up(scene: Scene, name: str) -> End:
+@_lasting
+def _hang_up(scene: Scene, name: str) -> Iterator[None]:
     scene.habits.hangs_up = True
-    scene.note("clients", "hang up while they are being answered", Mark.IMPATIENT)
+    scene.note(
+        "clients", named("hang up while they are being answered", "disconnect during requests"), Mark.IMPATIENT
+    )
+    yield
+    scene.habits.hangs_up = False
+    scene.note("clients", named("wait for their answers", "stay connected"), Mark.HEALED)
 
-    def end() -> None:
-        scene.habits.hangs_up = False
-        scene.note("clients", "wait for their answers", Mark.HEALED)
 
-    return end
-
-
-def _send_twice(scene: Scene, name: str) -> End:
+@_lasting
+def _send_twice(scene: Scene, name: str) -> Iterator[None]:
     scene.habits.sends_twice = True
     scene.note("clients", "send every insert twice", Mark.SENT_TWICE)
-
-    def end() -> None:
-        scene.habits.sends_twice = False
-        scene.note("clients", "send every insert once", Mark.HEALED)
-
-    return end
+    yield
+    scene.habits.sends_twice = False
+    scene.note("clients", "send every insert once", Mark.HEALED)
 
 
 KINDS = (
-    FaultKind("crash", _crash, None),
-    FaultKind("power loss", _lose_power, None),
-    FaultKind("left alone, then down", _leave_alone, None),
-    FaultKind("pause", _pause, 60),
-    FaultKind("slow workers", _slow_down, 120),
-    FaultKind("full disk", fill_disk, 60),
-    FaultKind("clock skew", _skew_clock, 120),
-    FaultKind("expired session", _expire_session),
-    FaultKind("coordinator restart", _restart_coordinator),
-    FaultKind("lagging follower", _lag_follower, 120),
-    FaultKind("lost multi replies", _lose_multi_replies, 180),
-    FaultKind("lost multi requests", _lose_multi_requests, 180),
-    FaultKind("one lost reply", _lose_one_reply, 60),
-    FaultKind("lost commit", _lose_commit, 60),
-    FaultKind("late commit", _delay_commit, 60),
-    FaultKind("crash at a commit", _crash_at_commit, None),
-    FaultKind("cut off at a commit", _cut_off_at_commit, 60),
-    FaultKind("cut off", _cut_off, 60),
-    FaultKind("cut one way", _cut_one_way, 60),
-    FaultKind("replicas cut off", _cut_replicas, 120),
-    FaultKind("bad weather", _turn_weather, 60),
-    FaultKind("slow link", _slow_down_link, 60),
-    FaultKind("spoiled parts", _spoil_parts, 60),
-    FaultKind("impatient clients", _lose_patience, 60),
-    FaultKind("inserts sent twice", _send_twice, 60),
-    FaultKind("cancelled statements", _hang_up, 30),
+    FaultKind(named("crash"), _crash, None, alone=True),
+    FaultKind(named("power loss"), _lose_power, None, alone=True),
+    FaultKind(named("left alone, then down", "crash after isolation"), _leave_alone, None),
+    FaultKind(named("pause"), _pause, 60),
+    FaultKind(named("slow workers"), _slow_down, 120, alone=True),
+    FaultKind(named("full disk"), fill_disk, 60, alone=True),
+    FaultKind(named("clock skew"), _skew_clock, 120, alone=True),
+    FaultKind(named("expired session"), _expire_session),
+    FaultKind(named("coordinator restart"), _restart_coordinator),
+    FaultKind(named("lagging follower"), _lag_follower, 120),
+    FaultKind(named("lost multi replies"), _lose_multi_replies, 180),
+    FaultKind(named("lost multi requests"), _lose_multi_requests, 180),
+    FaultKind(named("one lost reply"), _lose_one_reply, 60),
+    FaultKind(named("lost commit"), _lose_commit, 60),
+    FaultKind(named("late commit", "delayed commit"), _delay_commit, 60),
+    FaultKind(named("crash at a commit"), _crash_at_commit, None),
+    FaultKind(named("cut off at a commit", "partition at a commit"), _cut_off_at_commit, 60),
+    FaultKind(named("cut off", "partition from the coordinator"), _cut_off, 60),
+    FaultKind(_ONE_WAY, _cut_one_way, 60),
+    FaultKind(named("replicas cut off", "partition between replicas"), _cut_replicas, 120),
+    FaultKind(named("bad weather", "network delay and loss"), _turn_weather, 60, alone=True),
+    FaultKind(named("slow link"), _slow_down_link, 60),
+    FaultKind(named("spoiled parts", "corruption in transfer"), _spoil_parts, 60),
+    FaultKind(named("impatient clients", "early client retries"), _lose_patience, 60, alone=True),
+    FaultKind(named("inserts sent twice"), _send_twice, 60, alone=True),
+    FaultKind(named("cancelled statements"), _hang_up, 30, alone=True),
 )
 """What may go wrong anywhere."""
 
-_ALONE = (
-    "crash",
-    "power loss",
-    "slow workers",
-    "full disk",
-    "clock skew",
-    "bad weather",
-    "impatient clients",
-    "inserts sent twice",
-    "cancelled statements",
-)
-KINDS_ALONE = tuple(kind for kind in KINDS if kind.name in _ALONE)
+KINDS_ALONE = tuple(kind for kind in KINDS if kind.alone)
 """The faults of a single server without a coordinator."""
 
-DESTRUCTIVE_KINDS = (FaultKind("lost disk", _lose_disk, None), FaultKind("rot", _rot))
+DESTRUCTIVE_KINDS = (
+    FaultKind(named("lost disk"), _lose_disk, None),
+    FaultKind(named("rot", "disk corruption"), _rot),
+)
 """What destroys data, now and then its last copy."""
 
 QUORUM_KINDS = (
-    FaultKind("lost writer", _lose_writer, None),
-    FaultKind("writer that comes back", _writer_comes_back, 60),
+    FaultKind(named("lost writer", "writer crash before replication"), _lose_writer, None),
+    FaultKind(named("writer that comes back", "writer restart during a quorum"), _writer_comes_back, 60),
 )
 """What makes quorums fail, or nearly: the only holder of a part goes."""
 
-SESSION_KINDS = (FaultKind("left alone, a pull unanswered", _leave_pull_unanswered, 60),)
+SESSION_KINDS = (
+    FaultKind(named("left alone, a pull unanswered", "isolation and lost pull"), _leave_pull_unanswered, 60),
+)
 """What ends sessions at a bad moment: only plans that name it have it."""

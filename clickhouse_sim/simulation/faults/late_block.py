@@ -11,6 +11,7 @@ import asyncio
 from contextvars import copy_context
 
 from clickhouse_sim.simulation.faults.kinds import Scene
+from clickhouse_sim.simulation.model.names import named
 from clickhouse_sim.simulation.model.places import place
 from coordinator.clients.local_service import Exchange
 from coordinator.core import requests as ask
@@ -19,6 +20,7 @@ from coordinator.core.tree import NodeCreated, NodeDeleted
 from replica.protocol.znodes import TableZnodes
 
 _EVERY_OTHER = (False, True)
+_RESUME = named("time until it goes on", "time until a replica resumes")
 _AFTER_MS = range(50)
 _LONGEST_SECONDS = 8.0  # every session outlives it
 
@@ -79,7 +81,7 @@ class LateBlock:
         self._is_overtaken |= lock[0] == self._lock[0] and lock > self._lock
         if lock == self._lock and not self._late:
             for name in sorted(self._still):
-                self._later(name, self._scene.chance.choose("time until it goes on", _AFTER_MS) / 1000)
+                self._later(name, self._scene.chance.choose(_RESUME, _AFTER_MS) / 1000)
 
     def _has_looked(self, name: str) -> None:
         late = self._late

@@ -9,16 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from clickhouse_sim.simulation.model.names import Name, display, named
 from replica.runtime.environment import Chance
 
 _RATES = (0, 0, 1, 1, 4)
 _OFTEN = 8
 
 
-def drawn_rates(chance: Chance, kinds: Iterable[str], always: Collection[str] = ()) -> dict[str, int]:
-    """For each kind of fault its share among all; 0 for one that this history does not have.
-
-    Those of `always` are in every history, and often.
-    """
-    rates = {kind: chance.choose(f"rate of {kind}", _RATES) for kind in kinds}
+def drawn_rates(chance: Chance, kinds: Iterable[Name], always: Collection[str] = ()) -> dict[Name, int]:
+    """Return the weight of each kind of fault; 0 disables it. The kinds in `always` get a high weight."""
+    rates = {kind: chance.choose(named(f"rate of {kind}", f"weight of {display(kind)}"), _RATES) for kind in kinds}
     return {kind: _OFTEN if kind in always else rate for kind, rate in rates.items()}

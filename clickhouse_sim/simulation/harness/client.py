@@ -124,14 +124,18 @@ class SimulatedClient:
             header = {"what": "execute", "command": to_json(command)}
             return list(json.loads(await self._ask(replica, header, b"", self._deadline_seconds)))
 
+    async def try_execute(self, replica: str, command: Command) -> bool:
+        """Return whether the command is known to have succeeded."""
+        try:
+            await self.execute(replica, command)
+        except ClickHouseError:
+            return False
+        return True
+
     async def execute_until_done(self, replica: str, command: Command) -> None:
-        """After a failure it is asked for once more, at a time when the one before cannot come any more."""
-        while True:
-            try:
-                await self.execute(replica, command)
-                return
-            except ClickHouseError:
-                await asyncio.sleep(LONGEST_WAY_SECONDS)
+        """Retry until it succeeds, each time after the previous request can no longer arrive."""
+        while not await self.try_execute(replica, command):
+            await asyncio.sleep(LONGEST_WAY_SECONDS)
 
     async def settled_keys(self, replica: str, table: str) -> list[int]:
         """`SELECT k` with `select_sequential_consistency`. Raises as `execute`."""

@@ -11,6 +11,7 @@ from types import MappingProxyType
 
 from clickhouse_sim.simulation.harness.client import Answered, SimulatedClient, answer_with, cut_short, door_of
 from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.model.names import named
 from clickhouse_sim.simulation.world.ailments import Habits
 from clickhouse_sim.simulation.world.disk import SimulatedDisk
 from clickhouse_sim.simulation.world.disk_image import DiskImage
@@ -122,7 +123,7 @@ class SimulatedCluster:
         """A machine is lost with all its disks; a new one of that name starts, which knows of no table."""
         if name in self.world.running:
             self.world.crash(name, lose_unsynced=True)
-        self.world.trace.note(name, "is another machine now", Mark.DISK_FAULT)
+        self.world.trace.note(name, named("is another machine now", "is replaced by a new machine"), Mark.DISK_FAULT)
         self.world.images[name] = DiskImage()
         _give_identity(self.world.images[name], next(self._machines))
         self.start(name)

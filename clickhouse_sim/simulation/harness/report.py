@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
+from clickhouse_sim.simulation.model.names import Name
 from clickhouse_sim.simulation.world.world import World
 
 
@@ -13,9 +14,9 @@ class Course:
     """The fields of `Report` that are available at any moment, also in a failed run."""
 
     simulated_seconds: float
-    faults: dict[str, int]
-    rates: dict[str, int]
-    sometimes: dict[str, int]
+    faults: dict[Name, int]
+    rates: dict[Name, int]
+    sometimes: dict[Name, int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,8 +45,8 @@ class Report(RunReport):
     """
 
     callbacks: int
-    faults: dict[str, int]
-    rates: dict[str, int]
+    faults: dict[Name, int]
+    rates: dict[Name, int]
     acknowledged: dict[int, str]
     trimmed_entries: int
     lost_replicas: int
@@ -56,4 +57,4 @@ class Report(RunReport):
     partition_entries: int
     lost_parts: int
     missing_rows: int
-    sometimes: dict[str, int]
+    sometimes: dict[Name, int]

@@ -18,6 +18,7 @@ from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import Session
 from replica.api.errors import TableIsReadOnly, UnknownTable
 from replica.protocol.znodes import TableZnodes
+from replica.runtime.environment import Chance
 
 CONVERGENCE_SECONDS = 900
 
@@ -48,6 +49,11 @@ def prepared(
         return await make(choices, plan, recording).run(seed)
 
     return run(), choices
+
+
+async def pause(chance: Chance, longest_seconds: int, label: str = "pause of the operator") -> None:
+    """Sleep for a random number of tenths of a second, at least one."""
+    await asyncio.sleep(chance.choose(label, range(1, longest_seconds * 10)) / 10)
 
 
 def heal(*faults: Healable | None) -> None:

@@ -15,19 +15,24 @@ from clickhouse_sim.ingest.gateway import (
     MonitorRoute,
     Routed,
 )
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 
-ANSWERED = "every event is delivered or refused"
-NOT_LOST = "nothing is lost but by a crash between claim and effect"
-ONCE_A_WINDOW = "an identity is accepted once within the window"
-DROP_REMEMBERED = "only what is remembered is dropped, and for no longer than window and interval"
-ONCE_A_LEDGER = "an identity is accepted once on a ledger"
-DROP_CLAIMED = "only what was claimed is dropped"
-CAPACITY = "a ledger keeps to its capacity and forgets nothing"
-ANONYMOUS = "what has no identity passes"
-ROUTED = "each route asks the gateway, orders, drops and buffers as its contract says"
-COUNTED = "statistics count each decision"
-EMPTIES = "memory empties past the window"
+ANSWERED = INVARIANTS.add("every event is delivered or refused")
+NOT_LOST = INVARIANTS.add("nothing is lost but by a crash between claim and effect", "only a crash loses an event")
+ONCE_A_WINDOW = INVARIANTS.add("an identity is accepted once within the window")
+DROP_REMEMBERED = INVARIANTS.add(
+    "only what is remembered is dropped, and for no longer than window and interval",
+    "only unexpired identities are dropped",
+)
+ONCE_A_LEDGER = INVARIANTS.add("an identity is accepted once on a ledger")
+DROP_CLAIMED = INVARIANTS.add("only what was claimed is dropped", "only claimed identities are dropped")
+CAPACITY = INVARIANTS.add("a ledger keeps to its capacity and forgets nothing", "the ledger is bounded and durable")
+ANONYMOUS = INVARIANTS.add("what has no identity passes", "events without an identity pass")
+ROUTED = INVARIANTS.add(
+    "each route asks the gateway, orders, drops and buffers as its contract says", "routes follow their contract"
+)
+COUNTED = INVARIANTS.add("statistics count each decision")
+EMPTIES = INVARIANTS.add("memory empties past the window", "expired identities are evicted")
 
 
 class Decision(NamedTuple):

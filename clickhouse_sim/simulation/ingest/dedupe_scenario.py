@@ -32,7 +32,7 @@ from clickhouse_sim.simulation.harness.report import RunReport, run_fields
 from clickhouse_sim.simulation.harness.run import prepared
 from clickhouse_sim.simulation.ingest.dedupe_properties import EMPTIES, DedupeRecord, check_record, check_statistics
 from clickhouse_sim.simulation.ingest.front_door import DEADLINE_SECONDS, Asker, Process
-from clickhouse_sim.simulation.ingest.processes import CRASH, MESSAGE_LOSS, Processes, run_to_the_end
+from clickhouse_sim.simulation.ingest.processes import CRASH, MESSAGE_LOSS, Processes, run_to_the_end, short_delay
 from clickhouse_sim.simulation.model.names import Name, named
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
@@ -101,7 +101,7 @@ class DedupeReport(RunReport):
 
     gateways: int
     capacity: int | None
-    faults: dict[str, int]
+    faults: dict[Name, int]
     ordered: int
     dropped: int
     ordered_twice: int
@@ -109,13 +109,13 @@ class DedupeReport(RunReport):
     lost: int
 
     @property
-    def sometimes(self) -> dict[str, int]:
+    def sometimes(self) -> dict[Name, int]:
         """How often the run was in each of the states that some run must reach."""
         return {
-            "a duplicate was dropped": self.dropped,
-            "an event was ordered twice": self.ordered_twice,
-            "a full ledger refused an event": self.refused,
-            "an event was lost between claim and effect": self.lost,
+            named("a duplicate was dropped"): self.dropped,
+            named("an event was ordered twice"): self.ordered_twice,
+            named("a full ledger refused an event"): self.refused,
+            named("an event was lost between claim and effect"): self.lost,
         }
 
 
@@ -159,7 +159,7 @@ class _GatewayProcess(Process):
 
     async def _done(self, asked: dict[str, Any]) -> dict[str, str]:
         event, route = asked["event"], MonitorRoute(asked["route"])
-        await self._moment("before the decision")
+        await short_delay(self._chance, "before the decision")
         reading = self._now()
         try:
             routed = self._deliver(event, route, self.gateway)
@@ -171,13 +171,10 @@ class _GatewayProcess(Process):
             raise
         self._record.decided(self.life, event["number"], reading, route, routed)
         if routed.fate is Fate.ORDER:
-            await self._moment("between claim and effect")
+            await short_delay(self._chance, "between claim and effect")
             self._record.ordered(event["number"], filtered=routed.result is not None)
-            await self._moment("between effect and answer")
+            await short_delay(self._chance, "between effect and answer")
         return {"fate": routed.fate}
-
-    async def _moment(self, label: str) -> None:
-        await asyncio.sleep(self._chance.choose(label, range(10)) / 10)
 
 
 @dataclass
@@ -302,7 +299,8 @@ class _Run:
     async def _fail_claims(self) -> None:
         assert self._ledger is not None
         self._ledger.in_trouble = True
-        self._world.trace.note("ledger", "takes claims and ends them in an error", Mark.DISK_FAULT)
+        what = named("takes claims and ends them in an error", "stores claims but reports errors")
+        self._world.trace.note("ledger", what, Mark.DISK_FAULT)
         await self._pause()
         self._ledger.in_trouble = False
         self._world.trace.note("ledger", "works", Mark.HEALED)

@@ -24,19 +24,28 @@ from clickhouse_sim.ingest.partition_log import (
 from clickhouse_sim.ingest.partition_log.messages import decoded
 from clickhouse_sim.ingest.partition_log.sqlite_storage import SqliteStorage, SqliteTransaction
 from clickhouse_sim.ingest.partition_log.storage import LockedPartition, LogTransaction
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 
-EXACT = "every verdict is the one that the whole log gives, the cache notwithstanding"
-ORIGINAL = "a duplicate is answered with the id of its original, or with zeros once that is deleted"
-DENSE = "a duplicate writes nothing: offsets follow each other without a gap"
-KEPT = "what is acknowledged is in the log, under the id and offset that were told"
-RETAINED = "messages stay for their retention, hashes as long as window or message"
-ANSWERED = "every event is stored"
-ALL_OR_NOTHING = "a refused transaction leaves nothing"
-DELIVERED = "every message is delivered, unless retention has deleted it"
-ACKED = "what is acknowledged is not delivered again"
-AGAIN = "what is not acknowledged is delivered again"
-LEASED = "what is leased is not delivered to another one"
+EXACT = INVARIANTS.add(
+    "every verdict is the one that the whole log gives, the cache notwithstanding", "push results match the model"
+)
+ORIGINAL = INVARIANTS.add(
+    "a duplicate is answered with the id of its original, or with zeros once that is deleted",
+    "a duplicate returns its original's id",
+)
+DENSE = INVARIANTS.add("a duplicate writes nothing: offsets follow each other without a gap", "offsets have no gaps")
+KEPT = INVARIANTS.add(
+    "what is acknowledged is in the log, under the id and offset that were told", "receipts match the log"
+)
+RETAINED = INVARIANTS.add(
+    "messages stay for their retention, hashes as long as window or message", "nothing is purged early"
+)
+ANSWERED = INVARIANTS.add("every event is stored")
+ALL_OR_NOTHING = INVARIANTS.add("a refused transaction leaves nothing", "a refused transaction writes nothing")
+DELIVERED = INVARIANTS.add("every message is delivered, unless retention has deleted it")
+ACKED = INVARIANTS.add("what is acknowledged is not delivered again", "acknowledged messages are not redelivered")
+AGAIN = INVARIANTS.add("what is not acknowledged is delivered again", "unacknowledged messages are redelivered")
+LEASED = INVARIANTS.add("what is leased is not delivered to another one", "leases are exclusive")
 
 Place = tuple[str, int]
 """Partition and offset."""

@@ -35,7 +35,7 @@ from clickhouse_sim.simulation.harness.run import prepared
 from clickhouse_sim.simulation.ingest.front_door import Asker, Process
 from clickhouse_sim.simulation.ingest.judged_log import JudgedLog
 from clickhouse_sim.simulation.ingest.partition_log_properties import Books, WatchedStorage
-from clickhouse_sim.simulation.ingest.processes import CRASH, MESSAGE_LOSS, Processes, run_to_the_end
+from clickhouse_sim.simulation.ingest.processes import CRASH, MESSAGE_LOSS, Processes, run_to_the_end, short_delay
 from clickhouse_sim.simulation.model.names import Name, named
 from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run, run_checked
 from clickhouse_sim.simulation.world.clock import SimulatedClock
@@ -80,7 +80,7 @@ class PartitionLogReport(RunReport):
 
     brokers: int
     cache_bytes: int | None
-    faults: dict[str, int]
+    faults: dict[Name, int]
     stored: int
     duplicates: int
     refused: int
@@ -90,15 +90,15 @@ class PartitionLogReport(RunReport):
     passed_on: int
 
     @property
-    def sometimes(self) -> dict[str, int]:
+    def sometimes(self) -> dict[Name, int]:
         """How often the run was in each of the states that some run must reach."""
         return {
-            "a repeat was answered with its original": self.duplicates,
-            "a transaction was refused whole": self.refused,
-            "a message was deleted by retention": self.deleted,
-            "a probe was narrowed by the cache": self.narrowed,
-            "a request followed another one of its flush": self.fused,
-            "messages were acknowledged with what came of them": self.passed_on,
+            named("a repeat was answered with its original", "a duplicate returned its original"): self.duplicates,
+            named("a transaction was refused whole", "a transaction was refused"): self.refused,
+            named("a message was deleted by retention"): self.deleted,
+            named("a probe was narrowed by the cache", "the cache narrowed a lookup"): self.narrowed,
+            named("a request followed another one of its flush", "requests were batched"): self.fused,
+            named("messages were acknowledged with what came of them", "ack and push together"): self.passed_on,
         }
 
 
@@ -118,7 +118,7 @@ class _Database:
 
     async def __call__(self, work: Callable[[], T], /) -> T:
         async with self._turn:
-            await self._moment("before the transaction")
+            await short_delay(self._chance, "before the transaction")
             try:
                 done = work()
             except PartitionLogError:
@@ -126,11 +126,8 @@ class _Database:
             except Exception as problem:
                 fail_run(problem)  # the broker passes it only to requests that are still waiting
                 raise
-            await self._moment("between commit and answer")
+            await short_delay(self._chance, "between commit and answer")
             return done
-
-    async def _moment(self, label: str) -> None:
-        await asyncio.sleep(self._chance.choose(label, range(10)) / 10)
 
 
 @dataclass
@@ -333,7 +330,7 @@ class _Run:
         await self._ask("configure", {"queue": _QUEUE, "options": chosen})
 
     async def _retain(self) -> None:
-        self._note("operator", "has what is past its retention deleted", Mark.CONFIGURED)
+        self._note("operator", named("has what is past its retention deleted", "runs retention"), Mark.CONFIGURED)
         await self._ask("retain", {})
 
     # --- brokers ----------------------------------------------------------------------------------------------

@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any, Generic, TypeVar
 
 from clickhouse_sim.simulation.harness.recording import Recording
-from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, within
+from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, pause, within
 from clickhouse_sim.simulation.ingest.front_door import Process, door_of
 from clickhouse_sim.simulation.model.names import Name, named
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
@@ -17,12 +18,17 @@ from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.network import CALM, Weather
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
-from replica.runtime.environment import Environment
+from replica.runtime.environment import Chance, Environment
 
 CRASH = named("crash")
 MESSAGE_LOSS = named("lose messages", "message loss")
 
 S = TypeVar("S", bound=Process)
+
+
+async def short_delay(chance: Chance, label: str) -> None:
+    """Sleep for less than a second, so that a crash can fall between two steps."""
+    await asyncio.sleep(chance.choose(label, range(10)) / 10)
 
 
 class Processes(Generic[S]):
@@ -41,7 +47,7 @@ class Processes(Generic[S]):
         self.note = self.world.trace.note
         self.seen: Counter[Name] = Counter()
         self._tape = tape
-        self._pause_seconds = pause_seconds
+        self.pause = partial(pause, tape, pause_seconds, "pause")
         if recording is not None:
             recording.attach(self.world.now, self.world.trace, dict)
 
@@ -49,9 +55,6 @@ class Processes(Generic[S]):
         for name in names:
             life = self.world.start(name)
             self.world.network.listen(door_of(name), life.server.answer, life.gate)
-
-    async def pause(self) -> None:
-        await asyncio.sleep(self._tape.choose("pause", range(1, self._pause_seconds * 10)) / 10)
 
     async def inject(self, count: int, faults: Mapping[Name, Callable[[], Awaitable[None]]]) -> None:
         """Inject up to `count` faults, one at a time. Each has ended when its function returns."""

@@ -11,7 +11,7 @@ from replica.api.commands import MergingMode
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """How much of everything a history has; the kinds of faults in `always` are in each.
+    """The size of a run. The faults in `always`, given by key or display name, are enabled in every run.
 
     With `quorums` nearly all inserts wait for quorums of all kinds, and writers may be lost before these are reached;
     with `no_quorums` none does, so one replica that is down blocks no insert. With `two_stops` an operator may stop

@@ -7,13 +7,13 @@ from collections.abc import Iterable, Mapping, Sequence, Set
 
 from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK, InsertHistory, PartitionHistory
 from clickhouse_sim.simulation.properties.block_ids import BlockIds, Id, most_copies
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.deduplication_ledger import DeduplicationLedger
 from clickhouse_sim.simulation.properties.log_ledger import LogContradiction, LogLedger, Replay
 from replica.protocol.part_name import PartName
 from replica.service.server import DEFAULT_DATABASE, Server
 
-AS_LOGGED = "what is there is what the log says"
+AS_LOGGED = INVARIANTS.add("what is there is what the log says", "rows match the replication log")
 
 
 async def check_against_log(

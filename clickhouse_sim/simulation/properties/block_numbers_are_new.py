@@ -6,10 +6,10 @@ A reused number would give two blocks the same part name, so one would be reject
 from __future__ import annotations
 
 from clickhouse_sim.simulation.model.places import TableTransaction
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import NodeCreated, NodeDeleted
 
-NAME = "a block number is taken once"
+NAME = INVARIANTS.add("a block number is taken once", "block numbers are never reused")
 
 
 class BlockNumbersAreNew:

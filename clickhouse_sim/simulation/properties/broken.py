@@ -1,11 +1,15 @@
-"""The exception for a violated invariant."""
+"""The names of all invariants, and the exception for a violated one."""
 
 from __future__ import annotations
 
+from clickhouse_sim.simulation.model.names import Name, Names
+
+INVARIANTS = Names()
+
 
 class PropertyBroken(Exception):
-    """A property does not hold; `property` names it, the message gives the first evidence."""
+    """An invariant is violated. `property` is its key, and the message is the first evidence."""
 
-    def __init__(self, property: str, evidence: str) -> None:
+    def __init__(self, property: Name, evidence: str) -> None:
         super().__init__(evidence)
         self.property = property

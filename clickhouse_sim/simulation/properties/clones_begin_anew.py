@@ -6,10 +6,10 @@ Their parts may have been fetched, merged or dropped since, so executing them wo
 from __future__ import annotations
 
 from clickhouse_sim.simulation.model.places import TableTransaction
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 
-NAME = "a clone has nothing of its old queue"
+NAME = INVARIANTS.add("a clone has nothing of its old queue", "cloning clears the old queue")
 
 
 class ClonesBeginAnew:

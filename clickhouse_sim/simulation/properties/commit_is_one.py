@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from clickhouse_sim.simulation.model.places import ID_DIRECTORIES, TableTransaction, entry_of, place
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import NodeCreated, NodeDeleted
 from replica.protocol.log_entry import INSERT_TYPES, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import TableZnodes
 
-NAME = "a commit is one transaction"
+NAME = INVARIANTS.add("a commit is one transaction")
 
 
 class CommitIsOne:

@@ -11,10 +11,10 @@ from collections import Counter
 
 from clickhouse_sim.simulation.harness.seen_by_views import SeenByViews
 from clickhouse_sim.simulation.harness.views import ViewShape
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from replica.service.server import DEFAULT_DATABASE, Server
 
-NAME = "what views make of a block is there exactly once"
+NAME = INVARIANTS.add("what views make of a block is there exactly once", "view output is stored exactly once")
 
 
 async def check_derived_once(name: str, server: Server, shape: ViewShape, seen: SeenByViews) -> None:

@@ -8,12 +8,12 @@ drop is still queued.
 from __future__ import annotations
 
 from clickhouse_sim.simulation.model.places import TableTransaction, entry_of
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
 
-NAME = "an entry is done before it is gone"
+NAME = INVARIANTS.add("an entry is done before it is gone", "queue entries are removed only when done")
 
 
 class DoneBeforeGone:

@@ -6,11 +6,11 @@ Otherwise the client would stop retrying although its rows are not stored.
 from __future__ import annotations
 
 from clickhouse_sim.simulation.model.places import TableTransaction, entry_of
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import NodeCreated
 from replica.api.commands import BlockOutcome, InsertStatus, PartOutcome
 
-NAME = "a duplicate has an original"
+NAME = INVARIANTS.add("a duplicate has an original")
 
 
 class DuplicatesHaveOriginals:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.api import Session
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.protocol.znodes import TableZnodes
 
-NAME = "replicas have equal parts"
+NAME = INVARIANTS.add("replicas have equal parts")
 
 
 async def check_equal_parts(session: Session, table: TableZnodes) -> None:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from clickhouse_sim.simulation.model.places import TableTransaction, entry_of
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import NodeCreated, NodeDeleted
 from replica.api.errors import TableIsBeingRestarted, TableIsReadOnly, UnknownTable
 from replica.protocol.part_name import PartName
 from replica.service.server import DEFAULT_DATABASE, Server
 
-NAME = "what failed its quorum is not shown"
+NAME = INVARIANTS.add("what failed its quorum is not shown", "parts that failed their quorum are not active")
 
 
 class FailedIsNotShown:

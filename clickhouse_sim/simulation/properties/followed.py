@@ -63,13 +63,6 @@ class FollowedProperties:
         self._table = table
         self._is_safe = is_safe
         self._disks_are_lost = disks_are_lost
-        self._followers: Sequence[Follower] = ()
-        self._known_blocks: KnownBlocksTakeNoNumber
-        self._duplicates: DuplicatesHaveOriginals
-        self._quorums: QuorumIsTold
-        self._files: RegisteredKeepsItsFiles
-        self._failed: FailedIsNotShown
-        self._asked: NothingIsAskedTwice
         self.begin()
 
     def begin(self) -> None:
@@ -84,7 +77,7 @@ class FollowedProperties:
         self._files = RegisteredKeepsItsFiles(self._folder, self._is_safe)
         self._failed = FailedIsNotShown()
         self._asked = NothingIsAskedTwice(table)
-        self._followers = (
+        self._followers: Sequence[Follower] = (
             LocksAreEphemeral(),
             CommitIsOne(table),
             LegalLog(),

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from clickhouse_sim.simulation.properties.block_ids import BlockIds
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.api import Session
 from replica.dedup.hashes import HashKind
 from replica.protocol.znodes import TableZnodes
 from replica.service.server import DEFAULT_DATABASE, Server
 
-NAME = "no id is there without its rows"
+NAME = INVARIANTS.add("no id is there without its rows", "every deduplication id has its rows")
 
 
 async def check_ids_have_their_rows(

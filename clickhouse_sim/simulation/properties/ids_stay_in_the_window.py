@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence, Set
 
 from clickhouse_sim.simulation.properties.block_ids import BlockIds
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.deduplication_ledger import DeduplicationLedger
 
-NAME = "an id stays as long as the window holds it"
+NAME = INVARIANTS.add("an id stays as long as the window holds it", "ids are evicted exactly by the window")
 
 
 def check_forgotten(ledger: DeduplicationLedger, blocks: Sequence[BlockIds], gone: Set[int]) -> None:

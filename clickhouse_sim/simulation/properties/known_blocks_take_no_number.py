@@ -7,14 +7,14 @@ may conflict only with an id that was created after the block number.
 from __future__ import annotations
 
 from clickhouse_sim.simulation.model.places import ID_DIRECTORIES, TableTransaction, place
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.clients.local_service import Exchange
 from coordinator.core import requests as ask
 from coordinator.core.requests import ErrorCode
 from coordinator.core.tree import NodeCreated
 from replica.protocol.znodes import TableZnodes
 
-NAME = "a known block takes no number"
+NAME = INVARIANTS.add("a known block takes no number", "a duplicate allocates no block number")
 
 
 class KnownBlocksTakeNoNumber:

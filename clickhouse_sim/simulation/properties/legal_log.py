@@ -8,14 +8,14 @@ while it exists.
 from __future__ import annotations
 
 from clickhouse_sim.simulation.model.places import TableTransaction, entry_of
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import NodeCreated, NodeDeleted
 from replica.api.errors import LogicalError, observing_logical_errors
 from replica.protocol.log_entry import MERGE_TYPES, EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 
-NAME = "the log is a legal history"
+NAME = INVARIANTS.add("the log is a legal history", "log entries form a valid history")
 
 
 class LegalLog:

@@ -6,10 +6,10 @@ Otherwise a server that crashes during an insert would block merges permanently.
 from __future__ import annotations
 
 from clickhouse_sim.simulation.model.places import TableTransaction
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import NodeCreated
 
-NAME = "locks go with their session"
+NAME = INVARIANTS.add("locks go with their session", "locks are ephemeral")
 
 
 class LocksAreEphemeral:

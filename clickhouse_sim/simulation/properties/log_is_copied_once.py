@@ -8,12 +8,12 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from clickhouse_sim.simulation.model.places import TableTransaction, entry_of
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 from replica.protocol.log_entry import EntryType
 from replica.protocol.znodes import sequence_number
 
-NAME = "the log is copied once and in order"
+NAME = INVARIANTS.add("the log is copied once and in order")
 
 
 @dataclass(slots=True)

@@ -7,11 +7,11 @@ pointer.
 from __future__ import annotations
 
 from clickhouse_sim.simulation.model.places import TableTransaction
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 from replica.protocol.znodes import sequence_number
 
-NAME = "the log waits for whoever is not lost"
+NAME = INVARIANTS.add("the log waits for whoever is not lost", "log trimming keeps needed entries")
 
 
 class LogIsKept:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Set
 
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.api import Session
 from replica.protocol.znodes import TableZnodes
 
-NAME = "what is lost for ever is told"
+NAME = INVARIANTS.add("what is lost for ever is told", "data loss is reported")
 
 
 async def check_loss_is_told(session: Session, table: TableZnodes, missing: int, gone: Set[int]) -> None:

@@ -6,11 +6,11 @@ Otherwise the merged part would cover that block's number without containing its
 from __future__ import annotations
 
 from clickhouse_sim.simulation.model.places import TableTransaction, entry_of
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import NodeCreated, NodeDeleted
 from replica.protocol.log_entry import MERGE_TYPES, LogEntry
 
-NAME = "a merge passes no block that is being inserted"
+NAME = INVARIANTS.add("a merge passes no block that is being inserted", "a merge spans no uncommitted block")
 
 
 class MergesPassNoLock:

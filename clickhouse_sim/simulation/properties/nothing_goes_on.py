@@ -5,13 +5,11 @@ A leftover task would run concurrently with the restarted server.
 
 from __future__ import annotations
 
-from clickhouse_sim.simulation.properties import no_unhandled_exception
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.world.world import World
 from replica.service.server import Server
 
-NO_UNHANDLED_EXCEPTION = no_unhandled_exception.NAME
-NAME = "a server that stops leaves nothing behind"
+NAME = INVARIANTS.add("a server that stops leaves nothing behind", "no task survives a shutdown")
 
 
 async def check_stops(world: World[Server]) -> None:

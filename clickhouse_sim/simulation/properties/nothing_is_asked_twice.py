@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections import Counter
 
 from clickhouse_sim.simulation.model.places import place
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.clients.local_service import Exchange
 from coordinator.core import requests as ask
 from coordinator.core.requests import ErrorCode
 from coordinator.primitives.paths import parent_path
 from replica.protocol.znodes import TableZnodes, sequence_number
 
-NAME = "nothing is asked twice"
+NAME = INVARIANTS.add("nothing is asked twice", "no redundant coordinator requests")
 
 _REQUESTS_AFTER_THE_FIRST = 2
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.api import Session
 from replica.protocol.znodes import TableZnodes
 
-NAME = "queues drain and locks go"
+NAME = INVARIANTS.add("queues drain and locks go", "queues drain and locks are released")
 
 
 async def check_nothing_left_over(session: Session, table: TableZnodes) -> None:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from replica.api.errors import LogicalError, TableIsReadOnly, UnknownTable, observing_logical_errors
 from replica.protocol.part_set import PartSet
 from replica.service.server import DEFAULT_DATABASE, Server
 
-NAME = "virtual parts are current parts and the queue"
+NAME = INVARIANTS.add("virtual parts are current parts and the queue", "virtual parts match parts and queue")
 
 
 def check_queue(name: str, server: Server) -> None:

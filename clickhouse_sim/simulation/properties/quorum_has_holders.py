@@ -6,13 +6,13 @@ Holders are derived from the part znodes, not from the quorum's status znode.
 from __future__ import annotations
 
 from clickhouse_sim.simulation.model.places import TableTransaction
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.part_holders import PartHolders
 from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 from replica.protocol.part_name import PartName
 from replica.quorum.status import QuorumStatus
 
-NAME = "a quorum has its holders"
+NAME = INVARIANTS.add("a quorum has its holders", "a completed quorum has enough copies")
 
 
 class QuorumHasHolders:

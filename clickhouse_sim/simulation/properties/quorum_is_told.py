@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from clickhouse_sim.simulation.model.places import TableTransaction
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.part_holders import PartHolders
 from coordinator.core.tree import DataSet, NodeCreated, NodeDeleted
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
@@ -17,7 +17,7 @@ from replica.protocol.part_name import PartName
 from replica.quorum.size import quorum_size
 from replica.quorum.status import QuorumStatus
 
-NAME = "who asked for a quorum has one"
+NAME = INVARIANTS.add("who asked for a quorum has one", "acknowledged quorum inserts have their quorum")
 
 _KNOWN = (InsertStatus.STORED, InsertStatus.DUPLICATE)
 

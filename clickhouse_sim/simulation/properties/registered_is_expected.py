@@ -7,12 +7,12 @@ replica already has it.
 from __future__ import annotations
 
 from clickhouse_sim.simulation.model.places import TableTransaction, entry_of
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import NodeCreated, NodeDeleted
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
 
-NAME = "what is registered is expected"
+NAME = INVARIANTS.add("what is registered is expected", "only expected parts are registered")
 
 
 class RegisteredIsExpected:

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from clickhouse_sim.simulation.model.places import TableTransaction
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import NodeCreated, NodeDeleted
 from replica.protocol.part_name import PartName
 from replica.storage.file_names import DETACHED
 
-NAME = "a registered part has its files"
+NAME = INVARIANTS.add("a registered part has its files")
 
 
 class RegisteredKeepsItsFiles:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.api import Session
 from replica.protocol.znodes import TableZnodes
 from replica.service.server import Server
 
-NAME = "what is registered is on the disk"
+NAME = INVARIANTS.add("what is registered is on the disk", "registered parts are on disk")
 
 
 async def check_parts_on_disk(session: Session, name: str, server: Server, table: TableZnodes) -> None:

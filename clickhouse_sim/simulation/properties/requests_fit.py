@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.clients.local_service import Exchange
 
-NAME = "every request fits the size limit"
+NAME = INVARIANTS.add("every request fits the size limit")
 
 
 def check_request_fits(exchange: Exchange) -> None:

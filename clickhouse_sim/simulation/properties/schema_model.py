@@ -7,14 +7,14 @@ from collections.abc import Mapping
 import pyarrow as pa
 
 from clickhouse_sim.simulation.model.alter_statements import EXPLICIT_VALUES, NAMES, AddedColumn, AlterStatement
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from replica.api.commands import CreateTable
 from replica.api.errors import ClickHouseError, IncompatibleColumns
 
-ONE_SCHEMA = "replicas converge on one schema"
-ALTER_IS_KEPT = "an acknowledged ALTER is applied once"
-VALUES_ARE_KEPT = "altered columns equal the reference model"
-OWN_PARTS_FIT = "a table accepts the columns of its own detached parts"
+ONE_SCHEMA = INVARIANTS.add("replicas converge on one schema")
+ALTER_IS_KEPT = INVARIANTS.add("an acknowledged ALTER is applied once")
+VALUES_ARE_KEPT = INVARIANTS.add("altered columns equal the reference model")
+OWN_PARTS_FIT = INVARIANTS.add("a table accepts the columns of its own detached parts")
 
 
 class SchemaModel:

@@ -10,12 +10,12 @@ from collections.abc import Iterable, Set
 
 from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK, InsertHistory, keys_of
 from clickhouse_sim.simulation.model.standard_table import TABLE, keys_in
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.world.world import World
 from replica.quorum.status import QuorumStatus
 from replica.service.server import Server
 
-NAME = "a sequential read has what is settled"
+NAME = INVARIANTS.add("a sequential read has what is settled", "sequential reads are consistent")
 
 
 def check_sequential_read(

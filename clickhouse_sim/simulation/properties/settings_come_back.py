@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from replica.service.server import DEFAULT_DATABASE, Server
 
-NAME = "what was altered and reset is as it was created"
+NAME = INVARIANTS.add("what was altered and reset is as it was created", "RESET SETTING restores the settings")
 
 
 def check_settings(name: str, server: Server, expected: Mapping[str, str]) -> None:

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import Node
 from replica.api.errors import TableIsReadOnly, UnknownTable
 from replica.protocol.znodes import TableZnodes
 from replica.service.server import DEFAULT_DATABASE, Server
 
-NAME = "what is shown is registered"
+NAME = INVARIANTS.add("what is shown is registered", "active parts are registered")
 
 
 def check_shown(name: str, server: Server, table: TableZnodes, nodes: Mapping[str, Node]) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
+from clickhouse_sim.simulation.model.names import Name, Names
 from clickhouse_sim.simulation.model.places import ID_DIRECTORIES, entry_of, place
 from clickhouse_sim.simulation.world.marks import Mark
 from coordinator.clients.local_service import Exchange
@@ -25,63 +26,34 @@ from replica.protocol.znodes import TableZnodes
 from replica.quorum.status import QuorumStatus
 from replica.telemetry.part_log import PartEvent, PartEventType
 
-ALLOCATION_CONFLICT = "a block was known when its number was asked for"
-COMMIT_CONFLICT = "a block became known between its number and its commit"
-DUPLICATE = "an insert was answered with duplicate"
-WENT_TOGETHER = "several asynchronous inserts went in together"
-REQUEST_LOST = "a commit was lost on its way"
-REPLY_LOST = "a commit was applied and its reply lost"
-CANCELLED = "an insert found its lock gone"
-GAP = "a block number was given back"
-ZOMBIE = "a dead session's multi came late and was refused"
-RESUMED_DEAD = "a paused replica came back to a dead session"
-COLLISION = "two leaders chose at the same version of the log"
-COVERED = "an entry was done by a covering part"
-MERGE_FETCHED = "a merged part was fetched"
-FETCHED_AGAIN = "a part was given up and fetched again"
-LOST = "a replica was marked as lost"
-CLONED = "a lost replica cloned another one"
-LEFT = "a replica left the table"
-GIVEN_UP = "a part was lost for ever"
-TRIMMED = "the log was cut"
-FORGOTTEN = "an id left the window"
-QUORUM_LATE = "a quorum was reached late"
-QUORUM_FAILED = "a part failed its quorum"
-QUORUM_UNREACHABLE = "an unreachable quorum was told at once"
-QUORUM_HOPELESS = "a wait for a quorum ended because members had died"
-QUORUM_PENDING = "a retry met a pending quorum"
-QUORUM_KEPT = "a part came back before its quorum was given up"
-BACK_AFTER_FAILURE = "a block came again after its quorum failed"
-
-NAMES = (
-    ALLOCATION_CONFLICT,
-    COMMIT_CONFLICT,
-    DUPLICATE,
-    WENT_TOGETHER,
-    REQUEST_LOST,
-    REPLY_LOST,
-    CANCELLED,
-    GAP,
-    ZOMBIE,
-    RESUMED_DEAD,
-    COLLISION,
-    COVERED,
-    MERGE_FETCHED,
-    FETCHED_AGAIN,
-    LOST,
-    CLONED,
-    LEFT,
-    GIVEN_UP,
-    TRIMMED,
-    FORGOTTEN,
-    QUORUM_LATE,
-    QUORUM_FAILED,
-    QUORUM_UNREACHABLE,
-    QUORUM_HOPELESS,
-    QUORUM_PENDING,
-    QUORUM_KEPT,
-    BACK_AFTER_FAILURE,
-)
+NAMES = Names()
+ALLOCATION_CONFLICT = NAMES.add("a block was known when its number was asked for", "duplicate found at allocation")
+COMMIT_CONFLICT = NAMES.add("a block became known between its number and its commit", "duplicate found at commit")
+DUPLICATE = NAMES.add("an insert was answered with duplicate", "an insert was deduplicated")
+WENT_TOGETHER = NAMES.add("several asynchronous inserts went in together", "asynchronous inserts were batched")
+REQUEST_LOST = NAMES.add("a commit was lost on its way", "a commit request was lost")
+REPLY_LOST = NAMES.add("a commit was applied and its reply lost")
+CANCELLED = NAMES.add("an insert found its lock gone", "an insert lost its block number lock")
+GAP = NAMES.add("a block number was given back", "a block number was released unused")
+ZOMBIE = NAMES.add("a dead session's multi came late and was refused", "an old session's late multi was rejected")
+RESUMED_DEAD = NAMES.add("a paused replica came back to a dead session", "a session expired during a pause")
+COLLISION = NAMES.add("two leaders chose at the same version of the log", "two leaders raced to assign a merge")
+COVERED = NAMES.add("an entry was done by a covering part", "a covering part completed an entry")
+MERGE_FETCHED = NAMES.add("a merged part was fetched")
+FETCHED_AGAIN = NAMES.add("a part was given up and fetched again", "a broken or missing part was refetched")
+LOST = NAMES.add("a replica was marked as lost")
+CLONED = NAMES.add("a lost replica cloned another one")
+LEFT = NAMES.add("a replica left the table")
+GIVEN_UP = NAMES.add("a part was lost for ever", "a part was lost on all replicas")
+TRIMMED = NAMES.add("the log was cut", "the log was trimmed")
+FORGOTTEN = NAMES.add("an id left the window", "a deduplication id was evicted")
+QUORUM_LATE = NAMES.add("a quorum was reached late")
+QUORUM_FAILED = NAMES.add("a part failed its quorum")
+QUORUM_UNREACHABLE = NAMES.add("an unreachable quorum was told at once", "too few live replicas for a quorum")
+QUORUM_HOPELESS = NAMES.add("a wait for a quorum ended because members had died", "replica loss ended a quorum wait")
+QUORUM_PENDING = NAMES.add("a retry met a pending quorum", "a retry found a pending quorum")
+QUORUM_KEPT = NAMES.add("a part came back before its quorum was given up", "a part returned before its quorum failed")
+BACK_AFTER_FAILURE = NAMES.add("a block came again after its quorum failed", "a failed quorum insert was retried")
 
 _COMMIT = (ask.Create, ask.Delete)
 # Of a quorum: longer than any insert of the workload waits for it.
@@ -94,7 +66,7 @@ class Sometimes:
 
     def __init__(self, table: TableZnodes) -> None:
         self._table = table
-        self._counts: Counter[str] = Counter()
+        self._counts: Counter[Name] = Counter()
         self._multis: dict[tuple[int, int], ask.Multi] = {}
         self._clients: dict[int, str] = {}
         self._paused: dict[str, bool] = {}
@@ -116,7 +88,7 @@ class Sometimes:
         self._is_there = False
 
     @property
-    def counts(self) -> dict[str, int]:
+    def counts(self) -> dict[Name, int]:
         """How often each state was reached, 0 included."""
         return {name: self._counts[name] for name in NAMES}
 

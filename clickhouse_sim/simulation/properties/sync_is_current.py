@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from clickhouse_sim.simulation.model.standard_table import TABLE
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from coordinator.core.tree import Tree
 
-NAME = "SYNC REPLICA covers all earlier log entries"
+NAME = INVARIANTS.add("SYNC REPLICA covers all earlier log entries")
 
 
 def log_end(tree: Tree) -> int:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from clickhouse_sim.simulation.harness.seen_by_views import SeenByViews
 from clickhouse_sim.simulation.harness.views import ViewShape
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from replica.api.commands import ListTables
 from replica.service.server import Server
 
-NAME = "a replica has the views that were created there"
+NAME = INVARIANTS.add("a replica has the views that were created there", "views match CREATE and DROP")
 
 
 async def check_views(name: str, server: Server, shape: ViewShape, seen: SeenByViews) -> None:

@@ -75,9 +75,8 @@ def write_run(
         "report": None if verdict.report is None else asdict(verdict.report, dict_factory=_without_hash),
     }
     (folder / VERDICT).write_text(json.dumps(record, indent=2) + "\n", "utf-8")
-    failure = "" if verdict.ending is Ending.HELD else f"{verdict.property}: {verdict.message}".lstrip(": ")
     replay = replay_command(folder) if drawn else ""
-    (folder / STORY).write_text(story_page(title, verdict.ending, failure, replay, recording), "utf-8")
+    (folder / STORY).write_text(story_page(title, verdict.ending, verdict.failure_text(), replay, recording), "utf-8")
     _point_latest_at(folder)
 
 

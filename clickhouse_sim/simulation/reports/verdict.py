@@ -9,8 +9,9 @@ from enum import StrEnum
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.report import Course
 from clickhouse_sim.simulation.model.errors import DidNotConverge, ScenarioError
+from clickhouse_sim.simulation.model.names import display, named
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
-from clickhouse_sim.simulation.properties.nothing_goes_on import NO_UNHANDLED_EXCEPTION
+from clickhouse_sim.simulation.properties.no_unhandled_exception import NAME as NO_UNHANDLED_EXCEPTION
 from clickhouse_sim.simulation.runners.registry import AnyPlan, AnyReport, play
 from clickhouse_sim.simulation.world.loop import SimulationError
 from clickhouse_sim.simulation.world.tape import Tape
@@ -19,8 +20,8 @@ from clickhouse_sim.simulation.world.tape import Tape
 class Ending(StrEnum):
     """The four ways in which a history ends."""
 
-    HELD = "held"
-    BROKEN = "broken"
+    HELD = named("held", "all invariants held")
+    BROKEN = named("broken", "invariant violated")
     UNDECIDED = "undecided"
     DID_NOT_CONVERGE = "did not converge"
 
@@ -40,6 +41,10 @@ class Verdict:
     property: str = ""
     message: str = ""
     report: AnyReport | Course | None = None
+
+    def failure_text(self) -> str:
+        """Return the invariant's display name and the evidence; "" if all invariants held."""
+        return ": ".join(filter(None, (display(self.property), self.message)))
 
     def is_same_failure(self, other: Verdict) -> bool:
         """Whether both fail in the same way: the same property, whatever the evidence."""

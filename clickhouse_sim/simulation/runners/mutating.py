@@ -21,6 +21,7 @@ from clickhouse_sim.simulation.model.client_history import InsertHistory
 from clickhouse_sim.simulation.model.errors import DidNotConverge
 from clickhouse_sim.simulation.model.merging_tables import merging_table
 from clickhouse_sim.simulation.model.mutation_statements import MUTATED_TABLE, model_rows
+from clickhouse_sim.simulation.model.names import Name
 from clickhouse_sim.simulation.model.places import TableTransaction
 from clickhouse_sim.simulation.model.plans import MutationPlan
 from clickhouse_sim.simulation.model.standard_table import FOLDER, REPLICAS, TABLE
@@ -57,10 +58,10 @@ _LONGEST_WORK_SECONDS = 3600
 class MutationReport(RunReport):
     """As `Report`; `mutations` counts those that were recorded."""
 
-    faults: dict[str, int]
-    rates: dict[str, int]
+    faults: dict[Name, int]
+    rates: dict[Name, int]
     mutations: int
-    sometimes: dict[str, int]
+    sometimes: dict[Name, int]
 
 
 def simulate_mutations(

@@ -16,8 +16,9 @@ from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.harness.configurations import LOCAL_WINDOWS, POOLS
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.report import RunReport, run_fields
-from clickhouse_sim.simulation.harness.run import heal, prepared, wait_for_clients
+from clickhouse_sim.simulation.harness.run import heal, pause, prepared, wait_for_clients
 from clickhouse_sim.simulation.model.client_history import InsertHistory
+from clickhouse_sim.simulation.model.names import Name
 from clickhouse_sim.simulation.model.plans import PlainPlan
 from clickhouse_sim.simulation.model.standard_table import TABLE
 from clickhouse_sim.simulation.properties.block_ids import ids_of_blocks
@@ -29,7 +30,6 @@ from clickhouse_sim.simulation.properties.plain.nothing_left_on_disk import NAME
 from clickhouse_sim.simulation.properties.plain.nothing_left_on_disk import left_over
 from clickhouse_sim.simulation.properties.plain.parts_are_disjoint import check_shown
 from clickhouse_sim.simulation.properties.plain.parts_book import Keys
-from clickhouse_sim.simulation.properties.plain.statements import Statement
 from clickhouse_sim.simulation.workloads.inserts import insert_blocks
 from clickhouse_sim.simulation.workloads.plain_table import WINDOW, change_partitions, change_window, plain_table
 from clickhouse_sim.simulation.world.loop import SimulatedLoop
@@ -62,12 +62,12 @@ class PlainReport(RunReport):
     """As `Report`. `window` is the initial deduplication window; `statements` counts completed partition commands."""
 
     callbacks: int
-    faults: dict[str, int]
-    rates: dict[str, int]
+    faults: dict[Name, int]
+    rates: dict[Name, int]
     window: int
     acknowledged: dict[int, str]
     statements: int
-    sometimes: dict[str, int]
+    sometimes: dict[Name, int]
 
 
 def simulate_plain(
@@ -204,9 +204,6 @@ class _Run:
     async def _change_partitions(self) -> None:
         plan, followed = self._plan, self._followed
 
-        def ended(statement: Statement, done: bool) -> None:
-            followed.statement_ended(statement, done=done)
-
         await change_partitions(
             self._cluster.client("partitions"),
             self._tape,
@@ -215,7 +212,7 @@ class _Run:
             plan.pause_seconds,
             followed.statements,
             lambda: [str(name) for name in followed.parts.active()],
-            ended,
+            lambda statement, done: followed.statement_ended(statement, done=done),
             self._world.now,
         )
 
@@ -226,17 +223,11 @@ class _Run:
 
     async def _restart_now_and_again(self) -> None:
         for _ in range(self._plan.restarts):
-            await asyncio.sleep(
-                self._tape.choose("pause before a restart", range(1, 60 * self._plan.pause_seconds)) / 10
-            )
-            await self._stop_and_start()
-
-    async def _stop_and_start(self) -> None:
-        """In good order, if it runs."""
-        if SERVER in self._world.running:
-            await self._world.stop(SERVER)
-        if SERVER not in self._world.running:
-            self._cluster.start(SERVER)
+            await pause(self._tape, 6 * self._plan.pause_seconds, "pause before a restart")
+            if SERVER in self._world.running:
+                await self._world.stop(SERVER)
+            if SERVER not in self._world.running:
+                self._cluster.start(SERVER)
 
     async def _watch(self) -> None:
         """While faults happen: what is shown at any moment."""

@@ -10,12 +10,6 @@ from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.report import Report
 from clickhouse_sim.simulation.ingest import dedupe_scenario as dedupe
 from clickhouse_sim.simulation.ingest import partition_log_scenario as partition_log
-from clickhouse_sim.simulation.ingest.dedupe_scenario import DedupePlan, DedupeReport, simulate_dedupe
-from clickhouse_sim.simulation.ingest.partition_log_scenario import (
-    PartitionLogPlan,
-    PartitionLogReport,
-    simulate_partition_log,
-)
 from clickhouse_sim.simulation.model.plans import (
     ALTERING,
     ENGINES,
@@ -33,8 +27,8 @@ from clickhouse_sim.simulation.runners.non_replicated import PlainReport, simula
 from clickhouse_sim.simulation.runners.replicated import simulate
 from clickhouse_sim.simulation.world.tape import Tape
 
-SinglePlan = Plan | PlainPlan | MutationPlan | DedupePlan | PartitionLogPlan
-AnyReport = Report | PlainReport | MutationReport | DedupeReport | PartitionLogReport
+SinglePlan = Plan | PlainPlan | MutationPlan | dedupe.DedupePlan | partition_log.PartitionLogPlan
+AnyReport = Report | PlainReport | MutationReport | dedupe.DedupeReport | partition_log.PartitionLogReport
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,8 +66,8 @@ def play(seed: int, plan: AnyPlan, *, tape: Tape | None = None, recording: Recor
             return simulate_plain(seed, plan, tape=tape, recording=recording)
         case MutationPlan():
             return simulate_mutations(seed, plan, tape=tape, recording=recording)
-        case DedupePlan():
-            return simulate_dedupe(seed, plan, tape=tape, recording=recording)
-        case PartitionLogPlan():
-            return simulate_partition_log(seed, plan, tape=tape, recording=recording)
+        case dedupe.DedupePlan():
+            return dedupe.simulate_dedupe(seed, plan, tape=tape, recording=recording)
+        case partition_log.PartitionLogPlan():
+            return partition_log.simulate_partition_log(seed, plan, tape=tape, recording=recording)
     return simulate(seed, plan, tape=tape, recording=recording)

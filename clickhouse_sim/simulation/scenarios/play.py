@@ -11,7 +11,7 @@ from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.client_history import block_of
 from clickhouse_sim.simulation.model.errors import ScenarioError
 from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
 from clickhouse_sim.simulation.scenarios.expectations import EXPECTATIONS, unmet
 from clickhouse_sim.simulation.scenarios.fault_points import PausingInjector, SimulatedHost, lose_disk
@@ -21,10 +21,10 @@ from clickhouse_sim.simulation.scenarios.tables import ScenarioTables
 from clickhouse_sim.simulation.world.loop import SimulationError
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Tape
-from clickhouse_sim.sql.profiles import CLI
+from clickhouse_sim.sql.context import CLI
+from clickhouse_sim.sql.query_settings import insert_options
 from clickhouse_sim.sql.script import tokens
 from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.settings import insert_options
 from clickhouse_sim.sql.statements import parse_statements
 from clickhouse_sim.sql.view_select import ViewEngine
 from replica.api.commands import ArmFault, BlockOutcome, InsertOptions, ListFaults
@@ -33,7 +33,7 @@ from replica.api.fault_points import Point
 from replica.runtime.environment import Environment
 from replica.sql_engine.syntax import parse, settings_of
 
-EXPECTED = "what the scenario expects"
+EXPECTED = INVARIANTS.add("what the scenario expects", "the scenario's expectations hold")
 _LONGEST_WAIT_SECONDS = 3600
 _TOLD = frozenset(
     {Mark.LOG_WRITTEN, Mark.CONFLICT, Mark.LOST, Mark.CLONED, Mark.PART_REGISTERED, Mark.SESSION_EXPIRED}

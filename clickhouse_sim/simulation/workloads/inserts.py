@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.simulation.harness.client import InsertClient
+from clickhouse_sim.simulation.harness.run import pause
 from clickhouse_sim.simulation.model.client_history import ROWS_PER_BLOCK, InsertHistory, Way, block_of
 from clickhouse_sim.simulation.model.client_history import keys_of as keys_of
 from clickhouse_sim.simulation.model.client_history import rows_of as rows_of
@@ -79,7 +80,7 @@ async def insert_blocks(
             await inserting.insert_asynchronously(taken)
         else:
             await inserting.insert(way, taken)
-        await asyncio.sleep(chance.choose("pause between inserts", range(1, pause_seconds * 10)) / 10)
+        await pause(chance, pause_seconds, "pause between inserts")
 
 
 @dataclass(frozen=True)

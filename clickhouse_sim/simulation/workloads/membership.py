@@ -7,7 +7,6 @@ replication, so parts that only this replica has are lost.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
@@ -16,7 +15,6 @@ from clickhouse_sim.simulation.harness.client import LONGEST_WAY_SECONDS, Simula
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from coordinator.core.tree import Node
 from replica.api.commands import CreateTable, DropReplica, DropTable, RestartReplica
-from replica.api.errors import ClickHouseError
 from replica.runtime.environment import Chance
 from replica.service.server import DEFAULT_DATABASE
 
@@ -57,8 +55,7 @@ class Membership:
         self.cluster.replace_machine(name)
         asked = self.chance.choose("replica that drops", [each for each in self.cluster.replicas if each != name])
         while self._is_registered(name):
-            with contextlib.suppress(ClickHouseError):
-                await self.client.execute(asked, DropReplica(DEFAULT_DATABASE, "t", name))
+            await self.client.try_execute(asked, DropReplica(DEFAULT_DATABASE, "t", name))
             await asyncio.sleep(LONGEST_WAY_SECONDS)
         # A statement that was not answered may still be at work, and would take the next replica of that name apart.
         await self.client.execute_until_done(asked, RestartReplica(DEFAULT_DATABASE, "t"))

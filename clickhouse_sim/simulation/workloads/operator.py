@@ -6,6 +6,7 @@ import asyncio
 from itertools import product
 
 from clickhouse_sim.simulation.harness.client import SimulatedClient
+from clickhouse_sim.simulation.harness.run import pause
 from coordinator.api import NoNode, NotEmpty, Session
 from coordinator.clients.local_service import LocalService
 from replica.api.commands import (
@@ -19,7 +20,6 @@ from replica.api.commands import (
     SyncMode,
     SyncReplica,
 )
-from replica.api.errors import ClickHouseError
 from replica.runtime.environment import Chance
 from replica.service.server import DEFAULT_DATABASE
 
@@ -48,12 +48,9 @@ async def optimize_now_and_again(
 ) -> None:
     """Run OPTIMIZE at random times, ignoring errors."""
     for _ in range(times):
-        await asyncio.sleep(chance.choose("pause before OPTIMIZE", range(1, pause_seconds * 10)) / 10)
+        await pause(chance, pause_seconds, "pause before OPTIMIZE")
         command = chance.choose("way to OPTIMIZE", _WAYS)
-        try:
-            await client.execute(chance.choose("replica to OPTIMIZE", replicas), command)
-        except ClickHouseError:
-            continue
+        await client.try_execute(chance.choose("replica to OPTIMIZE", replicas), command)
 
 
 async def intervene_now_and_again(
@@ -70,7 +67,7 @@ async def intervene_now_and_again(
     With `two_stops` a second action may be stopped while the first is, and is let go after it.
     """
     for _ in range(times):
-        await _pause(chance, pause_seconds)
+        await pause(chance, pause_seconds)
         replica = chance.choose("replica to intervene on", replicas)
         what = chance.choose("intervention", (Action, SyncMode, RestartReplica, AlterSettings))
         if what is Action:
@@ -79,19 +76,19 @@ async def intervene_now_and_again(
                 actions += chance.choose("action to stop as well", _SECOND_STOPS)
             for number, (stop, action) in enumerate(product((True, False), actions)):
                 if number:
-                    await _pause(chance, pause_seconds)
-                await _try(client, replica, SwitchAction(action, stop, DEFAULT_DATABASE, "t"))
+                    await pause(chance, pause_seconds)
+                await client.try_execute(replica, SwitchAction(action, stop, DEFAULT_DATABASE, "t"))
         elif what is SyncMode:
-            await _try(
-                client, replica, SyncReplica(DEFAULT_DATABASE, "t", chance.choose("way to sync", tuple(SyncMode)))
+            await client.try_execute(
+                replica, SyncReplica(DEFAULT_DATABASE, "t", chance.choose("way to sync", tuple(SyncMode)))
             )
         elif what is AlterSettings:
             name = chance.choose("setting to alter", tuple(_SETTINGS))
-            await _try(client, replica, AlterSettings(DEFAULT_DATABASE, "t", {name: _SETTINGS[name]}))
-            await _pause(chance, pause_seconds)
-            await _try(client, replica, AlterSettings(DEFAULT_DATABASE, "t", reset=(name,)))
+            await client.try_execute(replica, AlterSettings(DEFAULT_DATABASE, "t", {name: _SETTINGS[name]}))
+            await pause(chance, pause_seconds)
+            await client.try_execute(replica, AlterSettings(DEFAULT_DATABASE, "t", reset=(name,)))
         else:
-            await _try(client, replica, RestartReplica(DEFAULT_DATABASE, "t"))
+            await client.try_execute(replica, RestartReplica(DEFAULT_DATABASE, "t"))
 
 
 async def let_everything_go(client: SimulatedClient, replicas: list[str]) -> None:
@@ -100,7 +97,7 @@ async def let_everything_go(client: SimulatedClient, replicas: list[str]) -> Non
     commands.append(AlterSettings(DEFAULT_DATABASE, "t", reset=tuple(_SETTINGS)))
     for replica in replicas:
         for command in commands:
-            while not await _try(client, replica, command):
+            while not await client.try_execute(replica, command):
                 await asyncio.sleep(1)
 
 
@@ -119,18 +116,5 @@ async def lose_tree(session: Session, root: str) -> None:
 async def restore(client: SimulatedClient, replica: str, service: LocalService, path: str) -> None:
     """Ask for RESTORE REPLICA until the replica's znode at `path` is there; its parts may still be on their way."""
     while path not in service.processor.tree.nodes():
-        await _try(client, replica, RestoreReplica(DEFAULT_DATABASE, "t"))
+        await client.try_execute(replica, RestoreReplica(DEFAULT_DATABASE, "t"))
         await asyncio.sleep(1)
-
-
-async def _pause(chance: Chance, longest_seconds: int) -> None:
-    await asyncio.sleep(chance.choose("pause of the operator", range(1, longest_seconds * 10)) / 10)
-
-
-async def _try(client: SimulatedClient, replica: str, command: Command) -> bool:
-    """Whether it was answered as done."""
-    try:
-        await client.execute(replica, command)
-    except ClickHouseError:
-        return False
-    return True

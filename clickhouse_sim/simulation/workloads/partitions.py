@@ -6,6 +6,7 @@ import asyncio
 from dataclasses import replace
 
 from clickhouse_sim.simulation.harness.client import SimulatedClient
+from clickhouse_sim.simulation.harness.run import pause
 from clickhouse_sim.simulation.model.client_history import PartitionHistory, block_of
 from clickhouse_sim.simulation.properties.log_ledger import LogContradiction, LogLedger
 from replica.api.commands import (
@@ -52,16 +53,14 @@ async def change_partitions(
 ) -> None:
     """Run partition commands on random replicas. Most name parts that exist."""
     for _ in range(times):
-        await asyncio.sleep(chance.choose("pause before a partition command", range(1, pause_seconds * 10)) / 10)
+        await pause(chance, pause_seconds, "pause before a partition command")
         command = _command(chance, ledger)
         if command is None:
             continue
-        try:
-            await client.execute(chance.choose("replica of a partition command", replicas), command)
+        if await client.try_execute(chance.choose("replica of a partition command", replicas), command):
             history.done += 1
-        except ClickHouseError:
-            if isinstance(command, DropPartition | ReplacePartition):
-                history.unfinished |= {command.partition} if command.partition else set(_PARTITIONS)
+        elif isinstance(command, DropPartition | ReplacePartition):
+            history.unfinished |= {command.partition} if command.partition else set(_PARTITIONS)
 
 
 def _command(chance: Chance, ledger: LogLedger) -> PartitionCommand | None:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from clickhouse_sim.simulation.harness.client import SimulatedClient
+from clickhouse_sim.simulation.harness.run import pause
 from clickhouse_sim.simulation.model.standard_table import DEFINITION
 from clickhouse_sim.simulation.properties.plain.statements import Statement, Statements
 from replica.api.commands import (
@@ -61,10 +61,10 @@ async def change_partitions(
 ) -> None:
     """Run random statements. `ended` receives each that gets a response, and whether it succeeded."""
     for _ in range(times):
-        await _pause(chance, pause_seconds)
+        await pause(chance, pause_seconds)
         command = _command(chance, active_parts())
         if isinstance(command, OptimizeTable):
-            await asked(client, server, command)
+            await client.try_execute(server, command)
         elif command is not None:
             statement = statements.begin(command, now())
             try:
@@ -103,19 +103,6 @@ async def change_window(
 ) -> None:
     """Repeatedly try to switch to another of these windows."""
     for _ in range(times):
-        await _pause(chance, 4 * pause_seconds)
+        await pause(chance, 4 * pause_seconds)
         window = str(chance.choose("other window", windows))
-        await asked(client, server, AlterSettings(DEFAULT_DATABASE, "t", {WINDOW: window}))
-
-
-async def asked(client: SimulatedClient, server: str, command: AlterSettings | OptimizeTable) -> bool:
-    """Whether it was answered as done."""
-    try:
-        await client.execute(server, command)
-    except ClickHouseError:
-        return False
-    return True
-
-
-async def _pause(chance: Chance, longest_seconds: int) -> None:
-    await asyncio.sleep(chance.choose("pause of the operator", range(1, longest_seconds * 10)) / 10)
+        await client.try_execute(server, AlterSettings(DEFAULT_DATABASE, "t", {WINDOW: window}))

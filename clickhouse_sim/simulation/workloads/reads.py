@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
-
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
+from clickhouse_sim.simulation.harness.run import pause
 from clickhouse_sim.simulation.model.client_history import InsertHistory
 from clickhouse_sim.simulation.properties.sequential_reads import check_sequential_read
 from clickhouse_sim.simulation.properties.sync_is_current import check_synced, log_end
@@ -18,7 +17,7 @@ async def read_now_and_again(cluster: SimulatedCluster, chance: Chance, times: i
     """Run SELECTs. A replica may refuse one, but not answer wrongly. Raises PropertyBroken."""
     client = cluster.client("reader")
     for _ in range(times):
-        await asyncio.sleep(chance.choose("pause before a read", range(1, 50)) / 10)
+        await pause(chance, 5, "pause before a read")
         replica, due = chance.choose("replica to read", cluster.replicas), list(history.sequential)
         try:
             keys = await client.settled_keys(replica, "t")
@@ -31,10 +30,7 @@ async def sync_now_and_again(cluster: SimulatedCluster, chance: Chance, times: i
     """Run SYSTEM SYNC REPLICA … PULL on random replicas. Raises PropertyBroken if one returns too early."""
     client, tree = cluster.client("reader"), cluster.world.service.processor.tree
     for _ in range(times):
-        await asyncio.sleep(chance.choose("pause before a sync", range(1, 200)) / 10)
+        await pause(chance, 20, "pause before a sync")
         replica, end = chance.choose("replica to sync", cluster.replicas), log_end(tree)
-        try:
-            await client.execute(replica, SyncReplica(DEFAULT_DATABASE, "t", SyncMode.PULL))
-        except ClickHouseError:
-            continue
-        check_synced(tree, replica, end)
+        if await client.try_execute(replica, SyncReplica(DEFAULT_DATABASE, "t", SyncMode.PULL)):
+            check_synced(tree, replica, end)

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
-
 from clickhouse_sim.simulation.harness.client import SimulatedClient
+from clickhouse_sim.simulation.harness.run import pause
 from clickhouse_sim.simulation.harness.seen_by_views import SeenByViews
 from clickhouse_sim.simulation.harness.views import ViewShape
 from replica.api.commands import DropTable
@@ -23,7 +22,7 @@ async def change_views(
 ) -> None:
     """Repeatedly drop a view that exists or create one that does not, retrying each statement until it succeeds."""
     for _ in range(times):
-        await asyncio.sleep(chance.choose("pause before a view changes", range(1, pause_seconds * 10)) / 10)
+        await pause(chance, pause_seconds, "pause before a view changes")
         view = chance.choose("view that changes", shape.droppable())
         for replica in chance.choose("replicas whose view changes", (replicas, *([each] for each in replicas))):
             if seen.is_there(replica, view):

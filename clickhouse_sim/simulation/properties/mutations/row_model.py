@@ -11,7 +11,8 @@ from dataclasses import dataclass, field
 from math import inf
 
 from clickhouse_sim.simulation.model.mutation_statements import MutationStatement, Row, model_rows
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.model.names import Name, named
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
@@ -19,17 +20,17 @@ from replica.runtime.environment import PartFiles
 from replica.storage.part_codec import ArrowCodec
 from replica.storage.part_files import read_part
 
-APPLIES_ONCE = "a mutation applies once, to the rows before it"
-AS_MODELLED = "rows equal the reference model"
-RECORDED_ONCE = "an acknowledged mutation is recorded once"
-DONE_IS_TRUE = "a finished mutation has no parts left"
-FINISHES = "every mutation finishes"
+APPLIES_ONCE = INVARIANTS.add("a mutation applies once, to the rows before it")
+AS_MODELLED = INVARIANTS.add("rows equal the reference model")
+RECORDED_ONCE = INVARIANTS.add("an acknowledged mutation is recorded once")
+DONE_IS_TRUE = INVARIANTS.add("a finished mutation has no parts left")
+FINISHES = INVARIANTS.add("every mutation finishes")
 
-PART_MUTATED = "a part was mutated"
-LATE_BLOCK = "a block was committed after a mutation that covers it"
-KILLED = "a failing mutation was killed"
-CLEANED_UP = "a finished mutation was cleaned up"
-UNKNOWN_STATUS = "a mutation was recorded but not acknowledged"
+PART_MUTATED = named("a part was mutated")
+LATE_BLOCK = named("a block was committed after a mutation that covers it")
+KILLED = named("a failing mutation was killed")
+CLEANED_UP = named("a finished mutation was cleaned up")
+UNKNOWN_STATUS = named("a mutation was recorded but not acknowledged")
 
 
 @dataclass(slots=True, eq=False)
@@ -137,7 +138,7 @@ class RowModel:
                 )
 
     def _compare(
-        self, invariant: str, where: str, rows: list[Row], expected: list[Row], also_lost: Set[int] = frozenset()
+        self, invariant: Name, where: str, rows: list[Row], expected: list[Row], also_lost: Set[int] = frozenset()
     ) -> None:
         lost = self.destroyed_keys | also_lost
         extra = list(Counter(rows) - Counter(expected))

@@ -5,12 +5,12 @@ With a reused name, a part could cover rows that it does not contain, and a logg
 
 from __future__ import annotations
 
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.plain.log_book import LogBook
 from clickhouse_sim.simulation.properties.plain.parts_book import PartsBook
 from replica.protocol.part_name import PartName
 
-NAME = "a block number of a plain table is new"
+NAME = INVARIANTS.add("a block number of a plain table is new", "local block numbers are never reused")
 
 
 class BlockNumbersAreNew:

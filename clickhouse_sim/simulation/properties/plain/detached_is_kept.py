@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.plain.parts_book import Copy, Keys, PartsBook, keys_of
 from clickhouse_sim.simulation.properties.plain.statements import Statements
 from replica.protocol.part_name import PartName
 from replica.storage.file_names import ATTACHING_PREFIX, DELETING_PREFIX, DETACHED
 
-NAME = "what is detached is kept"
+NAME = INVARIANTS.add("what is detached is kept", "detached parts are kept")
 
 
 class DetachedIsKept:

@@ -5,11 +5,11 @@ Otherwise the client would stop retrying although its rows are not stored.
 
 from __future__ import annotations
 
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.plain.log_book import LogBook
 from replica.api.commands import InsertStatus, PartOutcome
 
-NAME = "a duplicate in a plain table has an original"
+NAME = INVARIANTS.add("a duplicate in a plain table has an original", "a local duplicate has an original")
 
 # A client waits no longer than this; the id may leave the window while the answer is on its way.
 _LONGEST_ANSWER_SECONDS = 60

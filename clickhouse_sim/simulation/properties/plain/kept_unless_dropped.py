@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.plain.parts_book import Copy, Keys, PartsBook
 from clickhouse_sim.simulation.properties.plain.statements import Statement, Statements
 from replica.api.commands import DropPart, DropPartition
 from replica.protocol.part_name import PartName
 
-NAME = "what a plain table acknowledged is kept, unless dropped"
+NAME = INVARIANTS.add("what a plain table acknowledged is kept, unless dropped", "acknowledged rows are durable")
 
 
 class KeptUnlessDropped:

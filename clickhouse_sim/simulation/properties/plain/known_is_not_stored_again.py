@@ -5,10 +5,10 @@ Only a crash between storing a part and logging its id lets a retry store it aga
 
 from __future__ import annotations
 
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.plain.log_book import Line, LogBook
 
-NAME = "a block that a local log knows is not stored again"
+NAME = INVARIANTS.add("a block that a local log knows is not stored again", "a logged block is deduplicated")
 
 
 def check_not_known(book: LogBook, line: Line) -> None:

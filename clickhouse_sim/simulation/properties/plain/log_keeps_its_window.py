@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.plain.log_book import Line, LogBook, grown
 
-NAME = "a local log keeps its window"
+NAME = INVARIANTS.add("a local log keeps its window", "the deduplication log keeps its window")
 
 _Entry = tuple[str, str]  # an id, and the part that it came with
 

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.plain.log_book import Line
 from clickhouse_sim.simulation.properties.plain.parts_book import Keys, PartsBook
 
-NAME = "a local log points to parts"
+NAME = INVARIANTS.add("a local log points to parts", "deduplication log records match parts")
 
 
 def check_line(parts: PartsBook, line: Line, keys_of_id: Callable[[str], Keys]) -> None:

@@ -5,11 +5,11 @@ Otherwise reads would duplicate or miss rows.
 
 from __future__ import annotations
 
-from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.plain.parts_book import PartsBook, keys_of
 from replica.protocol.part_name import PartName
 
-NAME = "a plain table's parts are disjoint"
+NAME = INVARIANTS.add("a plain table's parts are disjoint", "local parts are nested or disjoint")
 
 
 def check_new_part(book: PartsBook, name: PartName) -> None:

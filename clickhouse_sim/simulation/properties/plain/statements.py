@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from replica.api.commands import AttachPartition, DropDetached, DropPart, DropPartition, PartitionCommand
+from replica.api.commands import DropDetached, DropPart, DropPartition, PartitionCommand
 from replica.protocol.part_name import PartName
 
 # The longest that a question is on its way, and more.
@@ -54,9 +54,6 @@ class Statements:
     def taking_away(self, name: PartName) -> list[Statement]:
         """Those that may be dropping or detaching this part at this moment."""
         return [each for each in self.all if each.answered is None and each.takes_away(name)]
-
-    def may_attach(self) -> bool:
-        return any(each.answered is None and isinstance(each.command, AttachPartition) for each in self.all)
 
     def may_drop_detached(self) -> bool:
         return any(each.answered is None and isinstance(each.command, DropDetached) for each in self.all)

@@ -8,7 +8,7 @@ from clickhouse_sim.simulation.harness.recording import EntryLife, Operation, Re
 from clickhouse_sim.simulation.reports.story.steps import request_text, servers_of
 from clickhouse_sim.simulation.reports.story.subjects import parts_in
 from clickhouse_sim.simulation.world.marks import Mark
-from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType
+from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES
 
 
 def lanes_of(recording: Recording) -> list[dict[str, Any]]:
@@ -31,10 +31,7 @@ def lanes_of(recording: Recording) -> list[dict[str, Any]]:
 
 
 def _pool(life: EntryLife) -> str:
-    if life.type is None:
-        kind = EntryType(life.text.partition(" ")[0]) if life.text.partition(" ")[0] in set(EntryType) else None
-    else:
-        kind = life.type
+    kind = life.type or life.text.partition(" ")[0]
     if kind in INSERT_TYPES:
         return "fetches"
     return "merges" if kind in MERGE_TYPES else "common"

@@ -8,6 +8,7 @@ import re
 from importlib.resources import files
 
 from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.model.names import display
 from clickhouse_sim.simulation.reports.story.lanes import lanes_of
 from clickhouse_sim.simulation.reports.story.steps import CLIENTS, FAULT_LABELS, steps_of
 from clickhouse_sim.simulation.reports.story.subjects import Subjects
@@ -29,7 +30,7 @@ def story_page(title: str, ending: str, failure: str, replay: str, recording: Re
     }
     values = {
         "title": html.escape(title),
-        "ending": html.escape(ending),
+        "ending": html.escape(display(ending)),
         "class": "broken" if failure else "held",
         "failure": html.escape(failure or "No invariant was violated."),
         "replay": html.escape(replay),

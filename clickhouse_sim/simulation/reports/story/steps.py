@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import ast
+import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 from clickhouse_sim.simulation.harness.recording import Event, Operation, Recording
+from clickhouse_sim.simulation.model.names import DISPLAY_NAMES, display
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.timeline.sequence import COORDINATOR, Step
 from replica.protocol.quoting import abbreviated
@@ -55,6 +57,15 @@ _LOCAL = {
     Mark.BROKEN: "{rest}",
 }
 _SENTENCES = _TO_COORDINATOR | _FROM_COORDINATOR | _LOCAL
+# The world's event texts are part of the trace hash, so they are reworded only here.
+_REWORDED = {
+    r"^goes on$": "resumes",
+    r"^cut (\S+) - (\S+)$": r"drops all messages between \1 and \2",
+    r"^cut (\S+) > (\S+)$": r"drops all messages from \1 to \2",
+    r"^healed (\S+) - (\S+)$": r"heals the link between \1 and \2",
+    r"^is to ": "will ",
+    r"^Weather\(\w+=(.+), \w+=(.+), \w+=(\d+)\)": r"delays messages by \1 to \2 s and loses \3 in 1000",
+}
 _EMPTY: tuple[object, ...] = ("", None, [], (), {})
 
 
@@ -117,7 +128,12 @@ def _request_step(event: Event, operation: Operation) -> Step:
 
 
 def _protocol_step(event: Event, actors: dict[str, str]) -> Step:
-    rest = event.what.removeprefix(event.entry).lstrip(" =")
+    rest = display(event.what).removeprefix(event.entry).lstrip(" =")
+    if event.mark is Mark.BROKEN:  # a key may contain a colon, too
+        key = next((each for each in DISPLAY_NAMES if rest.startswith(f"{each}: ")), "")
+        rest = display(key) + rest.removeprefix(key)
+    for pattern, wording in _REWORDED.items():
+        rest = re.sub(pattern, wording, rest)
     text = _SENTENCES.get(event.mark, "{who} {rest}").format(who=event.who, entry=event.entry, rest=rest).rstrip(": ")
     source = target = actors.get(event.who, "")
     kind = "request"

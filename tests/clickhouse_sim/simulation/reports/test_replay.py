@@ -37,11 +37,12 @@ def test_an_event_in_other_words_is_told_and_is_the_same_history() -> None:
         (replace(SAME, choices=3), "choices: 2; now 3"),
         (
             replace(SAME, verdict=Verdict(Ending.HELD)),
-            "verdict: broken: a promise: r1 did not keep it; now held",
+            "verdict: invariant violated: a promise: r1 did not keep it; now all invariants held",
         ),
         (
             replace(SAME, verdict=replace(BROKEN, message="r2 did not")),
-            "verdict: broken: a promise: r1 did not keep it; now broken: a promise: r2 did not",
+            "verdict: invariant violated: a promise: r1 did not keep it; "
+            "now invariant violated: a promise: r2 did not",
         ),
         (replace(SAME, trace_hash="abd", difference=Difference(1, "stops", "is killed")), "event 2 is  is killed"),
         (replace(SAME, trace_hash="abd", difference=Difference(1, "stops", None)), GONE),

@@ -1,0 +1,91 @@
+"""People read display names, and programs read keys."""
+
+from __future__ import annotations
+
+import ast
+import html
+import json
+import re
+from dataclasses import replace
+
+import pytest
+
+from clickhouse_sim.cli.actions import simulate as command
+from clickhouse_sim.cli.output.render import Renderer
+from clickhouse_sim.simulation.faults import kinds
+from clickhouse_sim.simulation.model.names import display, named
+from clickhouse_sim.simulation.model.plans import Plan
+from clickhouse_sim.simulation.properties import loss_is_told, sometimes
+from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
+from clickhouse_sim.simulation.properties.plain import sometimes as local_sometimes
+from clickhouse_sim.simulation.runners import replicated
+from tests.mutants.detection import fixed_choices
+from tests.support.paths import ROOT
+
+JARGON = re.compile(
+    r"\b(what|who|whoever|tell|told|anew|weather|calm|rots?|rotten|spoiled|cut|plain|went|go|goes|came|come|met"
+    r"|ask|asked|answered|whole|forgets|is there|left alone|for ever)\b",
+    re.IGNORECASE,
+)
+KINDS = (*kinds.KINDS, *kinds.DESTRUCTIVE_KINDS, *kinds.QUORUM_KINDS, *kinds.SESSION_KINDS)
+SHORT = Plan(clients=1, blocks_per_client=1, optimizes=0, interventions=0, pause_seconds=1, faults=8)
+
+
+def declarations():
+    """Yield the literal arguments of each declaration, including those inside functions."""
+    for path in (ROOT / "clickhouse_sim/simulation").rglob("*.py"):
+        for arguments in re.findall(r'\b(?:named|[A-Z]+\.add)\(\s*("[^"]+"(?:,\s*"[^"]+")?)', path.read_text()):
+            yield ast.literal_eval(f"({arguments},)")
+
+
+def test_display_names_use_the_fields_terms():
+    shown = [arguments[-1] for arguments in declarations()]
+    assert len(shown) > len(INVARIANTS) + len(KINDS)
+    assert [name for name in shown if JARGON.search(name)] == []
+
+
+def test_a_display_name_belongs_to_one_key():
+    keys = {}
+    for arguments in declarations():
+        assert keys.setdefault(arguments[-1], arguments[0]) == arguments[0]
+    with pytest.raises(ValueError, match="already has the display name 'disk corruption'"):
+        named("rot", "bit rot")
+
+
+def test_the_docs_give_names_and_keys():
+    invariants, simulation = (
+        (ROOT / f"docs/internals/{page}.md").read_text() for page in ("invariants", "simulation")
+    )
+    assert [key for key in INVARIANTS if f"`{display(key)}`" not in invariants] == []
+    keys = [*INVARIANTS, *(kind.name for kind in KINDS), *sometimes.NAMES, *local_sometimes.NAMES]
+    rows = [f"| `{display(key)}` | `{key}` |" for key in keys if display(key) != key]
+    assert [row for row in rows if row not in invariants + simulation] == []
+
+
+def test_a_failed_run_shows_names_and_stores_keys(monkeypatch, tmp_path, capsys):
+    async def fail(world):
+        raise PropertyBroken(loss_is_told.NAME, "4 rows are missing")
+
+    plan = replace(SHORT, always=("network delay and loss", "spoiled parts", "cut off", "pause"))
+    monkeypatch.setattr(command, "ALL_PLANS", {"short": plan})
+    monkeypatch.setattr(replicated, "check_stops", fail)
+    assert command.one_seed(1, "short", tmp_path, Renderer("pretty")) == 1
+    out, err = capsys.readouterr()
+    assert out == "seed 1: invariant violated\n  data loss is reported: 4 rows are missing\n"
+    assert "network delay and loss (weight 8)" in err
+    assert "corruption in transfer (weight 8)" in err
+    assert not JARGON.search(err.partition("Timeline")[0])
+
+    stored = json.loads((tmp_path / "latest/verdict.json").read_text())
+    assert (stored["ending"], stored["property"]) == ("broken", "what is lost for ever is told")
+    assert stored["report"]["rates"]["bad weather"] == 8
+    assert "the log was cut" in stored["report"]["sometimes"]
+
+    page = html.unescape((tmp_path / "latest/story.html").read_text())
+    assert "Violation: data loss is reported: 4 rows are missing" in page
+    assert not re.search("Weather|is calm|spoiled|network cut|goes on|is to lose|is told", page)
+
+
+def test_a_mutant_can_fix_a_fault_whose_name_has_a_comma():
+    header = "fault = left alone, then down, follower lag = 20"
+    assert fixed_choices(header) == {"fault": "left alone, then down", "follower lag": "20"}
