@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from functools import lru_cache
 from typing import Any, ClassVar
 
 import sqlglot
@@ -45,6 +46,7 @@ class _DatesByName(ClickHouse):
         }
 
 
+@lru_cache(maxsize=256)  # each replica parses the same keys at every CREATE, ALTER and start
 def parse_text(text: str, shown: str) -> Node:
     """Parse `text`, quoting `shown` in errors. Raises SqlSyntaxError and NotImplementedInModel."""
     try:

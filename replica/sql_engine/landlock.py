@@ -13,6 +13,7 @@ _PR_SET_NO_NEW_PRIVS = 38
 _EXECUTE, _READ_FILE, _READ_DIR = 1, 4, 8
 _FILE_RIGHTS_BY_VERSION = {1: 13, 2: 14, 3: 15, 4: 15}  # 16 from version 5 on
 _TCP = _SIGNALS_AND_ABSTRACT_SOCKETS = 0b11
+_LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 def landlock_version() -> int:
@@ -43,14 +44,14 @@ def restrict(readable: Iterable[str], writable: str, *, listable: Iterable[str] 
         _call(_ADD_RULE, ruleset, 1, struct.pack("=Qi", allowed, descriptor), 0)
         if not path.startswith("/proc/"):  # there, the rule would be lost with its inode
             os.close(descriptor)
-    ctypes.CDLL(None).prctl(*map(ctypes.c_long, (_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)))
+    _LIBC.prctl(*map(ctypes.c_long, (_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)))
     _call(_RESTRICT_SELF, ruleset, 0)
     os.close(ruleset)
 
 
 def _call(*arguments: int | bytes) -> int:
     typed = [ctypes.c_long(each) if isinstance(each, int) else each for each in arguments]
-    result: int = ctypes.CDLL(None, use_errno=True).syscall(*typed)
+    result: int = _LIBC.syscall(*typed)
     if result < 0:
         raise OSError(ctypes.get_errno(), f"Landlock: {os.strerror(ctypes.get_errno())}")
     return result
