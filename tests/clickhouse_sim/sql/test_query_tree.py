@@ -1,0 +1,21 @@
+"""A query keeps its syntax tree, which staging must neither change nor parse again."""
+
+from dataclasses import replace
+
+import pyarrow as pa
+
+from clickhouse_sim.sql.query import result
+from clickhouse_sim.sql.select import TableName, parse_select
+
+TABLES = {TableName("shop", "t"): pa.table({"k": [1, 2]})}
+
+
+def test_a_query_runs_repeatedly_without_being_parsed_again(monkeypatch):
+    query = parse_select("SELECT sum(shop.t.k) FROM shop.t")
+    monkeypatch.delattr(result, "parse")
+    assert [query.run(TABLES).rows for _ in range(2)] == [((3,),)] * 2
+
+
+def test_a_query_with_replaced_text_runs_that_text():
+    query = replace(parse_select("SELECT sum(k) FROM shop.t"), sql="SELECT max(k) FROM shop.t")
+    assert query.run(TABLES).rows == ((2,),)
