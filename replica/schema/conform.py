@@ -27,16 +27,16 @@ from replica.schema.types.data_type import Kind
 
 
 def conform(block: pa.Table, schema: TableSchema, *, first_row: int = 1) -> pa.Table:
-    """The block's columns, in the block's order, cast to the table's Arrow types.
+    """Return the block's columns, in the block's order, cast to the table's Arrow types.
 
-    Any Arrow representation of the same values is welcome: dictionary- or run-end-encoded, of another width or
-    time unit, a float that is whole, text that spells the value. Timestamps without a zone are UTC, text without
-    one is in the column's zone. Whole-number columns of Date and DateTime count days and seconds.
+    Any Arrow representation of the same values is accepted: dictionary- or run-end-encoded, another width or time
+    unit, a float without a fraction, or text. Timestamps without a zone are UTC, and text without one is in the
+    column's zone. Integers count days for Date and seconds for DateTime.
 
-    Raises NoSuchColumnInTable, DuplicateColumn, TypeMismatch (such values never fit the column), for one value
-    CannotInsertNullInOrdinaryColumn, ValueIsOutOfRangeOfDataType, UnknownElementOfEnum or CannotParseText, and for
-    a row of a Nested whose arrays differ in length SizesOfArraysDontMatch; their messages call the block's first
-    row `first_row`.
+    Raises NoSuchColumnInTable, DuplicateColumn, and TypeMismatch if the Arrow type can never fit the column. An
+    invalid value raises CannotInsertNullInOrdinaryColumn, ValueIsOutOfRangeOfDataType, UnknownElementOfEnum or
+    CannotParseText, and a row of a Nested whose arrays differ in length raises SizesOfArraysDontMatch. Their messages
+    number the rows from `first_row`.
     """
     refuse_duplicates(block.column_names)
     columns = [schema.column(name) for name in block.column_names]

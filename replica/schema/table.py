@@ -59,7 +59,7 @@ class Column:
 
     @classmethod
     def parse(cls, line: str, *, escaped_type: bool = True) -> Column:
-        """The column of such a line."""
+        """Parse a line written by `to_text`."""
         match = _COLUMN_LINE.fullmatch(line)
         if match is None:
             raise CannotParseText(f"invalid column definition: {line!r}")
@@ -95,9 +95,9 @@ class TableSchema:
     def from_definitions(
         cls, definitions: Iterable[ColumnDefinition], constraints: Iterable[tuple[str, str]] = ()
     ) -> TableSchema:
-        """The schema that DDL asks for, a column of a Nested type as the arrays that it stands for.
+        """Build a schema from DDL, expanding each Nested column into its arrays.
 
-        Raises what `parse_type` raises, and NotImplementedInModel for a Nested with a DEFAULT.
+        Raises like `parse_type`, and NotImplementedInModel for a Nested with a DEFAULT.
         """
         columns = tuple(column for each in definitions for column in _columns_of(each))
         return cls(columns, tuple((name, check) for name, check in constraints))
@@ -131,7 +131,7 @@ class TableSchema:
 
     @cached_property
     def nested_siblings(self) -> tuple[tuple[str, ...], ...]:
-        """The names of arrays that make up one Nested each: `n.a` and `n.b`."""
+        """The names of the arrays of each Nested column, such as `n.a` and `n.b`."""
         siblings: dict[str, list[str]] = {}
         for column in self.columns:
             parent, dot, _ = column.name.partition(".")
@@ -152,7 +152,7 @@ class TableSchema:
         return name in self._by_name
 
     def column(self, name: str) -> Column:
-        """The column of that name; NoSuchColumnInTable when there is none."""
+        """Return the column with this name. Raises NoSuchColumnInTable."""
         try:
             return self._by_name[name]
         except KeyError:

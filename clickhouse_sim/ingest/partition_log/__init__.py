@@ -1,6 +1,6 @@
 """The partition log: an append-only queue that stores each transaction id of a partition once within its window.
 
-Usable by itself, without a cluster:
+It needs no cluster::
 
     from clickhouse_sim.ingest.partition_log import PushItem, open_log
 

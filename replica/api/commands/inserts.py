@@ -27,7 +27,7 @@ class DeduplicateInsertSelect(StrEnum):
 
 
 class RowSource(StrEnum):
-    """Where the rows of an INSERT come from; a stable SELECT gives the same rows in the same order again."""
+    """The source of an INSERT's rows. A stable SELECT always returns the same rows in the same order."""
 
     DATA = "data"
     STABLE_SELECT = "stable SELECT"
@@ -36,12 +36,12 @@ class RowSource(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class InsertOptions:
-    """The settings of one INSERT statement, under ClickHouse's names; `row_source` is none of them.
+    """The settings of one INSERT statement, with ClickHouse's names. `row_source` is not a ClickHouse setting.
 
-    `insert_quorum` is the text of a number or `auto`, `insert_quorum_timeout` in milliseconds,
-    `wait_for_async_insert_timeout` in seconds, `async_insert_max_data_size` in bytes of the rows in memory; the
-    rates say by what share of itself the time grows or shrinks;
-    `select_sequential_consistency` is for the SELECT that the rows come from.
+    `insert_quorum` is a number as text, or `auto`. `insert_quorum_timeout` is in milliseconds,
+    `wait_for_async_insert_timeout` in seconds, and `async_insert_max_data_size` in bytes of rows in memory. The rates
+    are the fractions by which the busy timeout grows or shrinks. `select_sequential_consistency` applies to the
+    SELECT that produces the rows.
     """
 
     insert_deduplication_token: str = ""
@@ -73,7 +73,7 @@ class InsertOptions:
 
 
 class InsertStatus(StrEnum):
-    """How one part of an insert ended. A retry of the same block is safe after every one of them.
+    """The outcome of one part of an insert. With deduplication, retrying the same block is safe after any of them.
 
     QUEUED rows wait for their batch in a server's memory and may never be stored.
     """
@@ -87,15 +87,15 @@ class InsertStatus(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class PartOutcome:
-    """What became of the rows of one partition of one inserted block.
+    """The outcome of one partition of an inserted block.
 
-    `part_name` is the part that was made, or for a duplicate the part that held the rows when they were inserted.
-    `block_id` is the deduplication id, "" when there was none; of several they are joined by commas. `error` says
-    why, for NOT_STORED and UNKNOWN. `known_ids` were there already, each with the part that had its rows.
+    `part_name` is the new part, or for a duplicate the part that the rows were first stored as. `block_id` has the
+    deduplication ids, separated by commas, and is empty without deduplication. `error` explains NOT_STORED and
+    UNKNOWN. `known_ids` maps each id that already existed to its part.
 
-    Of the `rows`, `removed_rows` were not stored because they are there already: in the parts `duplicate_of`, since
-    `duplicate_since` (seconds since 1970, when the earliest of their ids was made; 0 if unknown), or twice in this
-    very block. `rewrites` counts how often the part was rewritten without them.
+    Of the `rows`, `removed_rows` were deduplicated: they repeat rows of this block or of the parts `duplicate_of`.
+    `duplicate_since` is the creation time of the earliest existing id, in seconds since 1970, or 0 if unknown.
+    `rewrites` counts how often the part was rewritten without duplicates.
     """
 
     partition_id: str
@@ -115,10 +115,9 @@ class PartOutcome:
 
 @dataclass(frozen=True, slots=True)
 class ViewOutcome:
-    """What became of the rows that one block gave to the target of a view.
+    """The outcome of one block in the target of a materialized view.
 
-    `views` are those on the way, the one that writes last; `table` is where it writes. With an `error` its SELECT
-    failed, or it was not tried.
+    `views` is the chain of views, whose last one writes to `table`. `error` is set if the view failed or was skipped.
     """
 
     views: tuple[str, ...]
@@ -131,10 +130,10 @@ class ViewOutcome:
 
 @dataclass(frozen=True, slots=True)
 class BlockOutcome:
-    """What became of one inserted block: one entry a partition, in order of first appearance.
+    """The outcome of one inserted block. `parts` has one entry per partition, in order of first appearance.
 
-    `deduplication` says in one line whether the block was to be deduplicated and which setting decided that;
-    `data_hash_computations` how often data were hashed for it. `views` are the tables that it reached through
+    `deduplication` states in one line whether the block was subject to deduplication, and which setting decided it.
+    `data_hash_computations` counts how often its data was hashed. `views` has the outcomes in the targets of
     materialized views. `inserts` has the `parts` of each insert in a batch.
     """
 
@@ -148,7 +147,7 @@ class BlockOutcome:
 
     @property
     def status(self) -> InsertStatus:
-        """The worst of all parts: unknown, then not stored, queued, then stored; duplicate only if all are."""
+        """The worst status of any part: unknown, not stored, queued, stored. Duplicate only if all parts are."""
         statuses = {part.status for part in (*self.parts, *(part for view in self.views for part in view.parts))}
         if any(view.error for view in self.views):
             statuses.add(InsertStatus.NOT_STORED)

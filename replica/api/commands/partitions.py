@@ -7,10 +7,11 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class DropPartition:
-    """ALTER TABLE … DROP or DETACH PARTITION, TRUNCATE TABLE: no rows.
+    """ALTER TABLE … DROP or DETACH PARTITION, or TRUNCATE TABLE. Returns no rows.
 
-    `partition` is the text of a value, `partition_id` an id; both empty: every partition. `alter_sync`, here and
-    below: 0 answers when it is in the log, 1 when this replica has carried it out, 2 when all have.
+    `partition` is a value as text and `partition_id` an id; if both are empty, it applies to every partition. In all
+    partition commands, `alter_sync` 0 returns once the entry is in the log, 1 when this replica has executed it, and
+    2 when all replicas have.
     """
 
     database: str

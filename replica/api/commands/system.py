@@ -20,7 +20,7 @@ class DropReplica:
 
 
 class Action(StrEnum):
-    """What SYSTEM STOP and START hold and let go."""
+    """The background activities that SYSTEM STOP and START control."""
 
     MERGES = "MERGES"
     FETCHES = "FETCHES"
@@ -46,7 +46,7 @@ class SyncMode(StrEnum):
 
     DEFAULT = "DEFAULT"  # the entries that the queue has at that moment
     STRICT = "STRICT"  # an empty queue
-    LIGHTWEIGHT = "LIGHTWEIGHT"  # of those entries the ones that bring or drop parts: no merges
+    LIGHTWEIGHT = "LIGHTWEIGHT"  # only those that add or drop parts, not merges
     PULL = "PULL"  # nothing
 
 
@@ -70,7 +70,7 @@ class RestartReplica:
 
 @dataclass(frozen=True, slots=True)
 class RestoreReplica:
-    """SYSTEM RESTORE REPLICA: makes the znodes again, that are gone, from what this server has; no rows."""
+    """SYSTEM RESTORE REPLICA: recreate missing znodes from this server's data. Returns no rows."""
 
     database: str
     table: str
@@ -78,9 +78,9 @@ class RestoreReplica:
 
 @dataclass(frozen=True, slots=True)
 class FlushAsyncInserts:
-    """SYSTEM FLUSH ASYNC INSERT QUEUE: returns when what waits has been inserted; no rows.
+    """SYSTEM FLUSH ASYNC INSERT QUEUE: wait until the queued rows are inserted. Returns no rows.
 
-    `tables` by database and name; all if there are none.
+    `tables` holds (database, name) pairs; empty means all tables.
     """
 
     tables: tuple[tuple[str, str], ...] = ()

@@ -127,9 +127,9 @@ TableDefinition = CreateTable | CreateMemoryTable
 class CreateView:
     """CREATE MATERIALIZED VIEW … TO target AS SELECT … FROM source.
 
-    `select` is run over every block that is inserted into the source, its rows go into the target. `columns` are what
-    it gives, with the types that the target has for them: the server fills them in. `joined` are the other
-    tables that it reads. With `inner`, the server creates that table as the target and chooses its name.
+    `select` runs on every block inserted into the source, and its rows go to the target. The server fills in
+    `columns`: the SELECT's columns with the target's types. `joined` are the other tables that it reads. With
+    `inner`, the server creates that table as the target and chooses its name.
     """
 
     database: str
@@ -260,7 +260,7 @@ class ShowCreateTable:
 
 @dataclass(frozen=True, slots=True)
 class ListTables:
-    """Answers one row a table: {database, name, engine}; the system tables are among them."""
+    """Returns one row per table, including system tables: `{database, name, engine}`."""
 
 
 Question = DescribeTable | DescribeStorage | ShowCreateTable | ListTables
@@ -268,10 +268,10 @@ Question = DescribeTable | DescribeStorage | ShowCreateTable | ListTables
 
 @dataclass(frozen=True, slots=True)
 class OptimizeTable:
-    """OPTIMIZE TABLE: one row for each partition that was looked at: {partition_id, new_part, reason}.
+    """OPTIMIZE TABLE. Returns one row per examined partition: `{partition_id, new_part, reason}`.
 
-    `partition` is the text of a value, `partition_id` an id; both empty: every partition. Returns when this replica
-    has executed the merges.
+    `partition` is a value as text and `partition_id` an id; if both are empty, it applies to every partition. Returns
+    when this replica has executed the merges.
     """
 
     database: str
@@ -302,9 +302,9 @@ class DropTable:
 
 @dataclass(frozen=True, slots=True)
 class AlterSettings:
-    """ALTER TABLE … MODIFY SETTING or RESET SETTING, of the table on this server; no rows.
+    """ALTER TABLE … MODIFY SETTING or RESET SETTING, on this server only. Returns no rows.
 
-    The settings in `modified` get these values, those in `reset` lose theirs and have the default again.
+    Settings in `modified` get the given values, and those in `reset` return to their defaults.
     """
 
     database: str

@@ -1,7 +1,7 @@
 """The interface of a data type.
 
 Each type is a class that defines its ClickHouse name (`base`), Arrow type (`arrow`), bytes in ClickHouse's memory
-(`contents`), conversion from other types (`conversion`) and display form (`readable`).
+(`contents`) and conversion from other types (`conversion`).
 `replica.schema.types.families` parses type names.
 """
 
@@ -26,7 +26,7 @@ that does not fit; a NULL stays one."""
 
 
 class Kind(Enum):
-    """What sort of values a type has; with `width`, all that arithmetic needs to know."""
+    """The category of a type's values. Together with `width`, it determines the rules of arithmetic."""
 
     UNSIGNED = "unsigned integer"
     SIGNED = "signed integer"
@@ -57,7 +57,7 @@ class Kind(Enum):
 
 @dataclass(frozen=True)
 class DataType(ABC):
-    """One ClickHouse type. `nullable` says that its columns may hold NULL."""
+    """A ClickHouse type. If `nullable` is set, its columns may hold NULL."""
 
     nullable: bool = field(default=False, kw_only=True)
 
@@ -75,7 +75,7 @@ class DataType(ABC):
 
     @property
     def with_article(self) -> str:
-        """For sentences: `an Int32`, `a UInt8`, `a Nullable(Date)`."""
+        """The name for use in messages: `an Int32`, `a UInt8`, `a Nullable(Date)`."""
         return f"{'an' if self.text[:1] in 'AEI' else 'a'} {self.text}"
 
     def __str__(self) -> str:
@@ -86,7 +86,7 @@ class DataType(ABC):
     @property
     @abstractmethod
     def kind(self) -> Kind:
-        """The sort of its values."""
+        """The category of its values."""
 
     @property
     @abstractmethod
@@ -95,12 +95,12 @@ class DataType(ABC):
 
     @property
     def arrow_is_exact(self) -> bool:
-        """Whether every value of the Arrow type is one of this type, so that none needs a look."""
+        """Whether every value of the Arrow type is valid for this type, so that none needs checking."""
         return True
 
     @property
     def width(self) -> int:
-        """The bytes of one value in ClickHouse's memory, 0 when values differ in length."""
+        """The size of one value in ClickHouse's memory, in bytes, or 0 if it varies."""
         return 0
 
     @property
@@ -110,12 +110,12 @@ class DataType(ABC):
 
     @property
     def zone(self) -> str:
-        """The time zone in which its moments are shown."""
+        """The time zone in which its times are displayed."""
         return "UTC"
 
     @property
     def value_type(self) -> DataType:
-        """The type that its values have in expressions: that inside a LowCardinality, of an alias its meaning."""
+        """The type of its values in expressions: a LowCardinality's inner type, or the type that an alias names."""
         return self
 
     @property
@@ -133,7 +133,7 @@ class DataType(ABC):
 
     @property
     def nested(self) -> tuple[DataType, ...]:
-        """The types that it is made of."""
+        """The types directly inside it."""
         return ()
 
     def walk(self) -> Iterator[DataType]:
@@ -150,12 +150,12 @@ class DataType(ABC):
 
     @property
     def zero(self) -> Any:
-        """The value of zero bytes, as `pyarrow.scalar` takes it for `arrow`. It lies under every NULL."""
+        """The value whose bytes are all zero, as an argument of `pyarrow.scalar`. It underlies every NULL."""
         return 0
 
     @property
     def default(self) -> pa.Scalar:
-        """The value of a column that was left out: NULL if it may be, else zero or empty."""
+        """The value of an omitted column: NULL if nullable, else zero or empty."""
         return pa.scalar(None if self.nullable else self.own_default, self.arrow)
 
     @property
@@ -166,19 +166,24 @@ class DataType(ABC):
     # --- its bytes ---
 
     def stream(self, values: pa.Array) -> Iterator[Piece]:
-        """A column as ClickHouse has it in memory, in pieces as `SipHash128.update` takes them: what its type gives,
-        zero under each NULL; of a Nullable then a byte a row, 1 for NULL."""
+        """Yield a column's bytes in ClickHouse's memory layout, as chunks for `SipHash128.update`.
+
+        The values come first, with zero for each NULL. A Nullable then adds one byte per row, 1 for NULL.
+        """
         yield from self.contents(self.filled(values))
         if self.nullable:
             yield from null_bytes(values)
 
     @abstractmethod
     def contents(self, values: pa.Array) -> Iterator[Piece]:
-        """The bytes of values none of which is NULL."""
+        """Yield the bytes of values that contain no NULL."""
 
     def rows(self, values: pa.Array) -> pa.Array:
-        """The bytes of each row by itself, large_binary: a LowCardinality is hashed by them, and rows are equal to
-        ClickHouse where these are. 01 is NULL in a Nullable, 00 and the value anything else."""
+        """Return each row's bytes as large_binary. ClickHouse treats rows as equal if these are equal.
+
+        A LowCardinality is hashed by them. In a Nullable, NULL is the byte 01, and any other value is prefixed with
+        00.
+        """
         filled = self.own_rows(self.filled(values))
         if not self.nullable:
             return filled
@@ -187,7 +192,7 @@ class DataType(ABC):
 
     @abstractmethod
     def own_rows(self, values: pa.Array) -> pa.Array:
-        """The same without a thought of NULL."""
+        """Like `rows`, for values that contain no NULL and without the prefix."""
 
     def filled(self, values: pa.Array) -> pa.Array:
         """The values with zero in place of NULL."""
@@ -197,30 +202,29 @@ class DataType(ABC):
 
     @abstractmethod
     def conversion(self, source: pa.DataType) -> Conversion | None:
-        """How values of an Arrow type (neither dictionary- nor run-end-encoded) become its own; None: never."""
+        """Return the conversion from an Arrow type (not dictionary- or run-end-encoded), or None if there is none."""
 
     @property
     def text_shape(self) -> pa.DataType:
-        """The Arrow type in which text formats hand over values: the text that spells one, in whatever it is nested.
-        `conversion` reads it."""
+        """The Arrow type in which text formats pass values to `conversion`: the same nesting, with text leaves."""
         return pa.large_binary()
 
     def read(self, text: NestedText) -> Any:
-        """The next value in the text of something that it is nested in, in the shape of `text_shape`."""
+        """Read the next value from the text of an enclosing value, in the shape of `text_shape`."""
         return text.leaf(quoted=self.kind in (Kind.STRING, Kind.FIXED_STRING))
 
     @property
     def default_text(self) -> Any:
-        """What spells the default, in the shape of `text_shape`."""
+        """The text of the default value, in the shape of `text_shape`."""
         return b"0"
 
     def spells_another(self, text: str) -> bool:
-        """Whether the text, which does not spell a value, spells one of a wider type of the same kind."""
+        """Whether text that is invalid for this type is valid for a wider type of the same kind."""
         return False
 
     @property
     def range_text(self) -> str:
-        """For sentences: from where to where its values go, if that needs saying."""
+        """The range of its values for use in messages, or an empty string if it is obvious."""
         return ""
 
 

@@ -88,10 +88,10 @@ _Family = Callable[[TypeName], DataType]
 
 
 def parse_type(text: str) -> DataType:
-    """The type that a ClickHouse text names.
+    """Parse a ClickHouse type name.
 
-    Raises UnknownType for one that does not exist, NotImplementedInModel for one that the model lacks, and for wrong
-    arguments IllegalTypeOfArgument, NumberOfArgumentsDoesntMatch, ArgumentOutOfBound, BadArguments and their like.
+    Raises UnknownType if it does not exist and NotImplementedInModel if the model lacks it. Invalid arguments raise
+    IllegalTypeOfArgument, NumberOfArgumentsDoesntMatch, ArgumentOutOfBound, BadArguments or a similar error.
     """
     return _type(parse_type_name(text))
 
