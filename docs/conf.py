@@ -5,6 +5,7 @@
 
 import re
 from importlib import import_module
+from inspect import isclass, isroutine
 from pathlib import Path
 
 from clickhouse_sim import __version__
@@ -30,6 +31,7 @@ suppress_warnings = ["ref.python"]  # the built-in `type` in an annotation also 
 html_theme = "furo"  # uses system fonts and loads nothing from other hosts
 html_title = f"{project} {release}"
 html_copy_source = False
+html_show_search_summary = False  # a site opened from files cannot fetch them
 html_show_copyright = False
 
 
@@ -45,10 +47,15 @@ def navigation(index):
 def api_reference(page):
     """Return one section per module in the first column of the page's table."""
     for module in re.findall(r"^\| `([\w.]+)` \|", page, re.MULTILINE):
+        yield f"\n## {module}\n\n```{{eval-rst}}\n.. automodule:: {module}\n"
         loaded = import_module(module)
         for name in getattr(loaded, "__all__", ()):
-            setattr(loaded, name, getattr(loaded, name))  # autodoc does not see names that load on first use
-        yield f"\n## {module}\n\n```{{eval-rst}}\n.. automodule:: {module}\n```\n"
+            value = getattr(loaded, name)
+            setattr(loaded, name, value)  # autodoc does not see names that load on first use
+            if not (isclass(value) or isroutine(value)):  # nor constants and type aliases from submodules
+                text = re.sub(r"\b(?:[a-z_]+\.)+(?=[A-Z])", "", repr(value))
+                yield f"\n.. py:data:: {name}\n\n   ``{text}``\n"
+        yield "```\n"
 
 
 def without_repository_links(page, folder):
@@ -61,7 +68,7 @@ def without_repository_links(page, folder):
         path = str(target.relative_to(DOCS.parent))
         return link["text"] if path in link["text"] else f"{link['text']} (`{path}`)"
 
-    return re.sub(r"\[(?P<text>[^][]+)\]\((?P<path>\.\./[\w./-]+)(#[\w-]+)?\)", replace, page)
+    return re.sub(r"\[(?P<text>[^][]+)\]\((?P<path>\.\./[\w./-]+)\)", replace, page)
 
 
 def steps_table(diagram):
