@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from clickhouse_sim.sql.query import trivial
+from clickhouse_sim.sql.query import usage
 from tests.support.cluster import Cluster
 from tests.support.sql_session import SqlSession
 
@@ -29,7 +29,7 @@ CASES = [
 
 
 async def test_parts_read_by_each_query(cluster: Cluster, monkeypatch) -> None:
-    monkeypatch.setattr(trivial, "_BLOCK_ROWS", 1)
+    monkeypatch.setattr(usage, "_BLOCK_ROWS", 1)
     server = (await cluster.start("r1")).server
     sql = SqlSession(server)
     await sql("CREATE TABLE m (k UInt8) ENGINE = ReplacingMergeTree ORDER BY k")
