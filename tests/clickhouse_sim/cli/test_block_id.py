@@ -8,7 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 
+from clickhouse_sim.cli.main import main
 from clickhouse_sim.cluster.cluster import Cluster
 from coordinator.api import Create
 from coordinator.clients.kazoo_client import KazooCoordinator
@@ -34,18 +36,22 @@ def files(tmp_path: Path) -> tuple[str, str, str]:
     return str(rows), "--ddl", str(ddl)
 
 
-def test_the_ids_are_clickhouses(served_cluster: Any, files: tuple[str, ...]) -> None:
-    assert served_cluster.records("block-id", *files) == [
+def ids(*arguments: str) -> list[dict[str, Any]]:
+    result = CliRunner().invoke(main, ["block-id", *arguments])
+    assert result.exit_code == 0, result.stderr
+    return [json.loads(line) for line in result.stdout.splitlines()]
+
+
+def test_the_ids_are_clickhouses(files: tuple[str, ...]) -> None:
+    assert ids(*files) == [
         {"block": 0, "rows": 2, "partition_id": "1", "block_id": f"1_{HASHES}", "identity": IDENTITY},
         {"block": 0, "rows": 1, "partition_id": "0", "block_id": f"0_{HASHES}", "identity": IDENTITY},
     ]
 
 
-def test_the_identity_tells_why_the_same_rows_in_other_blocks_are_not_recognised(
-    served_cluster: Any, files: tuple[str, ...]
-) -> None:
+def test_the_identity_tells_why_the_same_rows_in_other_blocks_are_not_recognised(files: tuple[str, ...]) -> None:
     def identities(*options: str) -> list[str]:
-        return list(dict.fromkeys(row["identity"] for row in served_cluster.records("block-id", *files, *options)))
+        return list(dict.fromkeys(row["identity"] for row in ids(*files, *options)))
 
     with_token = [f"user-token-t:source-id-empty:source-number-{number}" for number in range(2)]
     assert identities("--token", "t") == with_token[:1]
@@ -54,8 +60,8 @@ def test_the_identity_tells_why_the_same_rows_in_other_blocks_are_not_recognised
     assert len(set(hashes)) == 3
 
 
-def test_blocks_are_numbered_as_they_come(served_cluster: Any, files: tuple[str, ...]) -> None:
-    rows = served_cluster.records("block-id", *files, "--block-rows", "2", "--token", "tok")
+def test_blocks_are_numbered_as_they_come(files: tuple[str, ...]) -> None:
+    rows = ids(*files, "--block-rows", "2", "--token", "tok")
     assert [(row["block"], row["partition_id"]) for row in rows] == [(0, "1"), (0, "0"), (1, "1")]
     assert rows[0]["block_id"] == "1_8063802590530341298_12784266628543400267"
     assert rows[2]["block_id"] != rows[0]["block_id"]
@@ -90,12 +96,12 @@ def address(coordinated_cluster: Any) -> str:
         *(("toStartOfMonth", "20240601"), ("toStartOfQuarter", "20240401"), ("toStartOfYear", "20240101")),
     ],
 )
-def test_partitions_by_periods(served_cluster: Any, files: tuple[str, ...], function: str, partition_id: str) -> None:
+def test_partitions_by_periods(files: tuple[str, ...], function: str, partition_id: str) -> None:
     Path(files[0]).write_text("t\n2024-05-31T23:00:00Z\n")
     Path(files[2]).write_text(
         f"CREATE TABLE t (t DateTime('Asia/Tokyo')) ENGINE = MergeTree PARTITION BY {function}(t) ORDER BY t"
     )
-    assert [row["partition_id"] for row in served_cluster.records("block-id", *files)] == [partition_id]
+    assert [row["partition_id"] for row in ids(*files)] == [partition_id]
 
 
 def test_rows_that_were_read_in_more_pieces_are_found(
@@ -152,9 +158,9 @@ def test_a_table_that_is_not_replicated_has_no_path_of_its_own(
 
 
 @pytest.mark.parametrize("ddl", ["SELECT 1", f"{DDL}; {DDL}", "CREATE TABLE t (k Dynamic) ENGINE = X", ""])
-def test_a_file_without_one_table_is_refused(served_cluster: Any, files: tuple[str, str, str], ddl: str) -> None:
+def test_a_file_without_one_table_is_refused(files: tuple[str, str, str], ddl: str) -> None:
     Path(files[2]).write_text(ddl)
-    result = served_cluster.chsim("block-id", *files)
+    result = CliRunner().invoke(main, ["block-id", *files])
     assert (result.exit_code, result.stdout) == (1, "")
     assert "t.sql" in result.stderr
 

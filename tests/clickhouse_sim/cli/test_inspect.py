@@ -30,9 +30,15 @@ _CREATE = "CREATE TABLE t (id UInt64) ENGINE = ReplicatedMergeTree('/tables/{tab
 
 
 @pytest.fixture
-def cluster(coordinated_cluster: Any) -> Any:
-    """Table t on both replicas. In the znodes that `chsim` reads, r2's queue has two entries."""
-    coordinated_cluster.records("sql", _CREATE)
+def cluster(tree: Any) -> Any:
+    """As `tree`, and both replicas have table t."""
+    tree.records("sql", _CREATE)
+    return tree
+
+
+@pytest.fixture
+def tree(coordinated_cluster: Any) -> Any:
+    """The znodes of table t that `chsim` reads. r2's queue has two entries."""
     znodes = {
         "/tables": "",
         "/tables/t": "",
@@ -106,10 +112,10 @@ def test_the_queue_of_a_dead_replica_is_read_from_znodes_and_says_so(cluster: An
     assert [each["replica"] for each in cluster.records("queue")] == ["r1", "r2", "r2"]
 
 
-def test_queues_can_be_read_when_no_replica_lives(cluster: Any) -> None:
-    cluster.bury("r1")
-    cluster.bury("r2")
-    assert [each["replica"] for each in cluster.records("queue", "t")] == ["r2", "r2"]
+def test_queues_can_be_read_when_no_replica_lives(tree: Any) -> None:
+    tree.bury("r1")
+    tree.bury("r2")
+    assert [each["replica"] for each in tree.records("queue", "t")] == ["r2", "r2"]
 
 
 _STATUS = (
@@ -118,7 +124,7 @@ _STATUS = (
 
 
 @pytest.fixture
-def pending(cluster: Any) -> Any:
+def pending(tree: Any) -> Any:
     """all_0_0_0 waits for a sequential quorum; r3 alone has it, whatever the status says."""
     znodes = {
         "/tables/t/quorum": "",
@@ -129,8 +135,8 @@ def pending(cluster: Any) -> Any:
         "/tables/t/replicas/r3/parts": "",
         "/tables/t/replicas/r3/parts/all_0_1_1": "",
     }
-    _write(cluster, znodes)
-    return cluster
+    _write(tree, znodes)
+    return tree
 
 
 @pytest.mark.parametrize("command", ["queue", "status"])
@@ -165,11 +171,11 @@ def test_the_queue_of_one_replica_tells_of_quorums_that_wait_for_it(pending: Any
     assert "waited for its quorum" not in pending.chsim("queue", "--replica", "r1").stderr
 
 
-def test_parallel_quorums_are_told_and_hinder_nobody(cluster: Any) -> None:
-    _write(cluster, {"/tables/t/quorum": "", "/tables/t/quorum/parallel": ""})
-    assert "quorum" not in cluster.chsim("status").stderr
-    _write(cluster, {"/tables/t/quorum/parallel/all_0_0_0": _STATUS})
-    told = cluster.chsim("status").stderr
+def test_parallel_quorums_are_told_and_hinder_nobody(tree: Any) -> None:
+    _write(tree, {"/tables/t/quorum": "", "/tables/t/quorum/parallel": ""})
+    assert "quorum" not in tree.chsim("status").stderr
+    _write(tree, {"/tables/t/quorum/parallel/all_0_0_0": _STATUS})
+    told = tree.chsim("status").stderr
     assert "part all_0_0_0 must be on 2 of 2 replicas. Present on: none." in told
     assert "are rejected" not in told
 
@@ -220,8 +226,8 @@ def test_a_living_replica_that_lacks_a_table_is_told(cluster: Any) -> None:
 
 
 @pytest.mark.parametrize("command", [[], ["ls"], ["get"], ["stat"], ["watch"]])
-def test_a_path_that_does_not_start_with_a_slash_is_wrong_usage(cluster: Any, command: list[str]) -> None:
-    result = cluster.chsim("znodes", *command, "nope")
+def test_a_path_that_does_not_start_with_a_slash_is_wrong_usage(tree: Any, command: list[str]) -> None:
+    result = tree.chsim("znodes", *command, "nope")
     assert result.exit_code == 2
     assert "it must start with a slash, as in /nope" in result.stderr
 
@@ -241,44 +247,44 @@ def test_parts_of_each_replica(cluster: Any) -> None:
     assert cluster.records("parts", "--replica", "r1") == []
 
 
-def test_znodes_as_deep_as_asked(cluster: Any) -> None:
-    nodes = cluster.records("znodes", "/tables", "--depth", "2")
+def test_znodes_as_deep_as_asked(tree: Any) -> None:
+    nodes = tree.records("znodes", "/tables", "--depth", "2")
     paths = ["/tables", "/tables/t", "/tables/t/log", "/tables/t/metadata", "/tables/t/replicas"]
     assert [node["path"] for node in nodes] == paths
     assert nodes[3] == {"path": "/tables/t/metadata", "data": "the metadata\n"}
-    [node] = cluster.records("znodes", "/tables/t/log/", "--depth", "0", "--stat")
+    [node] = tree.records("znodes", "/tables/t/log/", "--depth", "0", "--stat")
     assert (node["path"], node["version"], node["num_children"]) == ("/tables/t/log", 0, 3)
-    assert cluster.chsim("znodes", "/nowhere").exit_code == 1
+    assert tree.chsim("znodes", "/nowhere").exit_code == 1
 
 
-def test_znodes_are_a_tree_for_people(cluster: Any) -> None:
-    shown = cluster.chsim("znodes", "/tables", "--depth", "3", "--format", "pretty").stdout.splitlines()
+def test_znodes_are_a_tree_for_people(tree: Any) -> None:
+    shown = tree.chsim("znodes", "/tables", "--depth", "3", "--format", "pretty").stdout.splitlines()
     assert shown[:4] == ["/tables", "  t", "    log", "      log-0000000000  format version: 4 …"]
     assert "    metadata  the metadata" in shown
-    with_stat = cluster.chsim("znodes", "/tables/t", "--depth", "1", "--stat", "--format", "pretty").stdout
+    with_stat = tree.chsim("znodes", "/tables/t", "--depth", "1", "--stat", "--format", "pretty").stdout
     assert "  log  [v0 cv3 children 3 " in with_stat
 
 
-def test_one_value_whole(cluster: Any) -> None:
+def test_one_value_whole(tree: Any) -> None:
     path = "/tables/t/log/log-0000000000"
-    assert cluster.chsim("znodes", "get", path, "--format", "pretty").stdout == _GET
-    assert cluster.records("znodes", "get", path) == [{"path": path, "data": _GET}]
-    assert cluster.chsim("znodes", "get", "/nowhere").exit_code == 1
+    assert tree.chsim("znodes", "get", path, "--format", "pretty").stdout == _GET
+    assert tree.records("znodes", "get", path) == [{"path": path, "data": _GET}]
+    assert tree.chsim("znodes", "get", "/nowhere").exit_code == 1
 
 
-def test_one_stat(cluster: Any) -> None:
-    [found] = cluster.records("znodes", "stat", "/tables/t/log")
+def test_one_stat(tree: Any) -> None:
+    [found] = tree.records("znodes", "stat", "/tables/t/log")
     assert (found["version"], found["num_children"], found["data_length"]) == (0, 3, 0)
-    shown = cluster.chsim("znodes", "stat", "/tables/t/log", "--format", "pretty").stdout
+    shown = tree.chsim("znodes", "stat", "/tables/t/log", "--format", "pretty").stdout
     assert "num_children     3" in shown.splitlines()
 
 
 @pytest.mark.parametrize("form", [[], ["ls"]])
-def test_ls_is_meant_without_a_subcommand(cluster: Any, form: list[str]) -> None:
-    assert cluster.records("znodes", *form, "--depth", "0", "/tables") == [{"path": "/tables", "data": ""}]
+def test_ls_is_meant_without_a_subcommand(tree: Any, form: list[str]) -> None:
+    assert tree.records("znodes", *form, "--depth", "0", "/tables") == [{"path": "/tables", "data": ""}]
 
 
-def test_changes_of_a_znode_are_told_one_a_line(cluster: Any, server_loop: Any) -> None:
+def test_changes_of_a_znode_are_told_one_a_line(tree: Any, server_loop: Any) -> None:
     command = [
         sys.executable,
         "-m",
@@ -291,7 +297,7 @@ def test_changes_of_a_znode_are_told_one_a_line(cluster: Any, server_loop: Any) 
         "--format",
         "jsonl",
     ]
-    environment = {**os.environ, "CHSIM_DIR": str(cluster.folder.root)}
+    environment = {**os.environ, "CHSIM_DIR": str(tree.folder.root)}
     root = ROOT
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     with subprocess.Popen(command, cwd=root, env=environment, text=True, **pipes) as process:
@@ -300,7 +306,7 @@ def test_changes_of_a_znode_are_told_one_a_line(cluster: Any, server_loop: Any) 
         assert "does not exist yet" in process.stderr.readline()
 
         async def connect() -> Any:
-            return await KazooCoordinator(Cluster(cluster.folder).coordinator_address()).connect()
+            return await KazooCoordinator(Cluster(tree.folder).coordinator_address()).connect()
 
         session = server_loop.run(connect())
         told = []
@@ -337,17 +343,17 @@ def test_status_reads_the_lag_of_everyone_from_the_znodes(cluster: Any) -> None:
     assert (row["state"], row["tables"], row["queue_size"], row["lag"]) == ("stopped", 1, 2, 3)
 
 
-def test_status_tells_who_lets_znodes_pile_up(cluster: Any) -> None:
-    assert "log of" not in cluster.chsim("status").stderr
+def test_status_tells_who_lets_znodes_pile_up(tree: Any) -> None:
+    assert "log of" not in tree.chsim("status").stderr
     at_the_root = {"is_lost": "0"}
     entries = {f"queue/queue-{number:010d}": _GET for number in range(2, 100)}
-    _write(cluster, {f"/tables/t/log/log-{number:010d}": _GET for number in range(3, 102)})
-    _write(cluster, {f"/tables/t/replicas/r2/{name}": text for name, text in (at_the_root | entries).items()})
-    told = cluster.chsim("status").stderr
+    _write(tree, {f"/tables/t/log/log-{number:010d}": _GET for number in range(3, 102)})
+    _write(tree, {f"/tables/t/replicas/r2/{name}": text for name, text in (at_the_root | entries).items()})
+    told = tree.chsim("status").stderr
     assert "r2 is offline, and the log of /tables/t retains 100 entries for it: start it" in told
     assert "r2 has 100 entries in its queue of /tables/t" in told
-    _write(cluster, {"/tables/t/replicas/r2/is_active": "now it is there"})
-    assert "r2 is offline" not in cluster.chsim("status").stderr
+    _write(tree, {"/tables/t/replicas/r2/is_active": "now it is there"})
+    assert "r2 is offline" not in tree.chsim("status").stderr
 
 
 def test_without_a_coordinator_it_is_unreachable(served_cluster: Any) -> None:

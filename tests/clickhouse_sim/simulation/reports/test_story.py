@@ -117,7 +117,7 @@ async def test_who_stops_waiting_has_not_been_answered() -> None:
     recording = Recording(TABLE)
     client = SimulatedClient("c0", Silent(), 60, Habits(), recording)  # type: ignore[arg-type]
     asking = asyncio.create_task(client.execute("r1", DropTable("default", "t")))
-    await asyncio.sleep(0)
+    await asyncio.sleep(1)
     asking.cancel()
     await asyncio.wait([asking])
     (operation,) = recording.operations
