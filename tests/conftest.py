@@ -20,6 +20,7 @@ from clickhouse_sim.terminal.garbage import collect_less_often
 from replica.hashing.siphash import compile_kernel
 
 pytest_plugins = [
+    "pytester",
     "tests.support.virtual_time",  # before the plugins that import it
     "tests.support.cluster_fixtures",
     "tests.support.coordinators",

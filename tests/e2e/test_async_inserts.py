@@ -20,6 +20,8 @@ from click.testing import CliRunner
 from clickhouse_sim.cli.main import main
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.slow
+
 _TABLES = ("split", "full", "batch", "killed", "gone", "stopped")
 _CREATE = """
     CREATE TABLE {0} (k UInt64) ENGINE = ReplicatedMergeTree('/clickhouse/tables/{{shard}}/{0}', '{{replica}}')

@@ -21,7 +21,10 @@ LIMIT_MIB, CAP_MIB = 256, 2048
 LONG = "a" * MIB
 REFUSED = (500, 241)
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="reads and limits the memory of another process")
+pytestmark = [
+    pytest.mark.skipif(sys.platform != "linux", reason="reads and limits the memory of another process"),
+    pytest.mark.slow,
+]
 
 
 def memory_mib(replica, name):

@@ -2,6 +2,8 @@
 
 import sys
 
+import pytest
+
 from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster import processes
 from clickhouse_sim.cluster.cluster import Cluster
@@ -9,6 +11,8 @@ from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.process_runtime import member_command
 from replica.api.commands import SyncReplica
 from tests.support.cluster import definition, rows
+
+pytestmark = pytest.mark.slow
 
 WITHOUT_LINUX = """
 import os, select, signal, time

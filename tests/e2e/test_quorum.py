@@ -5,8 +5,12 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
+
 from tests.support.chsim import Chsim
 from tests.support.http_cluster import wait_until
+
+pytestmark = pytest.mark.slow
 
 QUORUM = ("--setting", "insert_quorum=2", "--setting", "insert_quorum_parallel=0")
 IMPATIENT = (*QUORUM, "--setting", "insert_quorum_timeout=300")

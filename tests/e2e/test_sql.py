@@ -21,6 +21,8 @@ from replica.sql_engine.engine import SqlEngine
 from tests.support.chsim import Chsim
 from tests.support.paths import DATA
 
+pytestmark = pytest.mark.slow
+
 SETUP = """
 CREATE DATABASE shop; CREATE DATABASE archive; USE shop;
 CREATE TABLE orders (

@@ -10,6 +10,8 @@ import pytest
 
 from tests.support.chsim import Chsim
 
+pytestmark = pytest.mark.slow
+
 _TABLE = (
     "CREATE TABLE {0} (k UInt64, v String) "
     "ENGINE = ReplicatedMergeTree('/clickhouse/tables/{{shard}}/{0}', '{{replica}}') ORDER BY k"

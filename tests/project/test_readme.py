@@ -31,7 +31,7 @@ def tour(page: str) -> list[tuple[str, list[str]]]:
     return steps
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/tutorial.md"])
+@pytest.mark.parametrize("page", ["README.md", pytest.param("docs/tutorial.md", marks=pytest.mark.slow)])
 def test_console_examples_match_the_output(page: str, tmp_path: Path) -> None:
     assert tour(page)
     terminal = Terminal(tmp_path)

@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import itertools
 import random
-import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Protocol
 
 import pytest
 
+from clickhouse_sim.simulation.world.clock import SimulatedClock
 from coordinator.api import Session
 from coordinator.clients.delivery import Delivery, Message
 from coordinator.clients.kazoo_client import KazooCoordinator
@@ -51,7 +51,7 @@ class RestlessDelivery(Delivery):
 
 class LocalWorld:
     def __init__(self) -> None:
-        self._service = LocalService(time.time, tick_seconds=TICK_SECONDS)
+        self._service = LocalService(SimulatedClock(asyncio.get_running_loop().time).now, tick_seconds=TICK_SECONDS)
         self._links: dict[int, tuple[LocalCoordinator, RestlessDelivery]] = {}
 
     async def connect(self) -> Session:

@@ -7,6 +7,7 @@ unexpected exception in any task fails the test. A failure prints its seed.
 from __future__ import annotations
 
 import asyncio
+import gc
 import shlex
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -16,7 +17,7 @@ from typing import Any
 import pytest
 
 from clickhouse_sim.simulation.properties.no_unhandled_exception import Monitor
-from clickhouse_sim.simulation.world.loop import Deadlock, SimulatedLoop, orderly_collection
+from clickhouse_sim.simulation.world.loop import Deadlock, SimulatedLoop
 from clickhouse_sim.simulation.world.tape import Tape
 from replica.api.errors import observing_logical_errors
 
@@ -35,7 +36,10 @@ class SeededLoop(SimulatedLoop):
         self._monitor = Monitor() if monitored else None
         self._callback_limit = _CALLBACKS_PER_TEST
         self._cleanup = ExitStack()
-        self._cleanup.enter_context(orderly_collection())
+        # The collector closes abandoned generators, so its timing would change the order of callbacks.
+        gc.collect()
+        gc.disable()
+        self._cleanup.callback(gc.enable)
         if self._monitor is not None:
             self._cleanup.enter_context(observing_logical_errors(self._monitor.fail))
 

@@ -478,7 +478,7 @@ def run(main: Coroutine[Any, Any, T], tape: Tape) -> T:
     """
     if asyncio._get_running_loop() is not None:
         raise RuntimeError("a simulated run cannot start inside a running event loop")
-    with orderly_collection():
+    with _orderly_collection():
         return _run(main, tape)
 
 
@@ -492,7 +492,7 @@ def _run(main: Coroutine[Any, Any, T], tape: Tape) -> T:
 
 
 @contextmanager
-def orderly_collection() -> Iterator[None]:
+def _orderly_collection() -> Iterator[None]:
     """Disable the garbage collector during a run, and collect only the run's own objects at its end.
 
     A world has many reference cycles, which would otherwise wait for a full collection.

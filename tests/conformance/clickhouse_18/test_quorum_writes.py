@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable
-from pathlib import Path
+from collections.abc import Iterable
 
 import pytest
 
@@ -20,13 +19,11 @@ FAILED = ("create", "/quorum/failed_parts/PART")
 
 
 @pytest.fixture
-async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
-    cluster = Cluster(tmp_path)
+async def cluster(cluster: Cluster) -> Cluster:
     for name in ("r1", "r2", "r3"):
         await cluster.start(name)
     await cluster.create_table(settings=QUIET)
-    yield cluster
-    await cluster.close()
+    return cluster
 
 
 async def fetches(cluster: Cluster, *names: str, stop: bool) -> None:

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Iterable
-from pathlib import Path
-
-import pytest
+from collections.abc import Iterable
 
 from coordinator.api import Check, CheckNotExists, Create, Delete, Operation, Set
 from replica.api.commands import DeduplicateInsert, OptimizeTable
@@ -120,13 +117,6 @@ def without_carried_time(write: tuple[Change, ...]) -> tuple[Change, ...]:
     if ("setData", "/replicas/R/log_pointer") not in write:
         return write
     return tuple(each for each in write if each != ("setData", "/replicas/R/max_processed_insert_time"))
-
-
-@pytest.fixture
-async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
-    cluster = Cluster(tmp_path)
-    yield cluster
-    await cluster.close()
 
 
 async def test_inserts_fetches_merges_and_copies_of_the_log(cluster: Cluster) -> None:

@@ -214,7 +214,13 @@ async def test_names_are_unicode(session: Session) -> None:
 
 async def test_many_requests_at_once_are_done_in_the_order_in_which_they_were_made(session: Session) -> None:
     await session.create("/q")
-    paths = await asyncio.gather(*(session.create("/q/n-", str(n).encode(), sequential=True) for n in range(50)))
+    numbers = iter(range(50))  # drawn as each request is made: tasks may start in any order
+
+    async def create() -> tuple[int, str]:
+        number = next(numbers)
+        return number, await session.create("/q/n-", str(number).encode(), sequential=True)
+
+    paths = [path for _, path in sorted(await asyncio.gather(*(create() for _ in range(50))))]
     assert paths == [f"/q/n-{n:010d}" for n in range(50)]
     assert [found and found[0] for found in await session.get_many(paths)] == [str(n).encode() for n in range(50)]
 

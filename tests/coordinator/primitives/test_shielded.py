@@ -10,6 +10,8 @@ import pytest
 
 from coordinator.primitives.shielded import shielded
 
+pytestmark = pytest.mark.real_time  # they depend on the order in which asyncio's own loop runs callbacks
+
 
 async def work(ends: asyncio.Event, failure: Exception | None = None) -> str:
     await ends.wait()

@@ -325,7 +325,7 @@ async def test_without_deduplication_equal_inserts_are_both_stored(cluster: Clus
     assert await r1.count() == 2
     known = {**old, "async_insert_deduplicate": True}
     told = await flushed(r1, sent(r1, 4, **known), sent(r1, 4, **known))
-    assert statuses(told) == [InsertStatus.STORED, InsertStatus.DUPLICATE]
+    assert set(statuses(told)) == {InsertStatus.STORED, InsertStatus.DUPLICATE}
 
 
 async def test_what_waits_is_flushed_when_the_server_stops(cluster: Cluster) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
+from clickhouse_sim.simulation.world.clock import SimulatedClock
 from coordinator.api import Create, MultiFailed, NodeExists, SessionLost
 from replica.api.commands import InsertStatus
 from replica.background.attach import fetch_missing_parts
@@ -18,7 +19,6 @@ from replica.keeper.session import SESSIONS_PATH, SessionKeeper, open_server_ses
 from replica.operations.commit_part import commit_part
 from replica.protocol.part_name import PartName
 from replica.replication.log_puller import LogPuller
-from replica.runtime.clock import WallClock
 from replica.telemetry.zookeeper_log import ZooKeeperLog
 from tests.support.cluster import IMPATIENT, ROOT, Cluster, definition
 from tests.support.idle import HOST, IdleReplica, activate, fetch_of, idle_replica, piece_of
@@ -28,9 +28,13 @@ Act = Callable[[IdleReplica], Awaitable[object]]
 
 async def test_only_the_latest_session_of_a_server_gets_its_multis_applied(cluster: Cluster) -> None:
     coordinator = cluster.coordinator("r1")
-    first = await open_server_session(coordinator, "uuid", ZooKeeperLog(WallClock()))
+    first = await open_server_session(
+        coordinator, "uuid", ZooKeeperLog(SimulatedClock(asyncio.get_running_loop().time))
+    )
     assert await first.multi_checked([Create("/a")]) == ["/a"]
-    second = await open_server_session(coordinator, "uuid", ZooKeeperLog(WallClock()))
+    second = await open_server_session(
+        coordinator, "uuid", ZooKeeperLog(SimulatedClock(asyncio.get_running_loop().time))
+    )
     assert first.alive
     with pytest.raises(SessionLost):
         await first.multi_checked([Create("/b")])
@@ -44,7 +48,7 @@ async def test_only_the_latest_session_of_a_server_gets_its_multis_applied(clust
 async def test_a_session_that_is_outdated_ends_and_the_server_makes_another(cluster: Cluster) -> None:
     """The first write of a session that was given up may come late: there is no later session then."""
     coordinator = cluster.coordinator("r1")
-    keeper = SessionKeeper(coordinator, "uuid", ZooKeeperLog(WallClock()))
+    keeper = SessionKeeper(coordinator, "uuid", ZooKeeperLog(SimulatedClock(asyncio.get_running_loop().time)))
     keeping = asyncio.create_task(keeper.run())
     outdated = await keeper.live()
     await (await cluster.session()).set(f"{SESSIONS_PATH}/uuid", b"")
@@ -57,8 +61,10 @@ async def test_a_session_that_is_outdated_ends_and_the_server_makes_another(clus
 
 async def test_a_session_of_another_server_outdates_nothing(cluster: Cluster) -> None:
     coordinator = cluster.coordinator("r1")
-    session = await open_server_session(coordinator, "uuid", ZooKeeperLog(WallClock()))
-    await open_server_session(coordinator, "another", ZooKeeperLog(WallClock()))
+    session = await open_server_session(
+        coordinator, "uuid", ZooKeeperLog(SimulatedClock(asyncio.get_running_loop().time))
+    )
+    await open_server_session(coordinator, "another", ZooKeeperLog(SimulatedClock(asyncio.get_running_loop().time)))
     assert await session.multi_checked([Create("/a")]) == ["/a"]
     assert await session.children(SESSIONS_PATH) == ["another", "uuid"]
 

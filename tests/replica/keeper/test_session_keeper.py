@@ -7,10 +7,10 @@ import logging
 
 import pytest
 
+from clickhouse_sim.simulation.world.clock import SimulatedClock
 from coordinator.api import CoordinatorUnreachable, Session
 from replica.keeper import session as session_module
 from replica.keeper.session import SessionKeeper
-from replica.runtime.clock import WallClock
 from replica.telemetry.zookeeper_log import ZooKeeperLog
 
 
@@ -39,7 +39,7 @@ async def test_why_there_is_no_session_is_logged_again_and_again(
     monkeypatch.setattr(session_module, "RECONNECT_SECONDS", 0.0)
     monkeypatch.setattr(session_module, "_TELL_AGAIN_SECONDS", again)
     coordinator = Unreachable()
-    keeper = SessionKeeper(coordinator, "uuid", ZooKeeperLog(WallClock()))
+    keeper = SessionKeeper(coordinator, "uuid", ZooKeeperLog(SimulatedClock(asyncio.get_running_loop().time)))
     with caplog.at_level(logging.WARNING):
         running = asyncio.create_task(keeper.run())
         await tries_of(coordinator, 6)

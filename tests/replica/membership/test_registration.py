@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import replace
 
 import pytest
 
+from clickhouse_sim.simulation.world.clock import SimulatedClock
 from coordinator.api import NoNode
 from replica.api.errors import AllReplicasLost, BadArguments, ClickHouseError, KeeperException, ReplicaAlreadyExists
 from replica.engines.replicated_merge_tree import replica_znodes
@@ -14,7 +16,6 @@ from replica.keeper.session import ServerSession, open_server_session
 from replica.membership.registration import add_later_znodes, create_or_join
 from replica.metadata.table_structure import TableStructure
 from replica.protocol.znodes import Host, ReplicaZnodes, TableZnodes, later_additions
-from replica.runtime.clock import WallClock
 from replica.telemetry.zookeeper_log import ZooKeeperLog
 from tests.support.cluster import IMPATIENT, ROOT, Cluster, definition
 
@@ -58,7 +59,9 @@ R1, R2, R3 = (TableZnodes(ROOT).replica(name) for name in ("r1", "r2", "r3"))
 
 @pytest.fixture
 async def session(cluster: Cluster) -> AsyncIterator[ServerSession]:
-    made = await open_server_session(cluster.coordinator("r1"), "server", ZooKeeperLog(WallClock()))
+    made = await open_server_session(
+        cluster.coordinator("r1"), "server", ZooKeeperLog(SimulatedClock(asyncio.get_running_loop().time))
+    )
     yield made
     await made.close()
 

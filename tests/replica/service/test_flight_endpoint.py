@@ -162,23 +162,23 @@ async def test_a_scan_passes_its_setting_on(endpoint: Endpoint, server: FakeServ
     assert not server.sequential_consistency
 
 
-@pytest.mark.parametrize(
-    "settings", [1, ["select_sequential_consistency"], {"select_sequential_consistency": 1}, {"max_threads": True}]
-)
-async def test_a_scan_with_bad_settings_is_refused(endpoint: Endpoint, settings: Any) -> None:
-    ticket = flight.Ticket(json.dumps({"database": "db", "table": "t", "settings": settings}).encode())
-
-    def scan() -> None:
-        with flight.connect(f"grpc://127.0.0.1:{endpoint.port}") as client:
-            client.do_get(ticket).read_all()
-
-    with pytest.raises(flight.FlightError, match="BAD_ARGUMENTS"):
-        await asyncio.to_thread(scan)
+async def test_a_scan_with_bad_settings_is_refused(endpoint: Endpoint) -> None:
+    for settings in (
+        1,
+        ["select_sequential_consistency"],
+        {"select_sequential_consistency": 1},
+        {"max_threads": True},
+    ):
+        await assert_scan_refused(endpoint, settings=settings)
 
 
-@pytest.mark.parametrize("paths", ["/a", [1], ["/" + "a" * 5000], ["/\0"], ["/a"] * 1001])
-async def test_a_scan_with_bad_paths_is_refused(endpoint: Endpoint, paths: Any) -> None:
-    ticket = flight.Ticket(json.dumps({"database": "db", "table": "t", "paths": paths}).encode())
+async def test_a_scan_with_bad_paths_is_refused(endpoint: Endpoint) -> None:
+    for paths in ("/a", [1], ["/" + "a" * 5000], ["/\0"], ["/a"] * 1001):
+        await assert_scan_refused(endpoint, paths=paths)
+
+
+async def assert_scan_refused(endpoint: Endpoint, **fields: Any) -> None:
+    ticket = flight.Ticket(json.dumps({"database": "db", "table": "t", **fields}).encode())
 
     def scan() -> None:
         with flight.connect(f"grpc://127.0.0.1:{endpoint.port}") as client:

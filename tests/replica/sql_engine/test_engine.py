@@ -54,6 +54,7 @@ def test_a_session_leaves_nothing_to_the_next():
         query("SELECT * FROM t")
 
 
+@pytest.mark.real_time
 def test_a_connection_can_be_closed_while_another_opens(monkeypatch):
     """The garbage collector does that when it finalizes an abandoned generator."""
     engine, socketpair = SqlEngine(), socket.socketpair
@@ -79,6 +80,7 @@ def test_an_error_keeps_its_code_between_processes_even_with_binary_text():
     assert error.message.startswith("\\xff (OTHER)")
 
 
+@pytest.mark.real_time
 def test_cancel_and_an_abandoned_stream_end_their_queries():
     with connect() as connection:
         threading.Timer(0.05, connection.cancel).start()
@@ -91,6 +93,7 @@ def test_cancel_and_an_abandoned_stream_end_their_queries():
 
 
 @pytest.mark.slow
+@pytest.mark.real_time
 def test_limits_and_restart():
     engine = SqlEngine(Limits(seconds=1, memory_bytes=2**29))
     try:
@@ -110,6 +113,7 @@ def test_limits_and_restart():
 
 
 @pytest.mark.slow
+@pytest.mark.real_time
 def test_the_engine_and_its_files_end_with_a_killed_parent():
     program = (
         "import os; from replica.sql_engine.engine import ENGINE; from replica.sql_engine.syntax import parse;"

@@ -228,28 +228,27 @@ async def test_a_stream_that_breaks_off_is_a_network_error(transfer: FlightTrans
             await transfer.fetch(broken, REQUEST, 30)
 
 
-@pytest.mark.parametrize(
-    "ticket",
-    [
-        b"",
-        b"\xff",
-        b"[]",
-        b"[" * 100_000,
-        b" " * 2_000_000 + json.dumps({"replica_path": "/t", "part_name": "a", "seconds": 1}).encode(),
-        json.dumps({"replica_path": "/t", "seconds": 1}).encode(),
-        json.dumps({"replica_path": "/t", "part_name": 7, "seconds": 1}).encode(),
-        json.dumps({"replica_path": "/t", "part_name": "a" * 5000, "seconds": 1}).encode(),
-        json.dumps({"replica_path": "/t\0", "part_name": "a", "seconds": 1}).encode(),
-        json.dumps({"replica_path": "/t", "part_name": "a", "seconds": "1"}).encode(),
-        json.dumps({"replica_path": "/t", "part_name": "a", "seconds": float("nan")}).encode(),
-        json.dumps({"replica_path": "/t", "part_name": "a", "seconds": 1e9}).encode(),
-    ],
-)
-async def test_a_malformed_request_is_refused(transfer: FlightTransfer, ticket: bytes) -> None:
+MALFORMED = [
+    b"",
+    b"\xff",
+    b"[]",
+    b"[" * 100_000,
+    b" " * 2_000_000 + json.dumps({"replica_path": "/t", "part_name": "a", "seconds": 1}).encode(),
+    json.dumps({"replica_path": "/t", "seconds": 1}).encode(),
+    json.dumps({"replica_path": "/t", "part_name": 7, "seconds": 1}).encode(),
+    json.dumps({"replica_path": "/t", "part_name": "a" * 5000, "seconds": 1}).encode(),
+    json.dumps({"replica_path": "/t\0", "part_name": "a", "seconds": 1}).encode(),
+    json.dumps({"replica_path": "/t", "part_name": "a", "seconds": "1"}).encode(),
+    json.dumps({"replica_path": "/t", "part_name": "a", "seconds": float("nan")}).encode(),
+    json.dumps({"replica_path": "/t", "part_name": "a", "seconds": 1e9}).encode(),
+]
+
+
+async def test_a_malformed_request_is_refused(transfer: FlightTransfer) -> None:
     source = Source(gives_the_part)
     address = await transfer.serve(source)
 
-    def ask() -> str:
+    def ask(ticket: bytes) -> str:
         with flight.FlightClient(f"grpc://{address}") as client:
             try:
                 client.do_get(flight.Ticket(ticket)).read_all()
@@ -257,5 +256,6 @@ async def test_a_malformed_request_is_refused(transfer: FlightTransfer, ticket: 
                 return problem.extra_info.decode()
         return "no error"
 
-    assert BadArguments.name in await asyncio.to_thread(ask)
+    for ticket in MALFORMED:
+        assert BadArguments.name in await asyncio.to_thread(ask, ticket), ticket[:80]
     assert source.requests == []

@@ -1,0 +1,74 @@
+"""Protocol tests run on virtual time, and a seed replays them."""
+
+import asyncio
+import threading
+
+import pytest
+
+from clickhouse_sim.simulation.properties.broken import PropertyBroken
+from replica.api.errors import LogicalError
+from tests.support.cluster import Cluster
+from tests.support.virtual_time import SeededLoop
+
+
+def run(main, seed=1):
+    with asyncio.Runner(loop_factory=lambda: SeededLoop(seed)) as runner:
+        return runner.run(main)
+
+
+def test_few_tests_use_real_time(request):
+    here = request.path.parent
+    marked = [
+        each
+        for each in request.session.items
+        if each.path.is_relative_to(here) and each.get_closest_marker("real_time")
+    ]
+    assert len(marked) < 100
+
+
+def test_an_unmarked_test_cannot_start_a_thread():
+    with pytest.raises(pytest.fail.Exception, match="mark it real_time"):
+        threading.Thread(target=print).start()
+
+
+def test_a_seed_decides_the_whole_run():
+    async def replicate():
+        cluster = Cluster(asyncio.get_running_loop().tape)
+        await cluster.start("r1", "r2")
+        await cluster.create("r1", "r2")
+        await cluster.insert("r1", 0, 1)
+        await cluster.settled()
+        return cluster.world.trace.digest()
+
+    assert run(replicate(), 1) == run(replicate(), 1) != run(replicate(), 2)
+
+
+@pytest.mark.parametrize("error", [KeyError, LogicalError])
+def test_a_bug_in_a_background_task_fails_the_test(error):
+    async def fail():
+        raise error("a bug")
+
+    async def ignore_it():
+        await asyncio.gather(fail(), return_exceptions=True)
+
+    with pytest.raises(PropertyBroken, match="a bug"):
+        run(ignore_it())
+
+
+def test_a_failure_prints_the_seed_that_replays_it(pytester):
+    pytester.makeini("[pytest]\nasyncio_mode = auto\nasyncio_default_fixture_loop_scope = function")
+    pytester.makepyfile(
+        """
+        import asyncio
+
+        async def test_draw():
+            await asyncio.sleep(86400)
+            assert asyncio.get_running_loop().tape.draw("", 4) != 0
+        """
+    )
+    options = "-p", "tests.support.virtual_time", "-p", "no:chsim", "-p", "no:hypothesispytest"
+    searched = pytester.runpytest_inprocess(*options, "--seeds", "12", "-x")
+    searched.stdout.re_match_lines([r"Replay: \S+ --full \S+::test_draw --seed \d+"])
+    seed = next(line for line in searched.outlines if line.startswith("Replay")).split()[-1]
+    pytester.runpytest_inprocess(*options, "--seed", seed).assert_outcomes(failed=1)
+    pytester.runpytest_inprocess(*options, "--seed", str(int(seed) - 1)).assert_outcomes(passed=1)
