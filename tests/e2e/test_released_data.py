@@ -9,6 +9,8 @@ from clickhouse_sim.ingest.partition_log import open_log
 from tests.support.chsim import Chsim
 from tests.support.paths import DATA
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def release():

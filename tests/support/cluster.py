@@ -101,6 +101,7 @@ class Cluster:
 
     def __init__(self, tape: Tape) -> None:
         self.settings = PATIENT
+        self.tape = tape
         self.names: dict[str, str] = {}
         self.loses: Callable[[str], bool] | None = None
         self.world: World[Server] = World(tape, MACHINES, self._new_server, query_engine=ViewEngine())

@@ -35,7 +35,7 @@ def postgres() -> Iterator[Callable[[], str]]:
         yield empty_database
 
 
-@pytest.fixture(params=["sqlite", "postgres"])
+@pytest.fixture(params=["sqlite", pytest.param("postgres", marks=pytest.mark.slow)])
 def database(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Database]:
     """An empty database with a clock that the test sets."""
     made: Database

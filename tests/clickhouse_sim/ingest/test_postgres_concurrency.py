@@ -28,7 +28,7 @@ from clickhouse_sim.ingest.partition_log.broker import Broker
 from clickhouse_sim.ingest.partition_log.client import BrokerClient
 from tests.clickhouse_sim.ingest.test_broker_process import Process
 
-pytestmark = pytest.mark.real_time
+pytestmark = [pytest.mark.real_time, pytest.mark.slow]
 
 
 @pytest.fixture
