@@ -3,10 +3,13 @@
 `extend_page` adapts each page for the site, and adds the navigation and the API reference.
 """
 
+import ast
 import re
 from importlib import import_module
 from inspect import isclass, isroutine
 from pathlib import Path
+
+from sphinx.util.logging import getLogger
 
 from clickhouse_sim import __version__
 
@@ -97,6 +100,25 @@ def drop_field_numbers(app, kind, name, value, options, lines):
     lines[:] = [line for line in lines if not line.startswith("Alias for field number")]  # of a NamedTuple
 
 
+def readable_signature(app, kind, name, value, options, signature, returns):
+    """Rewrite private and non-Python defaults. Sphinx prints raw `~module.Type` in a signature it cannot parse."""
+    if not signature:
+        return None
+    signature = signature.replace("<factory>", "...")
+    signature = re.sub(r"<function ([\w.]+)>", r"\1", signature)
+    signature = re.sub(
+        r"(?<== )_[A-Z_]+\b", lambda private: repr(getattr(import_module(value.__module__), private[0])), signature
+    )
+    try:
+        ast.parse(f"def function{signature}: ...")
+    except SyntaxError:
+        getLogger(__name__).warning("The signature of %s is not Python: %s", name, signature)
+    if private := re.search(r"\b_[A-Z]\w*", f"{signature} {returns}"):
+        getLogger(__name__).warning("The signature of %s shows the private name %s", name, private[0])
+    return signature, returns
+
+
 def setup(app):
+    app.connect("autodoc-process-signature", readable_signature)
     app.connect("autodoc-process-docstring", drop_field_numbers)
     app.connect("source-read", extend_page)

@@ -1,4 +1,8 @@
-"""A throwaway cluster and `chsim verify` for tests. pytest imports this in every run, so they load on first use."""
+"""Test a ClickHouse client or pipeline from Python.
+
+`ThrowawayCluster` runs a cluster inside the calling process, and the pytest fixture `chsim_cluster` gives each test
+an empty one. `verify` runs `chsim verify` on a program.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +20,7 @@ if TYPE_CHECKING:
 
 __all__ = ["BadOptions", "Report", "ThrowawayCluster", "Verdict", "verify"]
 
+# Imported on first use, because pytest loads this package in every run, even if no test needs a cluster.
 _MODULE_OF = {
     "BadOptions": "verify.options",
     "Report": "verify.report",
@@ -29,8 +34,9 @@ def verify(
 ) -> Report:
     """Run `chsim verify` and return its report. The text report goes to stdout, which pytest shows on failure.
 
-    `command` is a list of arguments, or a string for the shell. `options` are the flags, written as in a
-    configuration file but with underscores; None keeps the default. No such file is read. Raises BadOptions.
+    `command` is a list of arguments, or a string for the shell. `options` are the flags with underscores, such as
+    `until_idle=2`; `--assert` is `assertions`. A repeatable flag takes one value or a list, and `key` and `expect`
+    also take a dictionary. None keeps the default. No configuration file is read. Raises BadOptions.
     """
     import click
 

@@ -156,11 +156,17 @@ class ThrowawayCluster:
         self.call(self.replicas.heal())
 
     def servers(self, replica: str | None = None) -> _Servers:
-        """Return the cluster as the dispatcher sees it from a replica."""
+        """Return the cluster as the dispatcher sees it from a replica. `chsim verify` reads tables through it.
+
+        :meta private:
+        """
         return _Servers(self.replicas, self.call(self.replicas.route(replica)))
 
     def call(self, work: Coroutine[Any, Any, T], timeout: float = 120.0) -> T:
-        """Run a coroutine on the cluster's event loop, such as a method of `replicas`."""
+        """Run a coroutine on the cluster's event loop, which has its own thread, and return the result.
+
+        Raises TimeoutExceeded after `timeout` seconds, and ConnectionDropped if the cluster is closed.
+        """
         if self._loop.is_closed():
             work.close()
             raise ConnectionDropped("The cluster is closed")

@@ -1,4 +1,7 @@
-"""The pytest fixture `chsim_cluster`. pytest imports this module in every run, so the cluster loads on first use."""
+"""The pytest fixture `chsim_cluster`.
+
+pytest loads this plugin in every run. To keep that fast, the fixture imports the cluster only when a test uses it.
+"""
 
 from __future__ import annotations
 
