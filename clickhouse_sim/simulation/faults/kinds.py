@@ -151,7 +151,7 @@ def _go_down_alone(scene: Scene, name: str, seconds: float) -> End:
     return end
 
 
-_VERDICT = "*Check,Delete,Create"  # gives a quorum up: the log is as it was, no status any more, failed_parts
+_VERDICT = named("*Check,Delete,Create", "quorum failure transaction")  # checks the log; status, failed_parts
 _ANNOUNCEMENT = "Create,SetData"  # is_active, host
 _VERDICT_SECONDS = 4.0
 
@@ -282,15 +282,15 @@ def _lose_multi_requests(scene: Scene, name: str) -> End:
     return lambda: scene.world.network.deliver_multis(name)
 
 
-_COMMIT = "Create,Delete,Create,Create"  # of an insert: log entry, lock, an id, the part or one more id
+_COMMIT = named("Create,Delete,Create,Create", "insert commit")  # log entry, lock, an id, the part or one more id
 _MULTIS = (
     _COMMIT,
-    "Create,Delete",  # the same, or a part that no replica has yet
-    "CheckNotExists,Create",  # a block number
-    "Create,SetData",  # a pull of one entry, a merge that is assigned
-    "Create,Create,SetData",  # a pull of two, the commit of a queue
-    "Create,Check",  # a part that is registered
-    "Delete",  # parts and entries that are cleaned away
+    named("Create,Delete", "part commit"),  # the same, or a part that no replica has yet
+    named("CheckNotExists,Create", "block number allocation"),
+    named("Create,SetData", "log pull, merge assignment or activation"),
+    named("Create,Create,SetData", "two-entry log pull or queue update"),
+    named("Create,Check", "part registration"),
+    named("Delete", "removal of parts or entries"),
 )
 
 
@@ -349,7 +349,7 @@ def _lose_one_reply(scene: Scene, name: str) -> End:
 # --- the network -----------------------------------------------------------------------------------------------
 
 
-_ONE_WAY = named("cut one way", "one-way partition")
+_ONE_WAY = named("cut one way", "one-way network partition")
 
 
 def _cut_off(scene: Scene, name: str) -> End:
@@ -357,13 +357,13 @@ def _cut_off(scene: Scene, name: str) -> End:
 
 
 def _cut_one_way(scene: Scene, name: str) -> End:
-    label = named("way that is cut", "direction of a partition")
+    label = named("way that is cut", "direction of a network partition")
     one, other = scene.chance.choose(label, ((name, COORDINATOR), (COORDINATOR, name)))
     return _cut(scene, one, other, one_way=True)
 
 
 def _cut_replicas(scene: Scene, name: str) -> End:
-    label = named("replica cut off from", "other side of a partition")
+    label = named("replica cut off from", "other side of a network partition")
     other = scene.chance.choose(label, [each for each in scene.names if each != name])
     return _cut(scene, name, other, one_way=scene.chance.choose(_ONE_WAY, (False, True)))
 
@@ -467,13 +467,13 @@ KINDS = (
     FaultKind(named("lost multi replies"), _lose_multi_replies, 180),
     FaultKind(named("lost multi requests"), _lose_multi_requests, 180),
     FaultKind(named("one lost reply"), _lose_one_reply, 60),
-    FaultKind(named("lost commit"), _lose_commit, 60),
+    FaultKind(named("lost commit", "lost commit request or reply"), _lose_commit, 60),
     FaultKind(named("late commit", "delayed commit"), _delay_commit, 60),
     FaultKind(named("crash at a commit"), _crash_at_commit, None),
-    FaultKind(named("cut off at a commit", "partition at a commit"), _cut_off_at_commit, 60),
-    FaultKind(named("cut off", "partition from the coordinator"), _cut_off, 60),
+    FaultKind(named("cut off at a commit", "network partition at a commit"), _cut_off_at_commit, 60),
+    FaultKind(named("cut off", "network partition from the coordinator"), _cut_off, 60),
     FaultKind(_ONE_WAY, _cut_one_way, 60),
-    FaultKind(named("replicas cut off", "partition between replicas"), _cut_replicas, 120),
+    FaultKind(named("replicas cut off", "network partition between replicas"), _cut_replicas, 120),
     FaultKind(named("bad weather", "network delay and loss"), _turn_weather, 60, alone=True),
     FaultKind(named("slow link"), _slow_down_link, 60),
     FaultKind(named("spoiled parts", "corruption in transfer"), _spoil_parts, 60),

@@ -280,7 +280,7 @@ class _Run:
     async def _inject_faults(self) -> None:
         faults: dict[Name, Callable[[], Awaitable[None]]] = {
             CRASH: partial(self._processes.crash, lambda process: self._record.crashed.add(process.life)),
-            named("set a clock", "clock jump"): partial(self._processes.step_clock, _CLOCK_STEPS),
+            named("set a clock", "process clock skew"): partial(self._processes.step_clock, _CLOCK_STEPS),
             MESSAGE_LOSS: self._processes.lose_messages,
             named("change the route", "route change"): self._change_the_route,
         }

@@ -307,8 +307,8 @@ class _Run:
         database = ("database", self._database_clock)
         faults: dict[Name, Callable[[], Awaitable[None]]] = {
             CRASH: partial(self._processes.crash, self._count_narrowed),
-            named("set the clock of the database", "database clock jump"): partial(step_clock, database),
-            named("set the clock of a broker", "broker clock jump"): step_clock,
+            named("set the clock of the database", "database clock skew"): partial(step_clock, database),
+            named("set the clock of a broker", "broker clock skew"): step_clock,
             MESSAGE_LOSS: self._processes.lose_messages,
             named("break transactions", "database connection loss"): self._break_transactions,
             named("configure", "queue options change"): self._configure,

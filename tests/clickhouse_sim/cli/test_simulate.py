@@ -155,7 +155,7 @@ def test_a_history_that_fails_tells_what_it_drew_and_reached(tmp_path: Path, mon
     monkeypatch.setattr(at_rest, "check_settings", _raising(PropertyBroken("a promise", "not kept")))
     result = chsim("--seed", "1", "--runs", str(tmp_path / "my runs"))
     assert result.exit_code == 1
-    assert "lost commit (weight 8)" in result.output
+    assert "lost commit request or reply (weight 8)" in result.output
     assert f"replay '{tmp_path}/my runs/" in result.output
     assert re.search(r"Reached: \d+ × ", chsim("--seeds", "1..1", "--runs", str(tmp_path)).output)
 

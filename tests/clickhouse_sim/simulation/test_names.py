@@ -13,12 +13,18 @@ import pytest
 from clickhouse_sim.cli.actions import simulate as command
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.simulation.faults import kinds
+from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.names import display, named
 from clickhouse_sim.simulation.model.plans import Plan
 from clickhouse_sim.simulation.properties import loss_is_told, sometimes
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.plain import sometimes as local_sometimes
+from clickhouse_sim.simulation.reports.story.steps import FAULT_LABELS, fault_label, steps_of
+from clickhouse_sim.simulation.reports.verdict import judge
 from clickhouse_sim.simulation.runners import replicated
+from clickhouse_sim.simulation.scenarios import play
+from clickhouse_sim.simulation.world.marks import Mark
+from replica.protocol.znodes import TableZnodes
 from tests.mutants.detection import fixed_choices
 from tests.support.paths import ROOT
 
@@ -84,6 +90,42 @@ def test_a_failed_run_shows_names_and_stores_keys(monkeypatch, tmp_path, capsys)
     page = html.unescape((tmp_path / "latest/story.html").read_text())
     assert "Violation: data loss is reported: 4 rows are missing" in page
     assert not re.search("Weather|is calm|spoiled|network cut|goes on|is to lose|is told", page)
+
+
+def test_timeline_labels_are_fault_names_or_documented():
+    shown = {arguments[-1] for arguments in declarations()} | {"violation"}
+    page = (ROOT / "docs/internals/simulation.md").read_text()
+    documented = page.partition("### Faults in the timeline")[2].partition("###")[0]
+    labels = {label for each in FAULT_LABELS.values() for label in each.values()}
+    assert {label for label in labels - shown if f"\n| `{label}` |" not in documented} == set()
+
+
+def test_the_timeline_labels_a_simple_fault_with_its_name(monkeypatch):
+    compound = re.compile("at a commit|isolation|partition|one lost reply|expired session")
+    simple = [kind for kind in kinds.KINDS if not compound.search(display(kind.name))]
+    recording, labels = Recording(TableZnodes("/t")), {}
+
+    async def inject_each(faults, count, pause_seconds):
+        for kind in simple:
+            before = len(recording.events)
+            kind.begin(faults._scene, "r1")()
+            labels[display(kind.name)] = next(filter(None, map(fault_label, recording.events[before:])), "")
+
+    monkeypatch.setattr("clickhouse_sim.simulation.faults.injection.Faults.inject", inject_each)
+    judge(1, SHORT, recording=recording)
+    assert labels == {display(kind.name): display(kind.name) for kind in simple}
+    texts = [step.text for step in steps_of(recording)]
+    assert "Delayed commit: network will deliver the next part commit of r1" in "\n".join(texts)
+    assert "r1 has a correct clock again" in texts
+
+
+def test_network_faults_are_not_confused_with_table_partitions():
+    assert [kind.name for kind in KINDS if re.search("(?<!network )partition", display(kind.name))] == []
+
+
+def test_the_docs_explain_every_mark_of_a_transcript():
+    page = (ROOT / "docs/internals/scenarios.md").read_text()
+    assert set(map(Mark, re.findall(r"^\| `(.)` \|", page, re.MULTILINE))) == play._TOLD
 
 
 def test_a_mutant_can_fix_a_fault_whose_name_has_a_comma():

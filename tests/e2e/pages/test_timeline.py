@@ -43,12 +43,12 @@ def test_an_insert_is_shown_with_its_retry_and_the_fault(page):
     page.set_content(story_page(MARKUP, "held", "", MARKUP, retried_insert()))
     page.locator("rect.unknown").click()
     assert steps(page) == [
-        f"c0 sends #0 to r1: insert rows={MARKUP}",
+        f'Client "c0" sends #0 to r1: insert rows={MARKUP}',
         "r1 allocates a block number: partition all, block-0000000000",
         "r1 registers part all_0_0_0",
         "Crash: r1 is killed",
-        "c0 does not know the outcome of #0: timeout",
-        f"c0 sends #1 to r2: insert rows={MARKUP}",
+        'Client "c0" does not know the outcome of #0: timeout',
+        f'Client "c0" sends #1 to r2: insert rows={MARKUP}',
         "r2 responds to #1: duplicate all_0_0_0",
     ]
     page.select_option("#subject", "other_0_0_0")

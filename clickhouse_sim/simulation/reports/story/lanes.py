@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from clickhouse_sim.simulation.harness.recording import EntryLife, Operation, Recording
-from clickhouse_sim.simulation.reports.story.steps import request_text, servers_of
+from clickhouse_sim.simulation.reports.story.steps import request_name, request_text, servers_of
 from clickhouse_sim.simulation.reports.story.subjects import parts_in
 from clickhouse_sim.simulation.world.marks import Mark
 from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES
@@ -43,7 +43,7 @@ def _operation(operation: Operation) -> dict[str, Any]:
         "from": operation.began,
         "to": operation.ended,
         "kind": operation.outcome or "unknown",
-        "label": f"#{operation.number} {asked.partition(' ')[0]}",
+        "label": f"#{operation.number} {request_name(operation)}",
         "subject": f"#{operation.number}",
         "says": f"#{operation.number} {operation.replica}: {asked}\n{operation.outcome}: {operation.answer}",
         "inner": [],

@@ -10,7 +10,7 @@ from importlib.resources import files
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.model.names import display
 from clickhouse_sim.simulation.reports.story.lanes import lanes_of
-from clickhouse_sim.simulation.reports.story.steps import CLIENTS, FAULT_LABELS, steps_of
+from clickhouse_sim.simulation.reports.story.steps import CLIENTS, fault_label, steps_of
 from clickhouse_sim.simulation.reports.story.subjects import Subjects
 from clickhouse_sim.timeline.sequence import sequence_html, sequence_style
 
@@ -22,9 +22,9 @@ def story_page(title: str, ending: str, failure: str, replay: str, recording: Re
         "lanes": lanes_of(recording),
         "times": [round(event.seconds, 6) for event in recording.events],
         "faults": [
-            {"step": index, "label": FAULT_LABELS[event.mark], "who": event.who}
+            {"step": index, "label": label, "who": event.who}
             for index, event in enumerate(recording.events)
-            if event.mark in FAULT_LABELS
+            if (label := fault_label(event))
         ],
         "subjects": [subject._asdict() for subject in Subjects(recording).all(failure)],
     }

@@ -16,22 +16,36 @@ from replica.protocol.quoting import abbreviated
 CLIENTS = "clients"
 REQUEST_MARKS = (Mark.ASKED, Mark.ANSWERED, Mark.FAILED, Mark.UNKNOWN)
 
+# The label of a fault by its mark and a pattern in its text; the first match wins. It is the fault's display name,
+# or names an effect that several faults share (docs/internals/simulation.md lists those).
 FAULT_LABELS = {
-    Mark.CRASH: "crash",
-    Mark.PAUSED: "pause",
-    Mark.MESSAGE_LOST: "lost message",
-    Mark.CUT: "partition",
-    Mark.MUTED: "transaction fault",
-    Mark.SESSION_EXPIRED: "session expired",
-    Mark.DISK_FAULT: "disk fault",
-    Mark.CLOCK_JUMP: "clock jump",
-    Mark.SLOW: "slowdown",
-    Mark.BAD_WEATHER: "slow network",
-    Mark.SPOILED: "corruption",
-    Mark.COORDINATOR_RESTART: "coordinator restart",
-    Mark.IMPATIENT: "early retries",
-    Mark.SENT_TWICE: "double sends",
-    Mark.BROKEN: "violation",
+    Mark.CRASH: {"loses power": "power loss", "": "crash"},
+    Mark.PAUSED: {"": "pause"},
+    Mark.MESSAGE_LOST: {"": "lost message"},
+    Mark.CUT: {"": "network partition"},
+    Mark.MUTED: {
+        "multi replies": "lost multi replies",
+        "multi requests": "lost multi requests",
+        "lose .* Create,Delete,Create,Create ": "lost commit request or reply",
+        "lose the reply": "one lost reply",
+        "deliver the next Create,Delete ": "delayed commit",
+        "deliver": "delayed multi",
+    },
+    Mark.SESSION_EXPIRED: {"": "expired session"},
+    Mark.DISK_FAULT: {
+        "full disk": "full disk",
+        "connections": "database connection loss",
+        "claims": "ledger errors",
+        "machine": "lost machine",
+    },
+    Mark.CLOCK_JUMP: {"off$": "clock skew"},
+    Mark.SLOW: {"follower": "lagging follower", "": "slow workers"},
+    Mark.BAD_WEATHER: {"between": "slow link", "": "network delay and loss"},
+    Mark.SPOILED: {"": "corruption in transfer"},
+    Mark.COORDINATOR_RESTART: {"": "coordinator restart"},
+    Mark.IMPATIENT: {"hang up": "cancelled statements", "": "early client retries"},
+    Mark.SENT_TWICE: {"": "inserts sent twice"},
+    Mark.BROKEN: {"": "violation"},
 }
 
 # {rest} is the event's text without its entry's name.
@@ -67,6 +81,21 @@ _REWORDED = {
     r"^Weather\(\w+=(.+), \w+=(.+), \w+=(\d+)\)": r"delays messages by \1 to \2 s and loses \3 in 1000",
 }
 _EMPTY: tuple[object, ...] = ("", None, [], (), {})
+# The commands whose class name is not their SQL keywords.
+_KEYWORDS = {
+    "AlterSettings": "ALTER TABLE",
+    "Mutate": "ALTER TABLE",
+    "CreateView": "CREATE MATERIALIZED VIEW",
+    "CreatePlainView": "CREATE VIEW",
+    "FlushAsyncInserts": "SYSTEM FLUSH ASYNC INSERT QUEUE",
+}
+_IN_KEYWORDS = ("kind", "what", "action", "stop", "detach")
+
+
+def fault_label(event: Event) -> str:
+    """Return "" if the event is not a fault."""
+    labels = FAULT_LABELS.get(event.mark, {})
+    return next((label for pattern, label in labels.items() if re.search(pattern, event.what)), "")
 
 
 def servers_of(recording: Recording) -> list[str]:
@@ -77,10 +106,26 @@ def operation_of(event: Event, recording: Recording) -> Operation:
     return recording.operations[int(event.what.partition(" ")[0].removeprefix("#"))]
 
 
+def request_name(operation: Operation) -> str:
+    """Return a command's SQL keywords, or the kind of any other request."""
+    match asked := operation.asked:
+        case {"kind": "SwitchAction"}:
+            return f"SYSTEM {'STOP' if asked['stop'] else 'START'} {asked['action']}"
+        case {"kind": "ReplacePartition", "replace": False}:
+            return "ATTACH PARTITION FROM"
+        case {"kind": str(kind)}:
+            words = _KEYWORDS.get(kind) or re.sub(r"\B(?=[A-Z])", " ", kind).upper()
+            words = words.replace("DROP", "DETACH") if asked.get("detach") else words
+            words = words.replace("PARTITION", "PART") if asked.get("part") else words
+            words += " ALL" if kind == "DropPartition" and not (asked["partition"] or asked["partition_id"]) else ""
+            return f"SYSTEM {words}" if kind.endswith("Replica") else words
+    return str(asked.get("what", "request"))
+
+
 def request_text(operation: Operation, length: int = 160) -> str:
-    """Return the kind of request and its arguments, without the empty ones."""
-    kind, *arguments = operation.asked.items() or [("", "request")]
-    return abbreviated(f"{kind[1]} {_arguments_text(arguments)}".rstrip(), length)
+    """Return the request's name and its other arguments, without the empty and false ones."""
+    arguments = (each for each in operation.asked.items() if each[0] not in _IN_KEYWORDS and each[1] is not False)
+    return abbreviated(f"{request_name(operation)} {_arguments_text(arguments)}".rstrip(), length)
 
 
 def _arguments_text(arguments: Iterable[tuple[str, object]]) -> str:
@@ -113,17 +158,19 @@ def steps_of(recording: Recording) -> Iterator[Step]:
 
 
 def _request_step(event: Event, operation: Operation) -> Step:
-    client, server, number = operation.client, operation.replica, f"#{operation.number}"
+    client, server, number = f'Client "{operation.client}"', operation.replica, f"#{operation.number}"
     if event.mark is Mark.ASKED:
         return Step(
             CLIENTS, server, f"{client} sends {number} to {server}: {request_text(operation)}", seconds=event.seconds
         )
     answer = abbreviated(operation.answer or "OK", 300)
-    if event.mark is Mark.UNKNOWN:
+    if set(answer.split(", ")) == {"queued"}:
+        answer = "queued for an asynchronous insert, so the rows may or may not be stored later"
+    elif event.mark is Mark.UNKNOWN:
         return Step(
             CLIENTS, CLIENTS, f"{client} does not know the outcome of {number}: {answer}", seconds=event.seconds
         )
-    verb = "responds to" if event.mark is Mark.ANSWERED else "rejects"
+    verb = "rejects" if event.mark is Mark.FAILED else "responds to"
     return Step(server, CLIENTS, f"{server} {verb} {number}: {answer}", "response", event.seconds)
 
 
@@ -132,6 +179,8 @@ def _protocol_step(event: Event, actors: dict[str, str]) -> Step:
     if event.mark is Mark.BROKEN:  # a key may contain a colon, too
         key = next((each for each in DISPLAY_NAMES if rest.startswith(f"{each}: ")), "")
         rest = display(key) + rest.removeprefix(key)
+    elif event.mark is Mark.MUTED:  # the network knows a multi only by its operations
+        rest = re.sub(r"(?<=the next )\S+", lambda multi: display(multi[0]), rest)
     for pattern, wording in _REWORDED.items():
         rest = re.sub(pattern, wording, rest)
     text = _SENTENCES.get(event.mark, "{who} {rest}").format(who=event.who, entry=event.entry, rest=rest).rstrip(": ")
@@ -146,6 +195,6 @@ def _protocol_step(event: Event, actors: dict[str, str]) -> Step:
         text = f"from {sender} to {receiver} ({' '.join(message)})"
         if sender in actors and receiver in actors:
             source, target = actors[sender], actors[receiver]
-    if label := FAULT_LABELS.get(event.mark):
+    if label := fault_label(event):
         text, kind = f"{label.capitalize()}: {text}", "fault"
     return Step(source, target, text, kind, event.seconds)

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from clickhouse_sim.simulation.harness.recording import Event, Operation, Recording
 from clickhouse_sim.simulation.reports.story.path import path_to
-from clickhouse_sim.simulation.reports.story.steps import FAULT_LABELS, REQUEST_MARKS, operation_of, request_text
+from clickhouse_sim.simulation.reports.story.steps import REQUEST_MARKS, fault_label, operation_of, request_text
 from clickhouse_sim.simulation.world.marks import Mark
 from replica.protocol.part_name import PartName
 
@@ -39,7 +39,7 @@ class Subjects:
         self._by_part: dict[str, list[int]] = defaultdict(list)
         self._fates: dict[str, list[int]] = defaultdict(list)  # merges and removals
         self._entries: dict[tuple[str, str], str] = {}
-        self._faults = [index for index, event in enumerate(self._events) if event.mark in FAULT_LABELS]
+        self._faults = [index for index, event in enumerate(self._events) if fault_label(event)]
         for index, event in enumerate(self._events):
             self._index(index, event)
 

@@ -13,7 +13,7 @@ from clickhouse_sim.simulation.harness.protocol_events import ProtocolReader
 from clickhouse_sim.simulation.harness.recording import Event, Operation, Recording
 from clickhouse_sim.simulation.reports.run_folder import write_run
 from clickhouse_sim.simulation.reports.story.path import path_to
-from clickhouse_sim.simulation.reports.story.steps import request_text
+from clickhouse_sim.simulation.reports.story.steps import request_text, steps_of
 from clickhouse_sim.simulation.reports.verdict import Ending, Verdict
 from clickhouse_sim.simulation.world.ailments import Habits
 from clickhouse_sim.simulation.world.marks import Mark
@@ -21,6 +21,7 @@ from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.clients.local_service import Exchange
 from coordinator.core import requests as ask
 from coordinator.core.requests import ErrorCode, Reply
+from replica.api import commands
 from replica.api.commands import DropTable
 from replica.protocol.znodes import TableZnodes
 
@@ -138,12 +139,41 @@ def test_a_fault_that_began_shortly_before_is_on_the_way() -> None:
     [
         (
             {"kind": "CreateTable", "columns": [{"name": "k", "type": "UInt64", "codec": ""}], "settings": {}},
-            "CreateTable columns=(k UInt64)",
+            "CREATE TABLE columns=(k UInt64)",
         ),
-        ({"kind": "AlterSettings", "settings": {"a": "1", "b": 0}}, "AlterSettings settings=(a=1, b=0)"),
+        ({"kind": "AlterSettings", "settings": {"a": "1", "b": 0}}, "ALTER TABLE settings=(a=1, b=0)"),
         ({"what": "insert", "rows": str([str({"k": 1}), str({"k": 4})])}, "insert rows={'k': 1} … {'k': 4}"),
         ({"what": "insert", "rows": "[not a list"}, "insert rows=[not a list"),
     ],
 )
 def test_requests_are_shown_without_nested_quoting(asked: dict[str, object], text: str) -> None:
     assert request_text(Operation(0, "c0", "r1", asked, 0.0)) == text
+
+
+@pytest.mark.parametrize(
+    ("command", "text"),
+    [
+        (commands.SwitchAction(commands.Action.FETCHES, stop=True), "SYSTEM STOP FETCHES"),
+        (commands.SwitchAction(commands.Action.MERGES, stop=False), "SYSTEM START MERGES"),
+        (commands.RestartReplica("", "t"), "SYSTEM RESTART REPLICA table=t"),
+        (commands.DropPartition("", "t", "0"), "DROP PARTITION table=t, partition=0, alter_sync=1"),
+        (commands.DropPartition("", "t"), "DROP PARTITION ALL table=t, alter_sync=1"),
+        (commands.DropPart("", "t", "0_1_1_0", detach=True), "DETACH PART table=t, part=0_1_1_0, alter_sync=1"),
+        (commands.AttachPartition("", "t", part="0_1_1_0"), "ATTACH PART table=t, part=0_1_1_0"),
+        (
+            commands.ReplacePartition("", "t", "", "u", "0", replace=False),
+            "ATTACH PARTITION FROM table=t, from_table=u, partition=0, alter_sync=1, allow_empty_source=True",
+        ),
+    ],
+)
+def test_commands_are_named_by_their_sql_keywords(command: commands.Command, text: str) -> None:
+    assert request_text(Operation(0, "c0", "r1", json.loads(commands.to_json(command)), 0.0)) == text
+
+
+def test_a_queued_insert_is_shown_as_a_response() -> None:
+    recording = Recording(TABLE)
+    recording.end(recording.begin("partitions", "r1", {"what": "insert"}), "unknown", "queued")
+    assert [step.text for step in steps_of(recording)] == [
+        'Client "partitions" sends #0 to r1: insert',
+        "r1 responds to #0: queued for an asynchronous insert, so the rows may or may not be stored later",
+    ]
