@@ -20,6 +20,7 @@ from clickhouse_sim.sql.query.server_functions import (
     value_of,
 )
 from clickhouse_sim.sql.query.sources import INSERTED_BLOCK, ClusterSource, Source, Storage
+from clickhouse_sim.sql.query.table_names import TableNames
 from clickhouse_sim.sql.query.temporary_table import (
     LOADING,
     copied_columns,
@@ -48,7 +49,7 @@ from replica.schema.virtual_columns import PARTITION_ID, with_part
 from replica.sql_engine.guard import check_access
 from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import create_table, insert_rows
-from replica.sql_engine.syntax import Node, children, copied, name_parts, parse, string_node, string_of, to_sql, walk
+from replica.sql_engine.syntax import Node, children, copied, parse, string_node, string_of, to_sql, walk
 from replica.storage.engine_merge import load_parts
 
 _MAX_VIEW_DEPTH = 32
@@ -94,16 +95,18 @@ class _Staging:
         replace_revision(tree)
         paths = [path for (name, *_), group in groups.items() if name == ZOOKEEPER for path in self._paths(group)]
         mentioned, whole = mentioned_names(tree), takes_all_columns(tree)
-        _drop_database_qualifiers(tree, {name for name, *_ in groups})
+        names = TableNames(tree, list(groups.values()))
         for (name, _, by_clause, by_setting), group in groups.items():
             found = self._resolve(name, group, depth, final=by_setting)  # a view ignores the clause
             if isinstance(found, Storage) and is_merge_tree(found) and not by_setting:
                 found = self._rows_to_count(tree, name) or found
             if isinstance(found, Storage):
-                self._copy(group, found, mentioned, paths, whole=whole, final=by_clause or by_setting)
+                # Its own name appears as expected in messages.
+                table = self._unused(str(name) if names.is_ambiguous(group) else name.table)
+                self._copy(table, group, found, mentioned, paths, whole=whole, final=by_clause or by_setting)
+                names.read_copy(group, table)
             elif found is not None:
-                for each in group:
-                    each.replace({"type": "Subquery", "children": [found]}, name.table)
+                names.read_query(group, found)
         return tree
 
     def _resolve(self, name: TableName, group: list[Reference], depth: int, *, final: bool) -> Storage | Node | None:
@@ -159,6 +162,7 @@ class _Staging:
 
     def _copy(
         self,
+        table: str,
         group: list[Reference],
         storage: Storage,
         mentioned: frozenset[str],
@@ -179,8 +183,6 @@ class _Staging:
         calls = self._calls_as_columns(group) if all_replicas else {}
         per_server = (hidden(Column(each, parse_type("String"))) for each in calls)
         schema = TableSchema((*columns.columns, *per_server, *name_columns(name, storage, mentioned)))
-        # Under its own name, the table keeps its qualified columns and appears as expected in messages.
-        table = self._unused(name.table)
         engine = merge_tree_engine(storage.clauses) if is_sorted else "Memory"
         self._connection.set(LOADING)
         self._create(table, schema, merging if merging and not all_replicas else engine)
@@ -204,9 +206,6 @@ class _Staging:
         for each in group:
             if each.table_expression and ((merging and all_replicas) or storage.clauses == INSERTED_BLOCK):
                 each.table_expression.pop("final", None)
-            # An unchanged tree needs no call to the engine to be printed again.
-            if each.node["type"] == "Function" or (name_parts(each.node), table) != ([name.table], name.table):
-                each.replace(identifier(table), "" if table == name.table else name.table)
 
     def _create(self, table: str, schema: TableSchema, engine: str) -> None:
         create_table(self._connection, table, ", ".join(map(declaration, schema.columns)), engine)
@@ -255,12 +254,3 @@ def _restrict_settings(select: Node) -> None:
     if settings := select_settings(parse_change(select.pop("settings", {})).settings):
         changes = [{"name": name, "value": string_node(value)["value"]} for name, value in settings.items()]
         select["settings"] = {"type": "SetQuery", "changes": changes}
-
-
-def _drop_database_qualifiers(tree: Node, tables: set[TableName]) -> None:
-    """Change `db.t.column` to `t.column`, since a temporary table has no database."""
-    for node in walk(tree):
-        name, shortest = (node["qualifier"], 2) if "qualifier" in node else (node, 3)
-        parts = name_parts(name) if name["type"] == "Identifier" else []
-        if len(parts) >= shortest and TableName(*parts[:2]) in tables:
-            name.update(identifier(*parts[1:]))
