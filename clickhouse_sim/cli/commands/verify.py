@@ -268,7 +268,7 @@ def verify(context: click.Context, /, output: str, junit: Path | None, html: Pat
 
     \b
     chsim verify --schema schema.sql -- python loader.py
-    chsim verify --key events=id --faults lost-response -- node loader.mjs
+    chsim verify --key events=id --faults lost-request,lost-response -- node loader.mjs
     chsim verify --schema schema.sql --until-idle 2 -- ./consumer
 
     The program runs many times, each time against an empty throwaway cluster: twice without faults, then once for
