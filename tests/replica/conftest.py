@@ -12,7 +12,7 @@ from tests.support.virtual_time import is_real_time
 def _refuse_real_time(request, monkeypatch):
     def refuse(*arguments):
         pytest.fail(
-            "This test starts a thread or a real event loop. Use the `cluster` fixture, or mark it real_time."
+            "This test starts a thread or a real event loop. Use `async def` with `cluster`, or mark it real_time."
         )
 
     if not is_real_time(request.node):

@@ -2,12 +2,13 @@
 
 import asyncio
 import threading
+from functools import partial
 
 import pytest
 
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from replica.api.errors import LogicalError
-from tests.support.cluster import Cluster
+from tests.support.cluster import Cluster, eventually
 from tests.support.virtual_time import SeededLoop
 
 
@@ -55,8 +56,43 @@ def test_a_bug_in_a_background_task_fails_the_test(error):
         run(ignore_it())
 
 
-def test_a_failure_prints_the_seed_that_replays_it(pytester):
+def test_an_error_that_the_test_never_retrieves_fails_it():
+    async def fail():
+        raise OSError("ignored")
+
+    async def forget_it():
+        await asyncio.wait([asyncio.create_task(fail())])
+
+    with pytest.raises(PropertyBroken, match="ignored"):
+        run(forget_it())
+
+
+async def test_rows_are_not_taken_for_a_condition(cluster):
+    await cluster.start("r1")
+    with pytest.raises(AssertionError, match="must return a bool"):
+        await eventually(lambda: cluster.sql("SELECT 0"))
+
+
+@pytest.fixture
+def run_pytest(pytester):
     pytester.makeini("[pytest]\nasyncio_mode = auto\nasyncio_default_fixture_loop_scope = function")
+    options = "-p", "tests.support.virtual_time", "-p", "no:chsim", "-p", "no:hypothesispytest"
+    return partial(pytester.runpytest_inprocess, *options)
+
+
+def test_a_forgotten_await_fails_the_test(pytester, run_pytest):
+    pytester.makepyfile(
+        """
+        from tests.support.cluster import eventually
+
+        async def test_wait():
+            eventually(lambda: False)
+        """
+    )
+    run_pytest().assert_outcomes(failed=1)
+
+
+def test_a_failure_prints_the_seed_that_replays_it(pytester, run_pytest):
     pytester.makepyfile(
         """
         import asyncio
@@ -66,9 +102,8 @@ def test_a_failure_prints_the_seed_that_replays_it(pytester):
             assert asyncio.get_running_loop().tape.draw("", 4) != 0
         """
     )
-    options = "-p", "tests.support.virtual_time", "-p", "no:chsim", "-p", "no:hypothesispytest"
-    searched = pytester.runpytest_inprocess(*options, "--seeds", "12", "-x")
+    searched = run_pytest("--seeds", "12", "-x")
     searched.stdout.re_match_lines([r"Replay: \S+ --full \S+::test_draw --seed \d+"])
     seed = next(line for line in searched.outlines if line.startswith("Replay")).split()[-1]
-    pytester.runpytest_inprocess(*options, "--seed", seed).assert_outcomes(failed=1)
-    pytester.runpytest_inprocess(*options, "--seed", str(int(seed) - 1)).assert_outcomes(passed=1)
+    run_pytest("--seed", seed).assert_outcomes(failed=1)
+    run_pytest("--seed", str(int(seed) - 1)).assert_outcomes(passed=1)

@@ -230,7 +230,14 @@ class Cluster:
                         return False
             return True
 
-        await eventually(all_settled, seconds)
+        try:
+            await eventually(all_settled, seconds)
+        except AssertionError as problem:
+            for name in names or self.replicas:
+                queue = await self.server(name).scan("system", "replication_queue")
+                shown = queue.select(["table", "type", "new_part_name", "postpone_reason", "last_exception"])
+                problem.add_note(f"Queue of {name}: {shown.to_pylist()}")
+            raise
 
     # --- observing -------------------------------------------------------------------------------------------
 
@@ -305,7 +312,12 @@ async def eventually(holds: Callable[[], object], seconds: float = 60.0) -> None
     """Wait until the condition, which may be asynchronous, holds."""
     loop = asyncio.get_running_loop()
     started = loop.time()
-    while not (await result if inspect.isawaitable(result := holds()) else result):
+    while True:
+        if inspect.isawaitable(result := holds()):
+            result = await result
+            assert isinstance(result, int), "an asynchronous condition must return a bool; rows are always true"
+        if result:
+            return
         waited = loop.time() - started
         assert waited < seconds, f"the condition does not hold after {seconds:g} s"
         await asyncio.sleep(min(0.5, max(0.01, waited / 20)))

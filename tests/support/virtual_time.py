@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from clickhouse_sim.simulation.properties.no_unhandled_exception import Monitor
-from clickhouse_sim.simulation.world.loop import Deadlock, SimulatedLoop
+from clickhouse_sim.simulation.world.loop import Deadlock, NotSimulated, SimulatedLoop
 from clickhouse_sim.simulation.world.tape import Tape
 from replica.api.errors import observing_logical_errors
 
@@ -37,7 +37,6 @@ class SeededLoop(SimulatedLoop):
         self._callback_limit = _CALLBACKS_PER_TEST
         self._cleanup = ExitStack()
         # The collector closes abandoned generators, so its timing would change the order of callbacks.
-        gc.collect()
         gc.disable()
         self._cleanup.callback(gc.enable)
         if self._monitor is not None:
@@ -56,12 +55,16 @@ class SeededLoop(SimulatedLoop):
     def _advance(self) -> None:
         if self.callbacks > self._callback_limit:  # periodic timers hide a deadlock
             self._callback_limit += _CALLBACKS_PER_TEST
-            raise Deadlock(f"the test still waits after {self.time():.0f} virtual seconds")
+            raise Deadlock(f"the test still waits after {self.time():.0f} virtual seconds: {self._describe()}")
         super()._advance()
 
     def close(self) -> None:
         with self._cleanup:
+            self.live_tasks()  # releases the finished ones, which report an exception that was never retrieved
+            gc.collect()
             super().close()
+        if self._monitor is not None and (failure := self._monitor.failure) and not failure.__traceback__:
+            raise failure
 
     def set_debug(self, enabled: bool) -> None:
         """The loop has no debug mode."""
@@ -75,6 +78,13 @@ class SeededLoop(SimulatedLoop):
 
 def is_real_time(item: pytest.Item) -> bool:
     return any(map(item.get_closest_marker, _REAL_TIME_MARKS))
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """A wait or statement without `await` must fail the test, not only warn."""
+    forgotten = r"coroutine '(Cluster\.|Replica\.|SqlSession\.|eventually|let_run).*never awaited"
+    config.addinivalue_line("filterwarnings", f"error:{forgotten}")
+    config.addinivalue_line("filterwarnings", f"error:(?s).*{forgotten}:pytest.PytestUnraisableExceptionWarning")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -104,9 +114,12 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(item: pytest.Item):
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]):
     report = yield
     if report.failed and (seed := item.stash.get(_SEED, None)) is not None:
         test = shlex.quote(item.nodeid.partition("[")[0])
-        report.sections.append((f"Virtual time, seed {seed}", f"Replay: ./scripts/test --full {test} --seed {seed}"))
+        advice = f"Replay: ./scripts/test --full {test} --seed {seed}"
+        if call.excinfo is not None and call.excinfo.errisinstance((NotSimulated, Deadlock)):
+            advice += "\nIf the test needs threads, sockets or processes, mark it real_time."
+        report.sections.append((f"Virtual time, seed {seed}", advice))
     return report

@@ -177,3 +177,12 @@ def test_the_memo_lives_for_30_seconds_and_a_verdict_never_waits_for_it() -> Non
     assert MEMO_SECONDS == 30
     world.do(("time", MEMO_SECONDS))
     assert world.brokers[0]._state(("queue", "p")).window_seconds == 20
+
+
+@pytest.mark.parametrize("count", [1, hash_blocks.BLOCK_HASHES], ids=["hot", "sealed"])
+def test_a_block_expires_only_when_its_newest_hash_is_older_than_the_window(count: int) -> None:
+    hashes = [number.to_bytes(16) for number in range(count)]
+    blocks = hash_blocks.HashBlocks()
+    blocks.append(0, 100, b"".join(hashes))
+    assert (blocks.expire(100), blocks.has_any(hashes)) == (None, True)
+    assert (blocks.expire(101), blocks.has_any(hashes)) == (count - 1, False)
