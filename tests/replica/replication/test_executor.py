@@ -210,7 +210,7 @@ async def test_an_attempt_that_ends_before_its_first_step_gives_its_slot_back(
     r1.state.queue.insert("queue-0000000000", fetch_of("0_0_0_0"))
     with pytest.raises(ExceptionGroup):
         await Executor(r1.state, r1.session).run()
-    await asyncio.sleep(0)
+    await let_run()
     assert first(r1).num_tries == 1
     assert r1.state.server.pools.fetches.running == 0
 
