@@ -44,9 +44,7 @@ def _converted_inside(values: pa.Array, data_type: DataType) -> pa.Array:
 class _Nesting(DataType):
     """A type whose text is parsed into the texts of its leaves first."""
 
-    @property
-    def arrow_is_exact(self) -> bool:
-        return False
+    arrow_is_exact = False
 
     def _from_text(self, values: pa.Array) -> pa.Array:
         given = pc.cast(values, pa.large_binary()).to_pylist()
@@ -64,13 +62,12 @@ class _Nesting(DataType):
 class Array(_Nesting):
     element: DataType
 
+    kind = Kind.ARRAY
+    can_be_nullable = False
+
     @property
     def base(self) -> str:
         return f"Array({self.element})"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.ARRAY
 
     @cached_property
     def arrow(self) -> pa.DataType:
@@ -79,10 +76,6 @@ class Array(_Nesting):
     @property
     def nested(self) -> tuple[DataType, ...]:
         return (self.element,)
-
-    @property
-    def can_be_nullable(self) -> bool:
-        return False
 
     @property
     def zero(self) -> list[Any]:
@@ -168,16 +161,14 @@ class Tuple(_Nesting):
     elements: tuple[DataType, ...]
     names: tuple[str, ...] = ()
 
+    kind = Kind.TUPLE
+
     @property
     def base(self) -> str:
         if not self.names:
             return f"Tuple({', '.join(map(str, self.elements))})"
         named = (f"{backquote_if_needed(name)} {each}" for name, each in zip(self.names, self.elements, strict=True))
         return f"Tuple({', '.join(named)})"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.TUPLE
 
     @property
     def field_names(self) -> tuple[str, ...]:
@@ -280,13 +271,12 @@ class Map(_Nesting):
     key: DataType
     value: DataType
 
+    kind = Kind.MAP
+    can_be_nullable = False
+
     @property
     def base(self) -> str:
         return f"Map({self.key}, {self.value})"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.MAP
 
     @cached_property
     def arrow(self) -> pa.DataType:
@@ -297,10 +287,6 @@ class Map(_Nesting):
     @property
     def nested(self) -> tuple[DataType, ...]:
         return (self.key, self.value)
-
-    @property
-    def can_be_nullable(self) -> bool:
-        return False
 
     @property
     def zero(self) -> list[Any]:

@@ -17,33 +17,13 @@ from replica.schema.types.nested_text import NestedText
 class EmptyTuple(DataType):
     """Spelled `()`, in JSON `[]`."""
 
-    @property
-    def base(self) -> str:
-        return "Tuple()"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.EMPTY_TUPLE
-
-    @property
-    def arrow(self) -> pa.DataType:
-        return pa.bool_()
-
-    @property
-    def arrow_is_exact(self) -> bool:
-        return False
-
-    @property
-    def can_be_nullable(self) -> bool:
-        return False
-
-    @property
-    def zero(self) -> bool:
-        return False
-
-    @property
-    def default_text(self) -> bytes:
-        return b"()"
+    base = "Tuple()"
+    kind = Kind.EMPTY_TUPLE
+    arrow = pa.bool_()
+    arrow_is_exact = False
+    can_be_nullable = False
+    zero = False
+    default_text = b"()"
 
     def contents(self, values: pa.Array) -> Iterator[Piece]:
         return iter(())

@@ -39,17 +39,9 @@ from replica.schema.types.wrappers import Alias, LowCardinality, SimpleAggregate
 
 @dataclass(frozen=True)
 class _Nothing(Bool):
-    @property
-    def base(self) -> str:
-        return "Nothing"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.NOTHING
-
-    @property
-    def arrow(self) -> pa.DataType:
-        return pa.null()
+    base = "Nothing"
+    kind = Kind.NOTHING
+    arrow = pa.null()
 
 
 NULL_TYPE: DataType = _Nothing(nullable=True)

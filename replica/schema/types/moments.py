@@ -41,33 +41,13 @@ _LAST_TIME = 999 * 3600 + 59 * 60 + 59
 class Date(Numeric):
     """Days since 1970 in 16 bits."""
 
-    @property
-    def base(self) -> str:
-        return "Date"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.DATE
-
-    @property
-    def arrow(self) -> pa.DataType:
-        return pa.date32()
-
-    @property
-    def arrow_is_exact(self) -> bool:
-        return False
-
-    @property
-    def width(self) -> int:
-        return 2
-
-    @property
-    def default_text(self) -> bytes:
-        return b"1970-01-01"
-
-    @property
-    def range_text(self) -> str:
-        return "from 1970-01-01 to 2149-06-06"
+    base = "Date"
+    kind = Kind.DATE
+    arrow = pa.date32()
+    arrow_is_exact = False
+    width = 2
+    default_text = b"1970-01-01"
+    range_text = "from 1970-01-01 to 2149-06-06"
 
     def from_stored(self, values: np.ndarray, nulls: np.ndarray | None) -> pa.Array:
         mask = None if nulls is None else nulls.astype(bool)
@@ -92,25 +72,11 @@ class Date(Numeric):
 class Date32(Date):
     """Days since 1970 in 32 bits, signed."""
 
-    @property
-    def base(self) -> str:
-        return "Date32"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.DATE32
-
-    @property
-    def own_default(self) -> int:
-        return -25567  # 1900-01-01
-
-    @property
-    def width(self) -> int:
-        return 4
-
-    @property
-    def range_text(self) -> str:
-        return ""
+    base = "Date32"
+    kind = Kind.DATE32
+    own_default = -25567  # 1900-01-01
+    width = 4
+    range_text = ""
 
     def _checked(self, days: pa.Array) -> pa.Array:
         return days
@@ -129,33 +95,19 @@ class DateTime(Numeric):
 
     zone_name: str | None = None
 
+    kind = Kind.DATETIME
+    arrow = pa.timestamp("s", "UTC")
+    arrow_is_exact = False
+    width = 4
+    default_text = b"1970-01-01T00:00:00Z"
+
     @property
     def base(self) -> str:
         return "DateTime" if self.zone_name is None else f"DateTime({string_literal(self.zone_name)})"
 
     @property
-    def kind(self) -> Kind:
-        return Kind.DATETIME
-
-    @property
-    def arrow(self) -> pa.DataType:
-        return pa.timestamp("s", "UTC")
-
-    @property
-    def arrow_is_exact(self) -> bool:
-        return False
-
-    @property
-    def width(self) -> int:
-        return 4
-
-    @property
     def zone(self) -> str:
         return self.zone_name or "UTC"
-
-    @property
-    def default_text(self) -> bytes:
-        return b"1970-01-01T00:00:00Z"
 
     @property
     def range_text(self) -> str:
@@ -189,14 +141,13 @@ class DateTime64(DateTime):
 
     scale: int = 3
 
+    kind = Kind.DATETIME64
+    width = 8
+
     @property
     def base(self) -> str:
         zone = "" if self.zone_name is None else f", {string_literal(self.zone_name)}"
         return f"DateTime64({self.scale}{zone})"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.DATETIME64
 
     @property
     def unit(self) -> str:
@@ -205,10 +156,6 @@ class DateTime64(DateTime):
     @property
     def arrow(self) -> pa.DataType:
         return pa.timestamp(self.unit, "UTC")
-
-    @property
-    def width(self) -> int:
-        return 8
 
     @property
     def range_text(self) -> str:
@@ -292,13 +239,13 @@ class Time(Numeric):
 
     scale: int | None = None
 
+    kind = Kind.TIME
+    default_text = b"00:00:00"
+    range_text = "from -999:59:59 to 999:59:59"
+
     @property
     def base(self) -> str:
         return "Time" if self.scale is None else f"Time64({self.scale})"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.TIME
 
     @property
     def arrow(self) -> pa.DataType:
@@ -307,14 +254,6 @@ class Time(Numeric):
     @property
     def width(self) -> int:
         return 4 if self.scale is None else 8
-
-    @property
-    def default_text(self) -> bytes:
-        return b"00:00:00"
-
-    @property
-    def range_text(self) -> str:
-        return "from -999:59:59 to 999:59:59"
 
     def conversion(self, source: pa.DataType) -> Conversion | None:
         if is_text(source):

@@ -132,13 +132,11 @@ class WideInteger(FixedWidth):
     bits: int
     signed: bool
 
+    kind = Kind.WIDE
+
     @property
     def base(self) -> str:
         return f"{'' if self.signed else 'U'}Int{self.bits}"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.WIDE
 
     @property
     def arrow(self) -> pa.DataType:
@@ -174,13 +172,12 @@ class Float(Numeric):
 
     bits: int
 
+    kind = Kind.FLOAT
+    zero = 0.0
+
     @property
     def base(self) -> str:
         return f"Float{self.bits}"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.FLOAT
 
     @property
     def arrow(self) -> pa.DataType:
@@ -189,10 +186,6 @@ class Float(Numeric):
     @property
     def width(self) -> int:
         return self.bits // 8
-
-    @property
-    def zero(self) -> float:
-        return 0.0
 
     def conversion(self, source: pa.DataType) -> Conversion | None:
         # Rounded to the nearest float, as ClickHouse does with every number that it reads.
@@ -205,29 +198,12 @@ class Float(Numeric):
 class BFloat16(FixedWidth):
     """The upper half of a Float32, which carries it in Arrow."""
 
-    @property
-    def base(self) -> str:
-        return "BFloat16"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.BFLOAT
-
-    @property
-    def arrow(self) -> pa.DataType:
-        return pa.float32()
-
-    @property
-    def arrow_is_exact(self) -> bool:
-        return False
-
-    @property
-    def width(self) -> int:
-        return 2
-
-    @property
-    def zero(self) -> float:
-        return 0.0
+    base = "BFloat16"
+    kind = Kind.BFLOAT
+    arrow = pa.float32()
+    arrow_is_exact = False
+    width = 2
+    zero = 0.0
 
     def stored(self, values: pa.Array) -> np.ndarray:
         return fixed_bytes(values, 4).view("<u2")[1::2]
@@ -246,29 +222,12 @@ class BFloat16(FixedWidth):
 
 @dataclass(frozen=True)
 class Bool(Numeric):
-    @property
-    def base(self) -> str:
-        return "Bool"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.BOOL
-
-    @property
-    def arrow(self) -> pa.DataType:
-        return pa.bool_()
-
-    @property
-    def width(self) -> int:
-        return 1
-
-    @property
-    def zero(self) -> bool:
-        return False
-
-    @property
-    def default_text(self) -> bytes:
-        return b"false"
+    base = "Bool"
+    kind = Kind.BOOL
+    arrow = pa.bool_()
+    width = 1
+    zero = False
+    default_text = b"false"
 
     def stream(self, values: pa.Array) -> Iterator[Piece]:
         if not values.null_count:
@@ -305,13 +264,13 @@ class DecimalType(FixedWidth):
     precision: int
     scale: int
 
+    kind = Kind.DECIMAL
+    arrow_is_exact = False
+    zero = Decimal(0)
+
     @property
     def base(self) -> str:
         return f"Decimal({self.precision}, {self.scale})"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.DECIMAL
 
     @property
     def arrow(self) -> pa.DataType:
@@ -321,14 +280,6 @@ class DecimalType(FixedWidth):
     @property
     def width(self) -> int:
         return next(width for width, digits in ((4, 9), (8, 18), (16, 38), (32, 76)) if self.precision <= digits)
-
-    @property
-    def arrow_is_exact(self) -> bool:
-        return False
-
-    @property
-    def zero(self) -> Decimal:
-        return Decimal(0)
 
     def stored(self, values: pa.Array) -> np.ndarray:
         """Arrow has 16 or 32 bytes a value; little endian, so that the first ones are the number in fewer."""

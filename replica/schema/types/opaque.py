@@ -24,13 +24,11 @@ class Opaque(DataType):
     family: str
     arguments: str = ""
 
+    kind = Kind.OPAQUE
+
     @property
     def base(self) -> str:
         return f"{self.family}({self.arguments})" if self.arguments else self.family
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.OPAQUE
 
     @property
     def arrow(self) -> pa.DataType:

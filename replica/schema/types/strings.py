@@ -29,25 +29,11 @@ _UUID = re.compile(r"\s*[0-9A-Fa-f]{8}(-?)[0-9A-Fa-f]{4}\1[0-9A-Fa-f]{4}\1[0-9A-
 
 @dataclass(frozen=True)
 class String(DataType):
-    @property
-    def base(self) -> str:
-        return "String"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.STRING
-
-    @property
-    def arrow(self) -> pa.DataType:
-        return pa.large_binary()
-
-    @property
-    def zero(self) -> bytes:
-        return b""
-
-    @property
-    def default_text(self) -> bytes:
-        return b""
+    base = "String"
+    kind = Kind.STRING
+    arrow = pa.large_binary()
+    zero = b""
+    default_text = b""
 
     def contents(self, values: pa.Array) -> Iterator[Piece]:
         """The characters of all rows, then for each row the offset of its end, u64."""
@@ -76,13 +62,12 @@ class FixedString(FixedWidth):
 
     length: int
 
+    kind = Kind.FIXED_STRING
+    default_text = b""
+
     @property
     def base(self) -> str:
         return f"FixedString({self.length})"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.FIXED_STRING
 
     @property
     def arrow(self) -> pa.DataType:
@@ -95,10 +80,6 @@ class FixedString(FixedWidth):
     @property
     def zero(self) -> bytes:
         return bytes(self.length)
-
-    @property
-    def default_text(self) -> bytes:
-        return b""
 
     def conversion(self, source: pa.DataType) -> Conversion | None:
         if not is_text(source):
@@ -126,22 +107,17 @@ class EnumType(Numeric):
     bits: int
     members: tuple[tuple[str, int], ...]
 
+    kind = Kind.ENUM
+    arrow_is_exact = False
+
     @property
     def base(self) -> str:
         members = ", ".join(f"{string_literal(name)} = {number}" for name, number in self.members)
         return f"Enum{self.bits}({members})"
 
     @property
-    def kind(self) -> Kind:
-        return Kind.ENUM
-
-    @property
     def arrow(self) -> pa.DataType:
         return pa.int8() if self.bits == 8 else pa.int16()
-
-    @property
-    def arrow_is_exact(self) -> bool:
-        return False
 
     @property
     def width(self) -> int:
@@ -201,29 +177,12 @@ class EnumType(Numeric):
 class UuidType(FixedWidth):
     """In Arrow the bytes in the order in which they are written."""
 
-    @property
-    def base(self) -> str:
-        return "UUID"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.UUID
-
-    @property
-    def arrow(self) -> pa.DataType:
-        return pa.binary(16)
-
-    @property
-    def width(self) -> int:
-        return 16
-
-    @property
-    def zero(self) -> bytes:
-        return bytes(16)
-
-    @property
-    def default_text(self) -> bytes:
-        return b"00000000-0000-0000-0000-000000000000"
+    base = "UUID"
+    kind = Kind.UUID
+    arrow = pa.binary(16)
+    width = 16
+    zero = bytes(16)
+    default_text = b"00000000-0000-0000-0000-000000000000"
 
     def stored(self, values: pa.Array) -> np.ndarray:
         """Two little-endian numbers of 64 bits, the upper one first."""
@@ -241,25 +200,11 @@ def _uuid_bytes(text: str) -> bytes:
 
 @dataclass(frozen=True)
 class IPv4(Numeric):
-    @property
-    def base(self) -> str:
-        return "IPv4"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.IPV4
-
-    @property
-    def arrow(self) -> pa.DataType:
-        return pa.uint32()
-
-    @property
-    def width(self) -> int:
-        return 4
-
-    @property
-    def default_text(self) -> bytes:
-        return b"0.0.0.0"
+    base = "IPv4"
+    kind = Kind.IPV4
+    arrow = pa.uint32()
+    width = 4
+    default_text = b"0.0.0.0"
 
     def conversion(self, source: pa.DataType) -> Conversion | None:
         if is_text(source):
@@ -273,29 +218,12 @@ class IPv4(Numeric):
 class IPv6(FixedWidth):
     """16 bytes in network order; an IPv4 address is its mapped one."""
 
-    @property
-    def base(self) -> str:
-        return "IPv6"
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.IPV6
-
-    @property
-    def arrow(self) -> pa.DataType:
-        return pa.binary(16)
-
-    @property
-    def width(self) -> int:
-        return 16
-
-    @property
-    def zero(self) -> bytes:
-        return bytes(16)
-
-    @property
-    def default_text(self) -> bytes:
-        return b"::"
+    base = "IPv6"
+    kind = Kind.IPV6
+    arrow = pa.binary(16)
+    width = 16
+    zero = bytes(16)
+    default_text = b"::"
 
     def conversion(self, source: pa.DataType) -> Conversion | None:
         return each(_ipv6_bytes, self.arrow) if is_text(source) else None

@@ -23,6 +23,10 @@ class Variant(DataType):
 
     alternatives: tuple[DataType, ...]
 
+    kind = Kind.VARIANT
+    arrow_is_exact = False
+    can_be_nullable = False
+
     @property
     def base(self) -> str:
         return f"Variant({', '.join(map(str, self.alternatives))})"
@@ -30,10 +34,6 @@ class Variant(DataType):
     @property
     def text(self) -> str:
         return self.base
-
-    @property
-    def kind(self) -> Kind:
-        return Kind.VARIANT
 
     @cached_property
     def _fields(self) -> list[pa.Field]:
@@ -44,16 +44,8 @@ class Variant(DataType):
         return pa.struct(self._fields)
 
     @property
-    def arrow_is_exact(self) -> bool:
-        return False
-
-    @property
     def nested(self) -> tuple[DataType, ...]:
         return self.alternatives
-
-    @property
-    def can_be_nullable(self) -> bool:
-        return False
 
     def stream(self, values: pa.Array) -> Iterator[Piece]:
         yield from self.contents(values)

@@ -129,6 +129,8 @@ class SimpleAggregateFunction(_Wrapper):
 
     function: str
 
+    can_be_nullable = False
+
     @property
     def base(self) -> str:
         return f"SimpleAggregateFunction({self.function}, {self.inner})"
@@ -137,15 +139,13 @@ class SimpleAggregateFunction(_Wrapper):
     def text(self) -> str:
         return self.base
 
-    @property
-    def can_be_nullable(self) -> bool:
-        return False
-
 
 @dataclass(frozen=True)
 class LowCardinality(_Wrapper):
     """The same values, which ClickHouse holds and hashes otherwise: row by row, as `rows` has them. A dictionary in
     Arrow is a representation and has nothing to do with it."""
+
+    can_be_nullable = False
 
     @property
     def base(self) -> str:
@@ -154,10 +154,6 @@ class LowCardinality(_Wrapper):
     @property
     def text(self) -> str:
         return self.base
-
-    @property
-    def can_be_nullable(self) -> bool:
-        return False
 
     @property
     def arrow_is_exact(self) -> bool:
