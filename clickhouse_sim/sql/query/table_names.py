@@ -95,7 +95,7 @@ def _called(select: Node, table: str, references: Sequence[Reference]) -> list[N
         source
         for element in children(select, "tables")
         for source in subtrees(element.get("table_expression", {}))
-        if source["type"] in ("TableIdentifier", "Function", "Subquery")
+        if source.get("type") in ("TableIdentifier", "Function", "Subquery")
     ]
     functions = [each.node for each in references if each.name.table == table]
     named = [
@@ -117,7 +117,7 @@ def _qualified_names(tree: Node) -> Iterator[tuple[Node, list[str], tuple[Node, 
             yield node["qualifier"], name_parts(node["qualifier"]), selects
             waiting += [(each, selects) for each in subtrees(node) if each is not node["qualifier"]]
             continue
-        if node["type"] == "Identifier" and (qualifier := name_parts(node)[:-1]):
+        if node.get("type") == "Identifier" and (qualifier := name_parts(node)[:-1]):
             yield node, qualifier, selects
-        inner = (node, *selects) if node["type"] == "SelectQuery" else selects
+        inner = (node, *selects) if node.get("type") == "SelectQuery" else selects
         waiting += [(each, inner) for each in subtrees(node)]

@@ -61,6 +61,7 @@ SELECT p.u.v, s.u.v FROM p.u JOIN s.u USING k
 SELECT w.v, t.v FROM s.w JOIN t USING k
 SELECT w.v, t.v FROM t JOIN s.w USING k
 SELECT p.w.v FROM p.w AS x ORDER BY k
+SELECT s.t.v FROM p.t JOIN s.t USING k SETTINGS final = 1
 SELECT t.v FROM p.t AS x ORDER BY k
 SELECT t.v, w.v FROM u AS t JOIN s.w USING k
 SELECT t.v FROM s.w AS t ORDER BY k
