@@ -1,0 +1,27 @@
+"""The steps of a remedy. The printed text and the rehearsal both come from them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+
+class Action(StrEnum):
+    SQL = "sql"  # run `value` on the replica
+    START = "start"  # start the replica's server
+    STOP = "stop"
+    SET_ZNODE = "set-znode"  # write `value` to the znode `target`, and create it if necessary
+    DELETE_ZNODE = "delete-znode"  # delete the znode `target` and everything below it
+    REMOVE_PART = "remove-part"  # move the directory of the part `target` away from the stopped replica's table
+    REPAIR = "repair"  # remove the cause `target`, such as disk-full, outside the database; `value` says how
+    WAIT = "wait"  # wait until the replica has executed the entries that it can
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """One action on one replica, with no placeholder left. The field names are those of the output."""
+
+    action: Action
+    replica: str = ""
+    target: str = ""
+    value: str = ""
