@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
+from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.model.table import ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import TableName, is_below, is_named
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
@@ -15,6 +16,9 @@ def server_states(report: ServerReport) -> Iterator[ServerState]:
     states = {
         (row["database"], row["table"]): ServerState(report.name, row) for row in report.rows.get("replicas", ())
     }
+    for each in states.values():
+        each.parts = {} if "parts" in report.rows else None
+        each.detached = [] if "detached_parts" in report.rows else None
     for table, rows in report.rows.items():
         for row in rows:
             if (state := states.get((row["database"], row["table"]))) is None:
@@ -26,7 +30,17 @@ def server_states(report: ServerReport) -> Iterator[ServerState]:
                     state.mutations[row["mutation_id"]] = row
                 case "merges" | "replicated_fetches":
                     state.running[row["result_part_name"]] = {**row, "is_fetch": table != "merges"}
-    yield from states.values()
+                case "parts" if state.parts is not None:
+                    if part := decode_part(row["name"]):
+                        state.parts[part] = row
+                    else:
+                        state.parts = None
+                case "detached_parts" if state.detached is not None:
+                    state.detached.append(row)
+    for each in states.values():
+        if each.status["is_readonly"] and not each.parts:  # a table that failed to load lists nothing
+            each.parts, each.detached = None, each.detached or None
+        yield each
 
 
 def selected_states(snapshot: Snapshot) -> list[ServerState]:

@@ -15,13 +15,19 @@ from replica.quorum.status import QuorumStatus
 
 @dataclass(slots=True)
 class ServerState:
-    """One replica's rows in its server's system tables. `running` is keyed by the resulting part."""
+    """One replica's rows in its server's system tables. `running` is keyed by the resulting part.
+
+    `parts` has the rows of system.parts (`active`, `rows`), and `detached` those of system.detached_parts (`name`,
+    `partition_id`, `reason`). Each is None if it was not read, which says nothing about the disk.
+    """
 
     server: str
     status: Row
     queue: dict[str, Row] = field(default_factory=dict)
     mutations: dict[str, Row] = field(default_factory=dict)
     running: dict[str, Row] = field(default_factory=dict)
+    parts: dict[PartName, Row] | None = None
+    detached: list[Row] | None = None
 
     @property
     def table_name(self) -> TableName:

@@ -18,6 +18,9 @@ from clickhouse_sim.inspector.sources.system_tables import COLUMNS, REQUIRED, se
 # Of `COLUMNS`, only this one makes ClickHouse send requests to ZooKeeper, for each of its tables.
 _NOT_OVER_HTTP = {"zookeeper_exception"}
 _TIMEOUT_SECONDS = 20
+# The selected columns need no access to the parts' files, and the server filters by engine before it lists parts.
+_CONDITIONS = {"parts": " WHERE engine LIKE 'Replicated%'"}
+_MOST_PARTS = 500_000
 
 
 class _QueryFailed(Exception):
@@ -48,7 +51,7 @@ class HttpServer:
         """A server that cannot be queried gives a report with an error."""
         try:
             with closing(self._connect()) as connection:
-                return server_report(self.name, {table: self._rows(connection, table) for table in COLUMNS})
+                return server_report(self.name, self._tables(connection))
         except (OSError, http.client.HTTPException, _QueryFailed) as error:
             return ServerReport(self.name, error=redacted(str(error)))
         except (ValueError, KeyError, TypeError):
@@ -59,15 +62,26 @@ class HttpServer:
             return http.client.HTTPSConnection(self._host, self._port, timeout=_TIMEOUT_SECONDS, context=self._tls)
         return http.client.HTTPConnection(self._host, self._port, timeout=_TIMEOUT_SECONDS)
 
-    def _rows(self, connection: http.client.HTTPConnection, table: str) -> list[Row]:
+    def _tables(self, connection: http.client.HTTPConnection) -> dict[str, list[Row]]:
+        tables = {table: rows for table in COLUMNS if (rows := self._rows(connection, table)) is not None}
+        # If a table was renamed, exchanged or restarted meanwhile, its name may have no parts or those of another.
+        if "parts" in tables and _names(tables["replicas"]) - _names(self._rows(connection, "replicas") or []):
+            del tables["parts"]
+        return tables
+
+    def _rows(self, connection: http.client.HTTPConnection, table: str) -> list[Row] | None:
+        """Return None for an optional table that is absent, forbidden, too slow or too large."""
+        limit = f" LIMIT {_MOST_PARTS + 1}" if table.endswith("parts") else ""
         try:
             present = {row["name"] for row in self._query(connection, f"DESCRIBE TABLE system.{table}")}
             columns = ", ".join(f"`{name}`" for name in COLUMNS[table] if name in present - _NOT_OVER_HTTP)
-            return self._query(connection, f"SELECT {columns} FROM system.{table}")
-        except _QueryFailed:
+            rows = self._query(connection, f"SELECT {columns} FROM system.{table}{_CONDITIONS.get(table, '')}{limit}")
+        except (_QueryFailed, TimeoutError):
             if table in REQUIRED:
                 raise
-            return []
+            connection.close()  # a response may be pending; the next request reconnects
+            return None
+        return None if limit and len(rows) > _MOST_PARTS else rows
 
     def _query(self, connection: http.client.HTTPConnection, query: str) -> list[Row]:
         given = quote(self._url.query, safe="=&%+", errors="surrogateescape")  # http.client's refusal would show it
@@ -87,3 +101,7 @@ class HttpServer:
         password = unquote(self._url.password or "") or os.environ.get("CHSIM_CLICKHOUSE_PASSWORD", "")
         token = base64.b64encode(f"{user or 'default'}:{password}".encode()).decode()
         return {"Authorization": f"Basic {token}"} if user or password else {}
+
+
+def _names(replicas: list[Row]) -> set[tuple[str, ...]]:
+    return {(row["database"], row["table"], row["zookeeper_path"]) for row in replicas}

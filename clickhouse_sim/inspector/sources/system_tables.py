@@ -1,4 +1,4 @@
-"""The state that servers keep only in memory: attempts, exceptions and running work."""
+"""What only servers know: attempts, exceptions, running work and parts."""
 
 from __future__ import annotations
 
@@ -28,6 +28,8 @@ COLUMNS: dict[str, dict[str, type]] = {
     "mutations": {**_NAME, "mutation_id": str, "is_done": int, "latest_fail_reason": str},
     "merges": _RUNNING,
     "replicated_fetches": _RUNNING,
+    "parts": {**_NAME, "name": str, "active": int, "rows": int},
+    "detached_parts": {**_NAME, "name": str, "partition_id": str, "reason": str},
 }
 REQUIRED = ("replicas", "replication_queue")
 
@@ -35,9 +37,12 @@ _DEFAULTS = {"is_leader": 1}  # a snapshot without the column must not look lead
 
 
 def server_report(name: str, tables: Mapping[str, Iterable[Mapping[str, Any]]]) -> ServerReport:
-    """Convert rows to `COLUMNS`, with defaults for the columns that a release lacks."""
+    """Convert rows to `COLUMNS`, with defaults for the columns that a release lacks.
+
+    A table that was not read stays absent, so that it is not taken for an empty one.
+    """
     return ServerReport(
-        name, {table: [_typed(row, COLUMNS[table]) for row in tables.get(table, ())] for table in COLUMNS}
+        name, {table: [_typed(row, COLUMNS[table]) for row in tables[table]] for table in COLUMNS if table in tables}
     )
 
 
