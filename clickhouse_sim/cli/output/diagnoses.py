@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import shutil
 import textwrap
@@ -9,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import asdict
 
+from clickhouse_sim.cli.output.output_formats import JSONL
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.inspector.diagnosis.explanations import Explanation
@@ -36,7 +38,7 @@ def _print(items: Sequence[tuple[str, _Item]], renderer: Renderer) -> None:
     if not renderer.is_pretty:
         with renderer.records() as emit:
             for _, item in items:
-                emit(asdict(item), "")
+                emit(_record(item, renderer), "")
         return
     # One server that is down affects all its tables in the same way.
     groups: dict[str, list[_Item]] = defaultdict(list)
@@ -50,6 +52,14 @@ def _print(items: Sequence[tuple[str, _Item]], renderer: Renderer) -> None:
                     "\n".join([title, *(_field(*each) for each in _fields(item, group).items() if each[1]), "\n"])
                 )
             )
+
+
+def _record(item: _Item, renderer: Renderer) -> dict[str, object]:
+    """In a format without nested values, the steps are JSON text."""
+    record = asdict(item)
+    if renderer.format not in ("json", JSONL):
+        record |= {key: json.dumps(record[key], ensure_ascii=False) for key in ("steps", "alternatives")}
+    return record
 
 
 def _across_replicas(items: Sequence[tuple[str, _Item]]) -> list[tuple[str, list[_Item]]]:

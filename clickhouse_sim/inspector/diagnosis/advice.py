@@ -1,37 +1,198 @@
-"""The remedy, risk and limiting setting for each kind of cause or finding."""
+"""The remedy, risk and limiting setting for each kind of cause or finding, from remedies/*.toml.
+
+A kind has these keys, all optional:
+
+- `steps`: templates of `Step`. `replica` is "{replica}" unless given.
+- `before` and `note`: sentences that are printed before and after the steps.
+- `collect`: instead of `steps`, what to collect because no remedy is safe.
+- `alternatives`: each has a condition `when` ("If its disk is gone"), and `steps` or a `note` or both.
+- `risk`, and `setting`, the limit involved.
+
+`{name}` stands for a value. In the statement of an `sql` step it is quoted: {table} as a name, an int as a number,
+`Sql` not at all, and anything else as a string. `{name:sql}` does the same elsewhere. A step that uses a list is
+repeated for each element. If a value is missing, None or "", the text shows <name> and there are no steps.
+"""
 
 from __future__ import annotations
 
 import tomllib
+from collections.abc import Iterator, Mapping, Sequence
 from importlib.resources import files
-from typing import NamedTuple
+from itertools import groupby, product
+from string import Formatter
+from typing import Any, NamedTuple
 
+from clickhouse_sim.inspector.diagnosis.steps import Action, Alternative, Step
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
 from replica.protocol.quoting import string_literal
 
-KINDS: dict[str, dict[str, str]] = tomllib.loads(files(__package__).joinpath("advice.toml").read_text("utf-8"))
+Values = Mapping[str, object]
+
+KINDS: dict[str, dict[str, Any]] = {
+    kind: keys
+    for file in sorted(files(__package__).joinpath("remedies").iterdir(), key=lambda each: each.name)
+    if file.name.endswith(".toml")
+    for kind, keys in tomllib.loads(file.read_text("utf-8")).items()
+}
+
+_MOST_REPEATS = 5
+_UNKNOWN = {"other": "another replica", "replica": "the replica"}
+_SENTENCES = {
+    Action.SQL: "run on {replica}: {value};",
+    Action.START: "start {replica}.",
+    Action.STOP: "stop {replica}.",
+    Action.SET_ZNODE: "set the znode {target} to '{value}'.",
+    Action.DELETE_ZNODE: "delete the znode {target} and everything below it.",
+    Action.REMOVE_PART: "move the directory {target} out of the table's directory on {replica}, and keep it.",
+    Action.REPAIR: "{value}",
+    Action.WAIT: "wait until {replica} has caught up.",
+}
+
+
+class Sql(str):
+    """A value that is SQL already, and is not quoted again."""
+
+    __slots__ = ()
 
 
 class Advice(NamedTuple):
+    """The last fields of `Finding` and `Explanation`, in their order."""
+
     setting: str = ""
     remedy: str = ""
     risk: str = ""
+    steps: tuple[Step, ...] = ()
+    alternatives: tuple[Alternative, ...] = ()
 
 
 def advice(
-    kind: str, table: TableName | None = None, path: str = "", replica: str = "", mutation: str = ""
+    kind: str, table: TableName | None = None, path: str = "", replica: str = "", mutation: str = "", **values: object
 ) -> Advice:
     """`replica` is the one to act on, which need not be the one that waits."""
-    database, name = table or ("<database>", "<table>")
-    values = {
-        "mutation_filter": (
-            f"database = {string_literal(database)} AND table = {string_literal(name)} "
-            f"AND mutation_id = {string_literal(mutation or '<id>')}"
-        ),
-        "table": sql_name(table) if table else "<table>",
-        "path_literal": string_literal(path),
+    return _advice(kind, [{"table": table, "path": path, "replica": replica, "mutation": mutation, **values}], {})
+
+
+def table_advice(kind: str, table: Table, replica: str, *cases: Values) -> Advice:
+    """Return one remedy for all `cases`: each step is repeated for the values of each, without duplicates.
+
+    Adds {table}, {path}, {replica}, the lists {replicas}, {active} and {others}, and {other}, which is a working
+    replica other than {replica}. In a step, {table} is the name that the table has on the step's replica.
+    """
+    working = [
+        each.name
+        for each in table.replicas
+        if each.is_active and not each.is_lost and not (each.server and each.server.status["is_readonly"])
+    ]
+    names = {each.name: each.table_name for each in table.replicas if each.table_name}
+    common = {
+        "table": names.get(replica, table.table_name),
+        "path": table.path,
         "replica": replica,
-        "replica_literal": string_literal(replica),
+        "replicas": [each.name for each in table.replicas],
+        "others": [each.name for each in table.replicas if each.name != replica],
+        "active": working or None,
+        "other": next((name for name in working if name != replica), None),
     }
-    found = Advice(**{key: text.format(**values) for key, text in KINDS[kind].items()})
-    return found._replace(risk=found.risk or "None.") if found.remedy else found
+    return _advice(kind, [{**common, **case} for case in cases or [{}]], names)
+
+
+def _advice(kind: str, cases: Sequence[Values], names: Mapping[str, TableName]) -> Advice:
+    keys, prose = KINDS[kind], _Filler(cases[0]).fill
+    text, steps = _plan(keys.get("steps", ()), cases, names)
+    sentences = [prose(keys.get("before", "")), text[:1].upper() + text[1:]]
+    if "collect" in keys:
+        sentences.append(f"There is no safe remedy. Collect {prose(keys['collect'])}")
+    sentences.append(prose(keys.get("note", "")))
+    alternatives = []
+    for each in keys.get("alternatives", ()):
+        text, other_steps = _plan(each.get("steps", ()), cases, names)
+        condition = prose(each["when"])
+        sentences += [condition + (":" if text.startswith("(") else ","), text, prose(each.get("note", ""))]
+        if other_steps:
+            alternatives.append(Alternative(condition, other_steps))
+    remedy = " ".join(filter(None, sentences)).removesuffix(";")
+    risk = prose(keys.get("risk", "None." if remedy else ""))
+    return Advice(keys.get("setting", ""), remedy, risk, steps, tuple(alternatives))
+
+
+def _plan(
+    templates: Sequence[Mapping[str, str]], cases: Sequence[Values], names: Mapping[str, TableName]
+) -> tuple[str, tuple[Step, ...]]:
+    """Return the text and the steps. There are no steps if a value is unknown."""
+    steps: list[Step] = []
+    shown: list[Step | str] = []
+    is_concrete = True
+    for template in templates:
+        repeats = dict(each for case in cases for each in _expand(template, case, names))
+        is_concrete &= all(repeats.values())
+        steps += repeats
+        shown += list(repeats)[:_MOST_REPEATS]
+        if (rest := len(repeats) - _MOST_REPEATS) > 0:
+            shown.append(f"continue with {rest:,} more such steps, which --format jsonl lists.")
+    sentences = list(_sentences(shown))
+    if len(sentences) > 1:
+        sentences = [f"({number}) {each[0].upper()}{each[1:]}" for number, each in enumerate(sentences, 1)]
+    return " ".join(sentences), tuple(steps) if is_concrete else ()
+
+
+def _expand(template: Mapping[str, str], case: Values, names: Mapping[str, TableName]) -> Iterator[tuple[Step, bool]]:
+    """Yield a step for each element of the lists that the template uses, and whether all its values are known."""
+    action = Action(template["action"])
+    is_on_replica = action not in (Action.SET_ZNODE, Action.DELETE_ZNODE)
+    replica = template.get("replica", "{replica}" * is_on_replica)
+    target, value = template.get("target", ""), template.get("value", "")
+    used = dict.fromkeys(name for _, name, _, _ in Formatter().parse(replica + target + value) if name)
+    lists = {name: found for name in used if isinstance(found := case.get(name), list)}
+    for elements in product(*lists.values()):
+        filler = _Filler({**case, **dict(zip(lists, elements, strict=True))})
+        name = filler.fill(replica)
+        if name in names:
+            filler.values["table"] = names[name]
+        yield Step(action, name, filler.fill(target), filler.fill(value, action is Action.SQL)), filler.is_complete
+
+
+def _sentences(steps: Sequence[Step | str]) -> Iterator[str]:
+    """Join the steps that differ only in the replica, and then the statements that run on the same replicas."""
+    joined: list[Step | str] = []
+    for _, group in groupby(steps, lambda each: isinstance(each, Step) and (each.action, each.target, each.value)):
+        first, *rest = group
+        if isinstance(first, Step):
+            replicas = [each.replica for each in (first, *rest) if isinstance(each, Step)]
+            first = Step(first.action, listed(replicas, len(replicas)), first.target, first.value)
+            last = joined[-1] if joined else ""
+            if isinstance(last, Step) and last.action is first.action is Action.SQL and last.replica == first.replica:
+                first = Step(Action.SQL, first.replica, value=f"{last.value}; {first.value}")
+                joined.pop()
+        joined.append(first)
+    for each in joined:
+        if isinstance(each, Step):
+            yield _SENTENCES[each.action].format(replica=each.replica, target=each.target, value=each.value)
+        else:
+            yield each
+
+
+class _Filler:
+    """Fills in templates, and notes whether a value was unknown."""
+
+    def __init__(self, values: Values) -> None:
+        self.values = dict(values)
+        self.is_complete = True
+
+    def fill(self, template: str, is_sql: bool = False) -> str:
+        return "".join(
+            text + (self._value(name, is_sql or spec == "sql") if name else "")
+            for text, name, spec, _ in Formatter().parse(template)
+        )
+
+    def _value(self, name: str, is_sql: bool) -> str:
+        value, table = self.values.get(name), self.values.get("table")
+        if isinstance(table, tuple):
+            value = {"table": Sql(sql_name(table)), "database": table[0], "table_name": table[1]}.get(name, value)
+        if value is None or value == "":
+            self.is_complete = False
+            return f"<{name}>" if is_sql else _UNKNOWN.get(name, f"<{name}>")
+        if isinstance(value, list):
+            return listed(value)
+        return string_literal(str(value)) if is_sql and not isinstance(value, Sql | int) else str(value)

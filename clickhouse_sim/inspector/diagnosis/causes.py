@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from clickhouse_sim.inspector.diagnosis.wording import listed
@@ -35,10 +36,10 @@ _RANKS = {verdict: rank for rank, verdict in enumerate(Verdict)}
 
 @dataclass(frozen=True, slots=True)
 class Cause:
-    """The root of a wait. `kind` is a key of advice.toml, and `replica` is where to act.
+    """The root of a wait. `kind` is a key of remedies/*.toml, and `replica` is where to act.
 
     `chain` has the clauses that lead from the waiting entry to the root, and `depth` their number before shortening.
-    `mutation` is the id of the mutation to cancel.
+    `mutation` is the id of the mutation to cancel. `values` fill in the remedy.
     """
 
     kind: str
@@ -48,6 +49,7 @@ class Cause:
     chain: tuple[str, ...] = ()
     depth: int = 0
     mutation: str = ""
+    values: Mapping[str, object] = field(default_factory=dict, hash=False)
 
     def through(self, clause: str) -> Cause:
         rest = self.chain

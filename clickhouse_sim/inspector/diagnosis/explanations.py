@@ -6,8 +6,9 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from clickhouse_sim.inspector.diagnosis.advice import Advice, advice
+from clickhouse_sim.inspector.diagnosis.advice import Advice, table_advice
 from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict, replica_cause
+from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import label, mutation_label
 from clickhouse_sim.inspector.model.entries import DecodedEntry
@@ -50,6 +51,8 @@ class Explanation:
     setting: str
     remedy: str
     risk: str
+    steps: tuple[Step, ...] = ()
+    alternatives: tuple[Alternative, ...] = ()
 
 
 _Wait = tuple[DecodedEntry | Mutation | None, Cause]
@@ -75,8 +78,11 @@ def sentence(replica: Replica, subject: DecodedEntry | Mutation | None, cause: C
     return cause.sentence(f"{replica.name} waits for {label(subject)}")
 
 
-def cause_advice(table: Table, replica: Replica, cause: Cause) -> Advice:
-    return advice(cause.kind, replica.table_name or table.table_name, table.path, cause.replica, cause.mutation)
+def cause_advice(table: Table, replica: Replica, cause: Cause, *alike: Cause) -> Advice:
+    """Return one remedy for `cause` and the causes `alike`, which have the same kind and replica."""
+    cases = ({"mutation": each.mutation, **each.values} for each in (cause, *alike))
+    distinct = {repr(case): case for case in cases}
+    return table_advice(cause.kind, table, cause.replica, *distinct.values())
 
 
 def _waits(waits: Waits, replica: Replica, question: Question) -> Iterator[_Wait]:
@@ -95,7 +101,7 @@ def _explanation(table: Table, replica: Replica, group: list[_Wait]) -> Explanat
         group, key=lambda wait: (wait[1].verdict.rank, not isinstance(wait[0], DecodedEntry), -min(wait[1].depth, 2))
     )
     subjects = [subject for subject, _ in group if subject]
-    help_ = cause_advice(table, replica, cause)
+    help_ = cause_advice(table, replica, cause, *(each for _, each in group if each.verdict is cause.verdict))
     if cause.verdict is Verdict.WAITING and not help_.remedy.startswith("Wait"):
         help_ = help_._replace(remedy=help_.remedy and f"If this persists: {help_.remedy}")
     return Explanation(

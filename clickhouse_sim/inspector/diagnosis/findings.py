@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from clickhouse_sim.inspector.diagnosis.advice import advice
+from clickhouse_sim.inspector.diagnosis.advice import table_advice
+from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
 from clickhouse_sim.inspector.model.table import Table
 
 
@@ -20,7 +21,7 @@ class Severity(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """The field names are those of the output. `kind` is a key of advice.toml."""
+    """The field names are those of the output. `kind` is a key of remedies/*.toml."""
 
     severity: Severity
     kind: str
@@ -31,17 +32,14 @@ class Finding:
     setting: str
     remedy: str
     risk: str
+    steps: tuple[Step, ...] = ()
+    alternatives: tuple[Alternative, ...] = ()
 
 
-def finding(severity: Severity, kind: str, table: Table, replica: str, evidence: str) -> Finding:
+def finding(severity: Severity, kind: str, table: Table, replica: str, evidence: str, **values: object) -> Finding:
+    """`values` fill in the kind's remedy."""
     return Finding(
-        severity,
-        kind,
-        table.name,
-        table.path,
-        replica,
-        evidence,
-        *advice(kind, table.table_name, table.path, replica),
+        severity, kind, table.name, table.path, replica, evidence, *table_advice(kind, table, replica, values)
     )
 
 

@@ -115,7 +115,8 @@ def queues(waits: Waits) -> Iterator[Finding]:
             severity = Severity.ERROR if each.verdict is Verdict.STUCK else Severity.UNKNOWN
             evidence = f"{each.explanation} This affects {entry_count(len(each.entries))}."
             place = each.table, each.zookeeper_path, each.replica
-            yield Finding(severity, each.cause, *place, evidence, each.setting, each.remedy, each.risk)
+            help_ = each.setting, each.remedy, each.risk, each.steps, each.alternatives
+            yield Finding(severity, each.cause, *place, evidence, *help_)
 
 
 def mutations(waits: Waits) -> Iterator[Finding]:

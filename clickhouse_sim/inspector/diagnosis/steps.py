@@ -25,3 +25,11 @@ class Step:
     replica: str = ""
     target: str = ""
     value: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Alternative:
+    """The steps to take instead if `condition` holds, which the snapshot cannot show."""
+
+    condition: str
+    steps: tuple[Step, ...]

@@ -309,7 +309,7 @@ def test_a_server_is_matched_with_its_own_shard_below_a_chroot():
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_remedy_that_can_cost_rows_says_so(kind):
-    _, remedy, risk = advice(kind)
+    _, remedy, risk, *_ = advice(kind)
     if re.search(r"DROP REPLICA|RESTORE REPLICA|is_lost|clones|\b(drop|recreate|delete)\b", remedy):
         assert re.search("loses|lose rows|detach|miss the rows", risk)
     if "RESTORE REPLICA" in remedy:
