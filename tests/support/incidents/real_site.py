@@ -1,0 +1,70 @@
+"""Incidents on ClickHouse 18.16 servers and ZooKeeper."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any, TypeVar
+
+from benchmarks.clickhouse_server import ClickHouseServer
+from clickhouse_sim.inspector.sources.http_server import HttpServer
+from clickhouse_sim.inspector.sources.snapshot import ServerReport
+from coordinator.api import Session
+from coordinator.clients.kazoo_client import KazooCoordinator
+from tests.support.incidents.site import Site
+
+T = TypeVar("T")
+
+
+class RealSite(Site):
+    """Has new servers and an empty /clickhouse. Closing `stack` kills the servers."""
+
+    is_real = True
+    stuck_after = 0.25
+    patience = 60.0
+
+    def __init__(self, zookeeper: str, folder: Path) -> None:
+        super().__init__()
+        self.servers: dict[str, ClickHouseServer] = {}
+        self._zookeeper, self._folder, self._running = zookeeper, folder, set()
+        self._runner = self.stack.enter_context(asyncio.Runner())
+        self._session = self._runner.run(KazooCoordinator(zookeeper).connect())
+        self.stack.callback(lambda: self._runner.run(self._session.close()))
+        if "clickhouse" in self.children("/"):
+            self.delete_znode("/clickhouse")
+
+    @property
+    def running(self) -> list[str]:
+        return sorted(self._running)
+
+    def start(self, replica: str) -> None:
+        if replica not in self.servers:
+            self.servers[replica] = ClickHouseServer(replica, self._folder / replica, self._zookeeper)
+            self.stack.callback(self.servers[replica].kill)
+        if replica not in self._running:
+            self.servers[replica].start()
+            self._running.add(replica)
+
+    def stop(self, replica: str) -> None:
+        self.servers[replica].stop()
+        self._running.discard(replica)
+
+    def sql(self, replica: str, text: str, **settings: int) -> list[tuple[Any, ...]]:
+        return [tuple(line.split("\t")) for line in self.servers[replica].query(text, settings).splitlines()]
+
+    def folder(self, replica: str) -> Path:
+        return self._folder / replica / "data/data/default/t"
+
+    def with_session(self, work: Callable[[Session], Awaitable[T]]) -> T:
+        return self._runner.run(work(self._session))
+
+    def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)
+
+    def now(self) -> float:
+        return time.time()
+
+    def reports(self) -> list[ServerReport]:
+        return [HttpServer(f"127.0.0.1:{self.servers[name].http_port}").report() for name in self.running]

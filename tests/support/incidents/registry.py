@@ -1,0 +1,145 @@
+"""The incidents whose remedies the tests execute. Every module in cases/ is loaded."""
+
+from __future__ import annotations
+
+import importlib
+import pkgutil
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cache
+from pathlib import Path
+
+from clickhouse_sim.inspector.diagnosis.advice import KINDS, Advice, table_advice
+from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question
+from clickhouse_sim.inspector.diagnosis.findings import Finding
+from clickhouse_sim.inspector.diagnosis.steps import Step
+from tests.support.incidents.site import Site
+
+Builder = Callable[[Site], object]
+
+
+@dataclass(frozen=True)
+class Incident:
+    """`build` causes `kind`. Afterwards, every running replica must have exactly the keys `rows`.
+
+    `when` is the start of an alternative's condition as the toml file has it; without it, the first choice runs.
+    `replica` selects among several reports of the kind. `fills` are the values that an operator must supply, with
+    the replica to act on as "replica". `then` is a kind that the risk announces, and whose remedy runs next.
+    `remains` are the kinds that `check` still reports. A `transient` incident would end without a remedy.
+    `not_on_18` says why ClickHouse 18.16 cannot express the incident or its remedy.
+    """
+
+    name: str
+    kind: str
+    build: Builder
+    rows: Sequence[int]
+    when: str = ""
+    replica: str | None = None
+    fills: Mapping[str, object] = field(default_factory=dict)
+    then: str = ""
+    remains: Sequence[str] = ()
+    transient: bool = False
+    not_on_18: str = ""
+
+    def arise(self, site: Site) -> Finding | Explanation:
+        """Build the incident, and return its report once it is clear that it does not end by itself."""
+        self.build(site)
+        found = _awaited(site, self.kind, self.replica, self.transient)
+        if not self.transient:
+            site.sleep(1 if site.is_real else 70)  # the model retries everything within a minute
+            found = _report(site, self.kind, self.replica, False)
+            assert found, f"{self.kind} ends without a remedy: {_state(site)}"
+        return found
+
+    def steps(self, site: Site, found: Finding | Explanation | Advice) -> tuple[Step, ...]:
+        if self.fills:
+            (table,) = site.diagnosis().tables
+            found = table_advice(self.kind, table, self.fills["replica"], self.fills)
+        if not self.when:
+            return found.steps
+        start = self.when.partition("{")[0]
+        (steps,) = (each.steps for each in found.alternatives if each.condition.startswith(start))
+        return steps
+
+    def verify(self, site: Site) -> None:
+        """Build the incident, execute its remedy, and check the diagnosis and the rows."""
+        with site.stack:
+            found = self.arise(site)
+            steps = self.steps(site, found)
+            assert steps, f"no steps in: {found.remedy}"
+            site.execute(steps)
+            if self.then:
+                site.execute(_awaited(site, self.then, None, False).steps)
+            self.assert_cured(site)
+
+    def assert_cured(self, site: Site) -> None:
+        def is_clean() -> bool:
+            diagnosis = site.diagnosis()
+            kinds = {each.kind for each in diagnosis.findings()}
+            return kinds == set(self.remains) and not diagnosis.explanations(Question())
+
+        site.until(is_clean, lambda: _state(site))
+        site.sleep(2 * site.stuck_after)  # a part that is missing is reported only when it is overdue
+        site.until(is_clean, lambda: _state(site))
+        found = {name: site.keys(name) for name in site.running if ("t",) in site.sql(name, "SHOW TABLES")}
+        assert found == dict.fromkeys(found, list(self.rows)), f"expected {self.rows}, found {found}"
+        assert found or not self.rows
+
+
+_INCIDENTS: dict[str, Incident] = {}
+
+
+def incident(kind: str, rows: Sequence[int], **options: object) -> Callable[[Builder], Builder]:
+    """Register the decorated builder, with the other fields of `Incident` as options. It may be applied repeatedly."""
+
+    def register(build: Builder) -> Builder:
+        name = f"{kind}:{build.__name__}" + ":alternative" * ("when" in options)
+        assert name not in _INCIDENTS, f"{name} is registered twice"
+        _INCIDENTS[name] = Incident(name, kind, build, rows, **options)
+        return build
+
+    return register
+
+
+@cache
+def incidents() -> dict[str, Incident]:
+    for module in pkgutil.iter_modules([str(Path(__file__).with_name("cases"))]):
+        importlib.import_module(f"{__package__}.cases.{module.name}")
+    return _INCIDENTS
+
+
+def untested() -> list[str]:
+    """Return the remedies and alternatives with steps that no incident executes."""
+    missing = []
+    for kind, keys in KINDS.items():
+        tested = [each.when for each in incidents().values() if each.kind == kind]
+        if "steps" in keys and "" not in tested:
+            missing.append(kind)
+        missing += [
+            f"{kind}: {each['when']}"
+            for each in keys.get("alternatives", ())
+            if "steps" in each and not any(when and each["when"].startswith(when) for when in tested)
+        ]
+    return missing
+
+
+def _awaited(site: Site, kind: str, replica: str | None, may_wait: bool) -> Finding | Explanation:
+    return site.until(lambda: _report(site, kind, replica, may_wait), lambda: f"no {kind} in {_state(site)}")
+
+
+def _report(site: Site, kind: str, replica: str | None, may_wait: bool) -> Finding | Explanation | None:
+    diagnosis = site.diagnosis()
+    found = [each for each in diagnosis.findings() if each.kind == kind]
+    found += [
+        each
+        for each in diagnosis.explanations(Question())
+        if each.cause == kind and (may_wait or each.verdict != "waiting")
+    ]
+    return next((each for each in found if replica in (None, each.replica)), None)
+
+
+def _state(site: Site) -> str:
+    diagnosis = site.diagnosis()
+    lines = [f"{each.kind} on {each.replica}: {each.evidence}" for each in diagnosis.findings()]
+    lines += [f"{each.verdict} {each.cause}: {each.explanation}" for each in diagnosis.explanations(Question())]
+    return "\n".join(lines) or "a healthy cluster"
