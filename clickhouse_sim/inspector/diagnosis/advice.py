@@ -4,28 +4,34 @@ A kind has these keys, all optional:
 
 - `steps`: templates of `Step`. `replica` is "{replica}" unless given.
 - `before` and `note`: sentences that are printed before and after the steps.
-- `collect`: instead of `steps`, what to collect because no remedy is safe.
-- `alternatives`: each has a condition `when` ("If its disk is gone"), and `steps` or a `note` or both.
+- `needs`: the values without which the steps are not safe, and are left out.
+- `collect`: what to collect if there are no steps, because no remedy is safe.
+- `alternatives`: each has a condition `when` ("If its disk is gone"), and may have `needs`, `steps` and a `note`.
 - `risk`, and `setting`, the limit involved.
 
 `{name}` stands for a value. In the statement of an `sql` step it is quoted: {table} as a name, an int as a number,
 `Sql` not at all, and anything else as a string. `{name:sql}` does the same elsewhere. A step that uses a list is
 repeated for each element. If a value is missing, None or "", the text shows <name> and there are no steps.
+{database} and {table_name} follow from {table}, and {partition} from {part}.
 """
 
 from __future__ import annotations
 
+import re
 import tomllib
 from collections.abc import Iterator, Mapping, Sequence
+from functools import cache
 from importlib.resources import files
 from itertools import groupby, product
 from string import Formatter
 from typing import Any, NamedTuple
 
+from clickhouse_sim.inspector.diagnosis.remedy_values import TABLE_VALUES
 from clickhouse_sim.inspector.diagnosis.steps import Action, Alternative, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
+from replica.protocol.part_name import PartName
 from replica.protocol.quoting import string_literal
 
 Values = Mapping[str, object]
@@ -38,7 +44,7 @@ KINDS: dict[str, dict[str, Any]] = {
 }
 
 _MOST_REPEATS = 5
-_UNKNOWN = {"other": "another replica", "replica": "the replica"}
+_UNKNOWN = {"other": "another replica", "peers": "the other replicas", "replica": "the replica"}
 _SENTENCES = {
     Action.SQL: "run on {replica}: {value};",
     Action.START: "start {replica}.",
@@ -77,38 +83,35 @@ def advice(
 def table_advice(kind: str, table: Table, replica: str, *cases: Values) -> Advice:
     """Return one remedy for all `cases`: each step is repeated for the values of each, without duplicates.
 
-    Adds {table}, {path}, {replica}, the lists {replicas}, {active} and {others}, and {other}, which is a working
-    replica other than {replica}. In a step, {table} is the name that the table has on the step's replica.
+    Adds {table}, {path}, {replica} and `TABLE_VALUES`. In a step, {table} is the name on the step's replica.
     """
-    working = [
-        each.name
-        for each in table.replicas
-        if each.is_active and not each.is_lost and not (each.server and each.server.status["is_readonly"])
-    ]
     names = {each.name: each.table_name for each in table.replicas if each.table_name}
-    common = {
-        "table": names.get(replica, table.table_name),
-        "path": table.path,
-        "replica": replica,
-        "replicas": [each.name for each in table.replicas],
-        "others": [each.name for each in table.replicas if each.name != replica],
-        "active": working or None,
-        "other": next((name for name in working if name != replica), None),
-    }
+    common = {"table": names.get(replica, table.table_name), "path": table.path, "replica": replica}
+    common |= {name: TABLE_VALUES[name](table, replica) for name in _names_in(kind) if name in TABLE_VALUES}
     return _advice(kind, [{**common, **case} for case in cases or [{}]], names)
 
 
+@cache
+def _names_in(kind: str) -> frozenset[str]:
+    keys = KINDS[kind]
+    needed = (name for each in (keys, *keys.get("alternatives", ())) for name in each.get("needs", ()))
+    return frozenset((*needed, *re.findall(r"\{(\w+)", str(keys))))
+
+
 def _advice(kind: str, cases: Sequence[Values], names: Mapping[str, TableName]) -> Advice:
+    def fitting(remedy: Mapping[str, Any]) -> list[Values]:
+        return [case for case in cases if all(case.get(name) not in (None, "") for name in remedy.get("needs", ()))]
+
     keys, prose = KINDS[kind], _Filler(cases[0]).fill
-    text, steps = _plan(keys.get("steps", ()), cases, names)
-    sentences = [prose(keys.get("before", "")), text[:1].upper() + text[1:]]
-    if "collect" in keys:
-        sentences.append(f"There is no safe remedy. Collect {prose(keys['collect'])}")
-    sentences.append(prose(keys.get("note", "")))
+    text, steps = _plan(keys.get("steps", ()), fitting(keys), names)
+    others = list(filter(fitting, keys.get("alternatives", ())))
+    if "collect" in keys and not text:
+        text = f"there is no safe remedy{' without more facts' * bool(others)}. Collect {prose(keys['collect'])}"
+    sentences = [prose(keys.get("before", "")), text[:1].upper() + text[1:], prose(keys.get("note", ""))]
     alternatives = []
-    for each in keys.get("alternatives", ()):
-        text, other_steps = _plan(each.get("steps", ()), cases, names)
-        condition = prose(each["when"])
+    for each in others:
+        text, other_steps = _plan(each.get("steps", ()), fitting(each), names)
+        condition = _Filler(fitting(each)[0]).fill(each["when"])
         sentences += [condition + (":" if text.startswith("(") else ","), text, prose(each.get("note", ""))]
         if other_steps:
             alternatives.append(Alternative(condition, other_steps))
@@ -153,6 +156,10 @@ def _expand(template: Mapping[str, str], case: Values, names: Mapping[str, Table
         yield Step(action, name, filler.fill(target), filler.fill(value, action is Action.SQL)), filler.is_complete
 
 
+def step_text(step: Step) -> str:
+    return next(_sentences([step])).removesuffix(";")
+
+
 def _sentences(steps: Sequence[Step | str]) -> Iterator[str]:
     """Join the steps that differ only in the replica, and then the statements that run on the same replicas."""
     joined: list[Step | str] = []
@@ -190,6 +197,8 @@ class _Filler:
         value, table = self.values.get(name), self.values.get("table")
         if isinstance(table, tuple):
             value = {"table": Sql(sql_name(table)), "database": table[0], "table_name": table[1]}.get(name, value)
+        if name == "partition" and value is None and isinstance(part := self.values.get("part"), PartName):
+            value = part.partition_id
         if value is None or value == "":
             self.is_complete = False
             return f"<{name}>" if is_sql else _UNKNOWN.get(name, f"<{name}>")

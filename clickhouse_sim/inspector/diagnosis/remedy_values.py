@@ -1,0 +1,120 @@
+"""The values that remedies take from a table. A value is None if the steps that use it would not be safe."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue
+from clickhouse_sim.inspector.model.table import Replica, Table
+
+# What ClickHouse creates directly below a table's path (StorageReplicatedMergeTree.cpp), except zero-copy locks.
+_TABLE_CHILDREN = re.compile(
+    "(async_)?blocks|(nonincrement_)?block_numbers|columns|column_ids|deduplication_hashes|dropped|leader_election|log"
+    "|lost_part_count|metadata|mutations|part_moves_shard|pinned_part_uuids|quorum|replicas|table_shared_id|temp"
+    "|alter_partition_version"
+)
+
+
+def has_log_gap(table: Table, replica: Replica) -> bool:
+    """Whether entries were removed from the log before the replica copied them."""
+    log = table.node("log")
+    is_set = replica.log_pointer is not None and table.node(f"replicas/{replica.name}/log_pointer").data
+    return bool(is_set and not log.gap and log.children and log.children[0] > f"log-{replica.log_pointer:010}")
+
+
+def log_end(table: Table) -> int:
+    """Return the number of the next log entry."""
+    log = table.node("log")
+    created = (log.stat.cversion + log.stat.num_children) // 2  # cversion counts creations and deletions
+    numbers = (int(name[4:]) for name in reversed(log.children) if re.fullmatch(r"log-[0-9]{10}", name))
+    return max(created, next(numbers, -1) + 1)
+
+
+def _follows_the_log(table: Table, replica: Replica) -> bool:
+    return (
+        replica.log_pointer is not None and replica.log_pointer <= log_end(table) and not has_log_gap(table, replica)
+    )
+
+
+def _is_working(replica: Replica) -> bool:
+    is_readonly = replica.server and replica.server.status["is_readonly"]
+    return bool(replica.is_active) and not replica.is_lost and not is_readonly
+
+
+def _peers(table: Table, name: str) -> list[str]:
+    return [each.name for each in table.replicas if each.name != name and _is_working(each)]
+
+
+def _cloning(table: Table, name: str) -> list[Replica]:
+    """A lost replica picks its source among all that are not lost, so those that skip entries must be marked too."""
+    return [
+        each for each in table.replicas if each.name == name or not (each.is_lost or _follows_the_log(table, each))
+    ]
+
+
+def _sources(table: Table, name: str) -> list[Replica]:
+    """Return the replicas that `name` may pick to clone, or none unless all are sound and one works."""
+    cloning = _cloning(table, name)
+    sources = [each for each in table.replicas if not each.is_lost and each not in cloning]
+    is_sound = table.is_complete and not table.node("log").gap and not any(each.intersections for each in sources)
+    return sources if is_sound and any(map(_is_working, sources)) else []
+
+
+def _has_all_rows(table: Table, source: Replica, others: list[Replica]) -> bool:
+    """Cloning detaches the parts that the source neither has nor expects."""
+    queue = RebuiltQueue(source, table.snapshot.time)
+    return not queue.conflicts and all(queue.accounts_for(part) for each in others for part in each.parts)
+
+
+def _is_clone_lossless(table: Table, name: str) -> bool | None:
+    sources = _sources(table, name)
+    return (bool(sources) and all(_has_all_rows(table, each, _cloning(table, name)) for each in sources)) or None
+
+
+def _best(table: Table, _: str) -> str | None:
+    """The replica that all others can clone without loss."""
+    if not table.is_complete or table.node("log").gap:
+        return None
+    candidates = (each for each in table.replicas if _follows_the_log(table, each) and not each.intersections)
+    return next((each.name for each in candidates if _has_all_rows(table, each, table.replicas)), None)
+
+
+def _is_metadata_older(table: Table, name: str) -> bool | None:
+    """Cloning copies the definition only from a source with a higher version (`cloneMetadataIfNeeded`)."""
+    own = next((each.metadata_version for each in table.replicas if each.name == name), None)
+    versions = (each.metadata_version for each in _sources(table, name))
+    return (own is not None and all(each is not None and each > own for each in versions)) or None
+
+
+def _undecodable_entry(table: Table, name: str) -> str | None:
+    first = next((each.uncopied[0] for each in table.replicas if each.name == name and each.uncopied), None)
+    return first.znode if first and first.entry is None else None
+
+
+def _is_unused(table: Table, _: str) -> bool | None:
+    """Whether the path holds nothing but a table that no known server has."""
+    root, snapshot = table.snapshot.nodes.get(table.path), table.snapshot
+    if root is None or root.gap or table.path == "/" or not all(map(_TABLE_CHILDREN.fullmatch, root.children)):
+        return None
+    paths = (row["zookeeper_path"] for server in snapshot.servers for row in server.rows.get("replicas", ()))
+    return not any(path and table.path.endswith(path.rstrip("/")) for path in paths) or None
+
+
+TABLE_VALUES: dict[str, Callable[[Table, str], object]] = {
+    "replicas": lambda table, _: [each.name for each in table.replicas],
+    "others": lambda table, name: [each.name for each in table.replicas if each.name != name],
+    "active": lambda table, _: _peers(table, "") or None,
+    "inactive": lambda table, _: [each.name for each in table.replicas if each.is_active is False],
+    "peers": lambda table, name: _peers(table, name) or None,
+    "other": lambda table, name: next(iter(_peers(table, name)), None),
+    "cloning": lambda table, name: [each.name for each in _cloning(table, name)],
+    "sources": lambda table, name: [each.name for each in _sources(table, name)] or None,
+    "is_clone_lossless": _is_clone_lossless,
+    "is_clone_lossy": lambda table, name: bool(_sources(table, name) and not _is_clone_lossless(table, name)) or None,
+    "is_metadata_older": _is_metadata_older,
+    "best": _best,
+    "undecodable_entry": _undecodable_entry,
+    "is_unused": _is_unused,
+}
+"""Functions of the table and of the replica to act on."""
