@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import click
@@ -25,6 +25,7 @@ from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.selection import only_selected
+from clickhouse_sim.inspector.sources.snapshot import Snapshot, Structure
 from clickhouse_sim.inspector.sources.snapshot_file import save, snapshot_lines
 
 
@@ -42,7 +43,19 @@ def write_snapshot(table: str | None, output: Path, origin: Origin) -> None:
         save(snapshot, output)
     for note in unread_notes(snapshot, tables):
         narrate(note)
-    narrate(f"Wrote {counted(len(snapshot.nodes), 'znode')} of {counted(len(tables), 'table')} to {output}.")
+    content = listed([*_ddl_counts(snapshot), counted(len(tables), "table")])
+    narrate(f"Wrote {counted(len(snapshot.nodes), 'znode')} of {content} to {output}.")
+
+
+def _ddl_counts(snapshot: Snapshot) -> list[str]:
+    counts = Counter(snapshot.structures[path] for path in snapshot.ddl_logs)
+    nouns = {Structure.DDL_QUEUE: "DDL queue", Structure.DATABASE: "Replicated database"}
+    return [counted(counts[structure], noun) for structure, noun in nouns.items() if counts[structure]]
+
+
+def _unchecked_notes(diagnosis: Diagnosis) -> list[str]:
+    phrases = diagnosis.unchecked()
+    return [f"Not checked: {'; '.join(phrases)}."] if phrases else []
 
 
 def question_of(replica: str | None, entry: str | None, part: str | None, mutation: str | None) -> Question:
@@ -50,8 +63,10 @@ def question_of(replica: str | None, entry: str | None, part: str | None, mutati
     if sum(each is not None for each in (entry, part, mutation)) > 1:
         raise click.UsageError("Use only one of --entry, --part and --mutation.")
     if entry is not None:
-        if not (found := re.fullmatch(r"(queue-|log-)?([0-9]{1,10})", entry)):
-            raise click.UsageError(f"{entry!r} is not an entry name such as queue-0000000012, queue-12 or log-7.")
+        if not (found := re.fullmatch(r"(queue-|log-|query-)?([0-9]{1,10})", entry)):
+            raise click.UsageError(
+                f"{entry!r} is not an entry name such as queue-0000000012, queue-12, log-7 or query-3."
+            )
         return Question(replica, entry=f"{found[1] or 'queue-'}{found[2]:0>10}")
     if part is not None:
         if not (name := decode_part(part)):
@@ -62,30 +77,38 @@ def question_of(replica: str | None, entry: str | None, part: str | None, mutati
     return Question(replica, mutation=mutation and mutation.zfill(10))
 
 
-def require_replica(replica: str | None, tables: list[Table]) -> None:
-    names = sorted({each.name for table in tables for each in table.replicas})
+def require_replica(replica: str | None, tables: list[Table], hosts: Iterable[str] = ()) -> None:
+    names = sorted({*hosts, *(each.name for table in tables for each in table.replicas)})
     if replica is not None and names and replica not in names:
         raise click.UsageError(f"There is no replica {replica}. The replicas are {listed(names, 10)}.")
 
 
 def show_why(table: str | None, question: Question, stuck_after: float, origin: Origin, renderer: Renderer) -> None:
     diagnosis = Diagnosis(origin.capture(table, Detail.DIAGNOSIS), stuck_after)
-    require_replica(question.replica, diagnosis.tables)
+    hosts = [host for queue in diagnosis.ddl_queues for host in queue.hosts]
+    hosts += (replica.name for database in diagnosis.databases for replica in database.replicas)
+    require_replica(question.replica, diagnosis.tables, hosts)
     explanations = diagnosis.explanations(question)
     print_explanations(explanations, renderer)
+    findings = diagnosis.findings()
     unread = unread_notes(diagnosis.snapshot, diagnosis.tables)
+    if diagnosis.has_ddl:  # then it is no fault that there are no tables
+        unread = [note for note in unread if note in {each.evidence for each in findings}]
+    unread += (each.evidence for each in diagnosis.ddl_problems if each.kind == "unreadable")
     unread += unregistered_notes(diagnosis.snapshot, diagnosis.tables, question.replica)
     notes = [*unread, *_whereabouts(diagnosis.tables, question)]
     if explanations:
         notes += diagnosis.limits()
-    elif diagnosis.tables:
+    elif diagnosis.tables or diagnosis.has_ddl:
         notes.append(
             _nothing_waits(diagnosis.tables, question) + " in the znodes that could be read" * bool(unread) + "."
         )
-    others = {each.kind for each in diagnosis.findings() if each.severity in (Severity.ERROR, Severity.WARNING)}
+    others = {each.kind for each in findings if each.severity in (Severity.ERROR, Severity.WARNING)}
     if question == Question() and (others := others - {each.cause for each in explanations}):
         notes.append(f"`chsim check` also reports {listed(sorted(others))}.")
-    for note in notes:
+    if counts := _ddl_counts(diagnosis.snapshot):
+        notes.append(f"Checked {listed([*counts, counted(len(diagnosis.tables), 'table')])}.")
+    for note in [*notes, *_unchecked_notes(diagnosis)]:
         narrate(note)
 
 
@@ -117,7 +140,9 @@ def _pending_work(diagnosis: Diagnosis) -> str:
         len({each.id for progress in waits.mutations.values() for each in progress.unfinished})
         for waits in diagnosis.waits
     )
-    return listed(filter(None, [entries and entry_count(entries), mutations and counted(mutations, "mutation")]))
+    tasks = len({(each.path, task.name) for each in diagnosis.ddl_problems for task in each.tasks})
+    counts = [entries and entry_count(entries), mutations and counted(mutations, "mutation")]
+    return listed(filter(None, [*counts, tasks and counted(tasks, "DDL task")]))
 
 
 def run_check(table: str | None, stuck_after: float, origin: Origin, renderer: Renderer) -> int:
@@ -125,7 +150,7 @@ def run_check(table: str | None, stuck_after: float, origin: Origin, renderer: R
     diagnosis = Diagnosis(origin.capture(table, Detail.DIAGNOSIS), stuck_after)
     findings = diagnosis.findings()
     print_findings(findings, renderer)
-    for note in diagnosis.limits():
+    for note in [*diagnosis.limits(), *_unchecked_notes(diagnosis)]:
         narrate(note)
     if not findings and (pending := _pending_work(diagnosis)):
         narrate(f"Pending but not overdue: {pending}. See `chsim why`.")
@@ -134,5 +159,6 @@ def run_check(table: str | None, stuck_after: float, origin: Origin, renderer: R
     )
     replicas = counted(sum(len(each.replicas) for each in diagnosis.tables), "replica")
     result = f"{counted(len(findings), 'finding')} ({counts})" if findings else "no findings"
-    narrate(f"Checked {counted(len(diagnosis.tables), 'table')} and {replicas}: {result}.")
+    checked = [*_ddl_counts(diagnosis.snapshot), counted(len(diagnosis.tables), "table"), replicas]
+    narrate(f"Checked {listed(checked)}: {result}.")
     return exit_code(findings)

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from clickhouse_sim.inspector.diagnosis import part_checks, replica_checks, table_checks
+from clickhouse_sim.inspector.diagnosis import disk_checks, part_checks, replica_checks, table_checks
 from clickhouse_sim.inspector.diagnosis.advice import advice
 from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS, reported_reason
+from clickhouse_sim.inspector.diagnosis.coverage import unchecked
+from clickhouse_sim.inspector.diagnosis.database_checks import database_problems
+from clickhouse_sim.inspector.diagnosis.ddl_checks import queue_problems
 from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question, explain
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.absence import explain_absences
+from clickhouse_sim.inspector.model.ddl import decode_databases, decode_queues
 from clickhouse_sim.inspector.model.decoding import decode_tables
 from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.model.table import Table
@@ -31,7 +36,11 @@ _CHECKS = (
     part_checks.divergence,
     part_checks.checksums,
     part_checks.part_counts,
+    disk_checks.registration,
+    disk_checks.detached,
+    table_checks.drops,
     table_checks.locks,
+    table_checks.zero_copy_locks,
     table_checks.quorums,
     table_checks.unknown_ages,
     table_checks.growth,
@@ -42,19 +51,43 @@ class Diagnosis:
     def __init__(self, snapshot: Snapshot, stuck_after: float = STUCK_AFTER_SECONDS) -> None:
         self.snapshot = snapshot
         self.tables = decode_tables(snapshot)
+        self.ddl_queues = decode_queues(snapshot)
+        self.databases = decode_databases(snapshot)
+        explain_absences(snapshot, self.tables, [*self.ddl_queues, *self.databases])
         self.waits = [Waits(table, stuck_after) for table in self.tables]
+        self.ddl_problems = [
+            *(each for queue in self.ddl_queues for each in queue_problems(queue, snapshot, stuck_after)),
+            *(each for database in self.databases for each in database_problems(database, snapshot, stuck_after)),
+        ]
+
+    @property
+    def has_ddl(self) -> bool:
+        """Whether there was something to check apart from tables."""
+        return any(each.tasks for each in self.ddl_queues) or any(each.replicas for each in self.databases)
 
     def explanations(self, question: Question) -> list[Explanation]:
         """Return the explanations, the worst first."""
-        return sorted(
-            (each for waits in self.waits for each in explain(waits, question)), key=lambda each: each.verdict.rank
-        )
+        found = [each for waits in self.waits for each in explain(waits, question)]
+        found += filter(None, (each.explanation(question, self.snapshot.time) for each in self.ddl_problems))
+        return sorted(found, key=lambda each: each.verdict.rank)
 
     def findings(self) -> list[Finding]:
         """Return the findings, the worst first."""
-        found = [each for waits in self.waits for check in _CHECKS for each in check(waits)]
-        found += [*unregistered(self.snapshot, self.tables), *source_findings(self.snapshot)]
+        found = [
+            each
+            for waits in self.waits
+            for check in ((table_checks.drops,) if table_checks.is_dropped(waits.table) else _CHECKS)
+            for each in check(waits)
+        ]
+        found += filter(None, (each.finding() for each in self.ddl_problems))
+        found += unregistered(self.snapshot, self.tables)
+        found += disk_checks.non_replicated(self.snapshot)
+        found += (each for each in source_findings(self.snapshot) if each.kind != "no-tables" or not self.has_ddl)
         return sorted(found, key=lambda each: list(Severity).index(each.severity))
+
+    def unchecked(self) -> list[str]:
+        """Return a phrase for each kind of thing that was seen, or may exist, but was not checked."""
+        return unchecked(self.snapshot)
 
     def limits(self) -> list[str]:
         """Return what this source cannot show."""

@@ -11,7 +11,7 @@ from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, findi
 from clickhouse_sim.inspector.diagnosis.mutations import lock_cause
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import duration, listed
-from clickhouse_sim.inspector.model.table import Table
+from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.capture import ID_DIRECTORIES
 
 # Well above what cleanup leaves with the default settings of any release.
@@ -37,10 +37,40 @@ def structure(waits: Waits) -> Iterator[Finding]:
         yield finding(Severity.ERROR, "znodes-missing", table, "", f"Missing: {listed(table.missing)}.")
 
 
+def is_dropped(table: Table) -> bool:
+    """Whether the znodes only await their removal, so that nothing else about them matters."""
+    if not table.replicas:
+        return table.node("dropped").data is not None
+    return not table.node("replicas").gap and all(_is_dropped(each) for each in table.replicas)
+
+
+def _is_dropped(replica: Replica) -> bool:
+    return replica.absence is not None and replica.absence.kind == "table-dropped"
+
+
+def drops(waits: Waits) -> Iterator[Finding]:
+    table = waits.table
+    for replica in table.replicas:
+        if replica.absence and _is_dropped(replica):
+            yield finding(Severity.INFO, "table-dropped", table, replica.name, replica.absence.evidence)
+    if not table.replicas and is_dropped(table):
+        mark = table.node("dropped")
+        time, is_running = mark.stat.ctime / 1000, "lock" in mark.children
+        evidence = f"The last replica was dropped {duration(table.age(time))} ago, and " + (
+            "a server is removing the znodes." if is_running else "no server is removing the remaining znodes."
+        )
+        severity = Severity.WARNING if waits.is_overdue(time) and not is_running else Severity.INFO
+        yield finding(severity, "table-drop-unfinished", table, "", evidence)
+
+
+def zero_copy_locks(waits: Waits) -> Iterator[Finding]:
+    return waits.zero_copy.findings()
+
+
 def locks(waits: Waits) -> Iterator[Finding]:
     for lock in waits.table.locks:
         if (cause := lock_cause(waits.table, lock, waits.stuck_after)).verdict is Verdict.STUCK:
-            yield finding(Severity.WARNING, cause.kind, waits.table, cause.replica, cause.root)
+            yield finding(Severity.WARNING, cause.kind, waits.table, cause.replica, cause.root, **cause.values)
 
 
 def quorums(waits: Waits) -> Iterator[Finding]:

@@ -1,4 +1,4 @@
-"""Read the znodes of tables from a running cluster.
+"""Read the znodes of tables, DDL queues and Replicated databases from a running cluster.
 
 The reads are not atomic, so they follow the direction in which work moves: a replica's pointers, then its queue, then
 its parts, and the shared log last. An entry that moves meanwhile may be seen twice but is not missed.
@@ -10,15 +10,26 @@ import time
 from collections.abc import Iterable
 from enum import IntEnum
 
-from clickhouse_sim.inspector.sources.discovery import MAX_CHILDREN, find_tables, select_tables, too_many
+from clickhouse_sim.inspector.sources.discovery import MAX_CHILDREN, search, select_tables, too_many, zero_copy_above
 from clickhouse_sim.inspector.sources.readers import Reader, concurrently
-from clickhouse_sim.inspector.sources.snapshot import NOT_RECORDED, Node, Snapshot
+from clickhouse_sim.inspector.sources.secrets import hide_secrets
+from clickhouse_sim.inspector.sources.shapes import TASK
+from clickhouse_sim.inspector.sources.snapshot import NOT_RECORDED, Node, Snapshot, Structure, child_of
 from coordinator.api import NoNode, RequestRefused
 
 ID_DIRECTORIES = ("blocks", "async_blocks", "deduplication_hashes")
 
 _TABLES_AT_ONCE = 8
-_DIAGNOSED = ("metadata", "columns", "mutations", "block_numbers", "quorum", "lost_part_count")
+_DIAGNOSED = (
+    "metadata",
+    "columns",
+    "mutations",
+    "block_numbers",
+    "quorum",
+    "lost_part_count",
+    "table_shared_id",
+    "dropped",
+)
 
 
 class Detail(IntEnum):
@@ -26,24 +37,42 @@ class Detail(IntEnum):
 
     LOG = 0  # only the log
     QUEUES = 1  # replicas, the names of their parts, quorums, mutations and the log entries yet to be copied
-    DIAGNOSIS = 2  # also part headers and the number of deduplication ids
+    DIAGNOSIS = 2  # also part headers, the number of deduplication ids, zero-copy locks, and the DDL logs
     EVERYTHING = 3
 
 
 async def capture(reader: Reader, scope: str, detail: Detail) -> Snapshot:
-    """Read the tables that `scope` selects. Raises SessionLost."""
-    snapshot = Snapshot(time.time(), scope=scope)
-    paths, snapshot.unsearched = await locate(reader, scope)
-    await concurrently(_Capture(reader, snapshot.nodes, detail).table, paths, _TABLES_AT_ONCE)
-    snapshot.tables = [path for path in paths if path in snapshot.nodes]
+    """Read what `scope` selects. Raises SessionLost."""
+    snapshot = await locate(reader, scope)
+    copy = _Capture(reader, snapshot.nodes, detail)
+    await concurrently(copy.table, snapshot.tables, _TABLES_AT_ONCE)
+    snapshot.tables = [path for path in snapshot.tables if path in snapshot.nodes]
+    if detail >= Detail.DIAGNOSIS:
+        locks = [path for table in snapshot.tables for path in snapshot.zero_copy_paths(table)]
+        hosts = snapshot.paths(Structure.DDL_HOSTS) if snapshot.ddl_logs else []
+        await concurrently(copy.tree, [*locks, *hosts], _TABLES_AT_ONCE)
+        for path in snapshot.ddl_logs:
+            await (copy.database if snapshot.structures[path] is Structure.DATABASE else copy.tasks)(path)
+    snapshot.ddl_logs = [path for path in snapshot.ddl_logs if path in snapshot.nodes]
     snapshot.link()
+    hide_secrets(snapshot)
     return snapshot
 
 
-async def locate(reader: Reader, scope: str) -> tuple[list[str], dict[str, str]]:
-    """As `find_tables`, for a table name, a path, or all tables."""
-    paths, unsearched = await find_tables(reader, (scope.rstrip("/") if scope.startswith("/") else "") or "/")
-    return await select_tables(reader, paths, scope), unsearched
+async def locate(reader: Reader, scope: str) -> Snapshot:
+    """Return a snapshot without znodes of what a table name, a path, or "" for everything selects."""
+    now, root = time.time(), (scope.rstrip("/") if scope.startswith("/") else "") or "/"
+    found = await search(reader, root)
+    tables = await select_tables(reader, found.tables, scope)
+    logs = [path for path, each in found.structures.items() if each in (Structure.DDL_QUEUE, Structure.DATABASE)]
+    return Snapshot(
+        now,
+        tables=tables,
+        unsearched=found.unsearched,
+        scope=scope,
+        structures=found.structures | await zero_copy_above(reader, root),
+        ddl_logs=logs if scope[:1] in ("", "/") else [],
+    )
 
 
 class _Capture:
@@ -56,7 +85,7 @@ class _Capture:
         names = await self._read(path)
         path = path.rstrip("/")  # a chroot can make the table the root
         if self._detail is Detail.LOG:
-            await self._tree(f"{path}/log")
+            await self.tree(f"{path}/log")
             return
         replicas = _paths(f"{path}/replicas", await self._read(f"{path}/replicas"))
         await concurrently(self._pointers_and_queue, replicas)
@@ -68,11 +97,28 @@ class _Capture:
             first = min((f"log-{pointer:0>10}" for pointer in pointers), default="")
             self._skip(_paths(f"{path}/log", (name for name in entries if name < first)))
             entries = [name for name in entries if name >= first]
-        await concurrently(self._tree, _paths(f"{path}/log", entries))
+        await concurrently(self.tree, _paths(f"{path}/log", entries))
+
+    async def database(self, path: str) -> None:
+        """Its log is read last, like a table's. Its table definitions are not needed."""
+        names = set(await self._read(path))
+        self._skip(_paths(path, names & {"metadata", "counter"}))
+        for name in ("max_log_ptr", "logs_to_keep", "replicas"):
+            await self.tree(child_of(path, name))
+        await self.tasks(child_of(path, "log"))
+
+    async def tasks(self, path: str) -> None:
+        names = await self._read(path)
+        await concurrently(self._task, _paths(path, filter(TASK.fullmatch, names)))
+
+    async def _task(self, path: str) -> None:
+        """A host moves from `active` to `finished`, which is the order of the names."""
+        for name in sorted(await self._read(path)):
+            await self.tree(f"{path}/{name}")
 
     async def _pointers_and_queue(self, replica: str) -> None:
-        await concurrently(self._tree, _paths(replica, set(await self._read(replica)) - {"queue", "parts"}))
-        await self._tree(f"{replica}/queue")
+        await concurrently(self.tree, _paths(replica, set(await self._read(replica)) - {"queue", "parts"}))
+        await self.tree(f"{replica}/queue")
 
     async def _parts(self, replica: str) -> None:
         parts = _paths(f"{replica}/parts", await self._read(f"{replica}/parts"))
@@ -80,20 +126,20 @@ class _Capture:
             parts
         )  # a part that is merged away after the listing must stay, because its successor is not listed
         if self._detail >= Detail.DIAGNOSIS:
-            await concurrently(self._tree, parts)
+            await concurrently(self.tree, parts)
 
     async def _shared(self, table: str, name: str) -> None:
         path = f"{table}/{name}"
-        if self._detail is Detail.EVERYTHING or name in _DIAGNOSED:
-            await self._tree(path)
+        if self._detail is Detail.EVERYTHING or name in _DIAGNOSED or name.startswith("zero_copy_"):
+            await self.tree(path)
         elif self._detail is Detail.DIAGNOSIS and name in ID_DIRECTORIES:
             await self._read(path, with_children=False)
         else:
             self._skip([path])
 
-    async def _tree(self, path: str) -> None:
+    async def tree(self, path: str) -> None:
         if names := await self._read(path):
-            await concurrently(self._tree, _paths(path, names))
+            await concurrently(self.tree, _paths(path, names))
 
     async def _read(self, path: str, *, with_children: bool = True) -> list[str]:
         """Record one znode, unless it has been deleted, and return the names of its children."""

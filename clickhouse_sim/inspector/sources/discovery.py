@@ -1,13 +1,15 @@
-"""Find replicated tables in a znode tree that other applications may share."""
+"""Find replicated tables and ClickHouse's other structures in a znode tree that other applications may share."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
+from dataclasses import dataclass, field
 
 from clickhouse_sim.inspector.sources.readers import Reader, concurrently
-from clickhouse_sim.inspector.sources.snapshot import child_of, name_of
+from clickhouse_sim.inspector.sources.shapes import TASK, is_table, may_be_dropped_table, structure_of
+from clickhouse_sim.inspector.sources.snapshot import Structure, child_of, name_of, parent_of
 from coordinator.api import NoNode, RequestRefused
 from replica.api.errors import ClickHouseError
 from replica.protocol.quoting import backquote_if_needed, unescape
@@ -18,56 +20,100 @@ MAX_CHILDREN = 500_000
 
 TableName = tuple[str, str]
 
-_TABLE = frozenset(("log", "metadata", "replicas"))
-_DATABASE = _TABLE | {"max_log_ptr", "counter"}
-_OBJECT_QUEUE = frozenset(("processing", "failed", "metadata"))
-_WITHOUT_TABLES = re.compile(r"^/(zoo)?keeper$|/query-[0-9]{10}$|/zero_copy/zero_copy_\w+$")
+_DATABASE = frozenset(("log", "metadata", "replicas", "max_log_ptr", "counter"))
+_KEEPER_MAP = frozenset(("tables", "dropped", "drop_lock_version"))
+_NOT_SEARCHED = re.compile(r"^/(zoo)?keeper$")
+_HOUSEKEEPING = ("sessions", "zero_copy", "task_queue")
 
 
-def is_table(children: Collection[str]) -> bool:
-    """A Replicated database also has log, metadata and replicas. A damaged table may lack some of them."""
-    if "block_numbers" in children and not _TABLE.isdisjoint(children):
-        return True
-    return _TABLE.issubset(children) and "max_log_ptr" not in children
+@dataclass(slots=True)
+class Found:
+    """`unsearched` has the paths that could not be searched, each with the reason."""
+
+    tables: list[str] = field(default_factory=list)
+    structures: dict[str, Structure] = field(default_factory=dict)
+    unsearched: dict[str, str] = field(default_factory=dict)
 
 
 async def find_tables(reader: Reader, root: str = "/") -> tuple[list[str], dict[str, str]]:
     """Return the table paths at or below `root`, and the paths that could not be searched, with the reasons."""
-    tables: list[str] = []
-    unsearched: dict[str, str] = {}
+    found = await search(reader, root)
+    return found.tables, found.unsearched
+
+
+async def search(reader: Reader, root: str = "/") -> Found:
+    """Return everything at or below `root`, in the order of the paths."""
+    found = Found()
+    unrecognized: list[str] = []
 
     async def visit(path: str) -> list[str]:
         try:
             stat = await reader.exists(path)
             if stat is not None and stat.num_children > MAX_CHILDREN:
-                unsearched[path] = too_many(stat.num_children)
+                found.unsearched[path] = too_many(stat.num_children)
                 return []
             names = await reader.children(path)
         except NoNode:
             return []
         except RequestRefused as refusal:
-            unsearched[path] = refusal.meaning
+            found.unsearched[path] = refusal.meaning
             return []
-        if is_table(names):
-            tables.append(path)
+        if is_table(names) or (may_be_dropped_table(names) and await _has_only(reader, path, "dropped", {"lock"})):
+            found.tables.append(path)
             return []
-        return _worth_searching(path, names)
+        structure = structure_of(path, names)
+        if set(names) == {"data", "metadata"} and await _has_only(reader, path, "metadata", _KEEPER_MAP):
+            structure = Structure.KEEPER_MAP
+        if structure:
+            found.structures[path] = structure
+        elif names:
+            unrecognized.append(path)
+        return _worth_searching(path, names, structure)
 
     level = [root]
     while level:
         level = [path for paths in await concurrently(visit, level) for path in paths]
-    return sorted(tables), dict(sorted(unsearched.items()))
+    known = {root, *_ancestors([*found.tables, *found.structures, *found.unsearched])}
+    for path in unrecognized:
+        if path not in known and parent_of(path) in known and name_of(path) not in _HOUSEKEEPING:
+            found.structures[path] = Structure.OTHER
+    return Found(sorted(found.tables), dict(sorted(found.structures.items())), dict(sorted(found.unsearched.items())))
+
+
+async def zero_copy_above(reader: Reader, root: str) -> dict[str, Structure]:
+    """Return the lock directories that a search from `root` misses, if they have the default name."""
+    paths = []
+    for directory in sorted(child_of(each, "zero_copy") for each in _ancestors([root])):
+        with suppress(RequestRefused):
+            paths += [child_of(directory, name) for name in await reader.children(directory)]
+    return {path: Structure.ZERO_COPY for path in paths if structure_of(path, ()) is Structure.ZERO_COPY}
 
 
 def too_many(children: int) -> str:
     return f"{children:,} children are too many to list safely"
 
 
-def _worth_searching(path: str, names: list[str]) -> list[str]:
-    if _OBJECT_QUEUE.issubset(names):
+async def _has_only(reader: Reader, path: str, child: str, names: frozenset[str] | set[str]) -> bool:
+    """Tell a structure from a directory of tables that happen to have the names of its znodes."""
+    with suppress(RequestRefused):
+        return names.issuperset(await reader.children(child_of(path, child)))
+    return False
+
+
+def _worth_searching(path: str, names: list[str], structure: Structure | None) -> list[str]:
+    if structure not in (None, Structure.DATABASE, Structure.DDL_QUEUE):
         return []
-    own = _DATABASE if "max_log_ptr" in names else frozenset()
-    return [child for name in names if name not in own and not _WITHOUT_TABLES.search(child := child_of(path, name))]
+    own = _DATABASE if structure is Structure.DATABASE else ()
+    paths = (child_of(path, name) for name in names if name not in own and not TASK.fullmatch(name))
+    return [each for each in paths if not _NOT_SEARCHED.search(each)]
+
+
+def _ancestors(paths: Iterable[str]) -> set[str]:
+    found: set[str] = set()
+    for path in paths:
+        while path != "/" and (path := parent_of(path)) not in found:
+            found.add(path)
+    return found
 
 
 async def select_tables(reader: Reader, paths: list[str], wanted: str) -> list[str]:

@@ -1,20 +1,29 @@
-"""Reduce a snapshot to its selected tables, so that a shared file does not include the others."""
+"""Reduce a snapshot to what is selected, so that a shared file does not include other tables."""
 
 from __future__ import annotations
 
 from collections.abc import Container
 from dataclasses import replace
 
-from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot, child_of
+from clickhouse_sim.inspector.sources.discovery import is_below
+from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot, Structure, child_of
 
 
 def only_selected(snapshot: Snapshot, names: Container[object]) -> Snapshot:
     """`names` has the (database, table) pairs whose system table rows are kept."""
-    paths = list(snapshot.tables)
+    locks = [path for table in snapshot.tables for path in snapshot.zero_copy_paths(table) if path in snapshot.nodes]
+    structures = {
+        path: structure
+        for path, structure in snapshot.structures.items()
+        if structure is Structure.ZERO_COPY or (snapshot.scope.startswith("/") and is_below(path, snapshot.scope))
+    }
+    hosts = [path for path in snapshot.paths(Structure.DDL_HOSTS) if path in structures and path in snapshot.nodes]
+    paths = [*snapshot.tables, *snapshot.ddl_logs, *locks, *hosts]
     for path in paths:
         paths.extend(child_of(path, name) for name in snapshot.nodes[path].children)
     nodes = {path: replace(snapshot.nodes[path]) for path in paths}
-    selected = replace(snapshot, nodes=nodes, servers=[_reduced(server, names) for server in snapshot.servers])
+    servers = [_reduced(server, names) for server in snapshot.servers]
+    selected = replace(snapshot, nodes=nodes, servers=servers, structures=structures)
     selected.link()
     return selected
 

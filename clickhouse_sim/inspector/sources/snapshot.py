@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from enum import StrEnum
 from typing import Any
 
 from coordinator.api import Stat
@@ -11,6 +12,19 @@ NO_STAT = Stat(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0)
 NOT_RECORDED = "not in the snapshot"
 
 Row = dict[str, Any]
+
+
+class Structure(StrEnum):
+    """What a subtree other than a replicated table holds. Snapshots store these values."""
+
+    DDL_QUEUE = "ddl-queue"
+    DDL_HOSTS = "ddl-hosts"  # the sessions of the queue's workers
+    DATABASE = "replicated-database"
+    ZERO_COPY = "zero-copy-locks"  # those of one disk type, by table_shared_id
+    OBJECT_QUEUE = "object-storage-queue"
+    KEEPER_MAP = "keeper-map"
+    SHARED_MERGE_TREE = "shared-merge-tree"
+    OTHER = "other"
 
 
 @dataclass(slots=True)
@@ -42,7 +56,8 @@ class Snapshot:
     """Ages count from `time`, in Unix seconds. For a file without a time, it is estimated by the last change.
 
     `scope` is the table name or path that was selected. `unsearched` has the paths that may hide more tables, each
-    with the reason.
+    with the reason. `structures` has everything else that was seen, and `ddl_logs` those of its DDL queues and
+    Replicated databases that are selected. `is_partial` marks a file that may omit structures without a trace.
     """
 
     time: float
@@ -52,6 +67,19 @@ class Snapshot:
     unsearched: dict[str, str] = field(default_factory=dict)
     scope: str = ""
     is_time_estimated: bool = False
+    structures: dict[str, Structure] = field(default_factory=dict)
+    ddl_logs: list[str] = field(default_factory=list)
+    is_partial: bool = False
+    changed: list[str] | None = None  # the result of `changed_znodes`; None if the znodes were read only once
+
+    def paths(self, structure: Structure) -> list[str]:
+        return [path for path, found in self.structures.items() if found is structure]
+
+    def zero_copy_paths(self, table: str) -> list[str]:
+        """Return the directories that can hold the table's zero-copy locks, which are outside of it."""
+        shared_id = self.nodes.get(child_of(table, "table_shared_id"), Node()).text
+        is_name = shared_id.replace("-", "").isalnum()
+        return [child_of(root, shared_id) for root in self.paths(Structure.ZERO_COPY)] if is_name else []
 
     def node(self, path: str) -> Node | None:
         """Return None only if the znode is known not to exist, and a node without data if that is unknown."""

@@ -15,9 +15,10 @@ from pathlib import Path
 from typing import Any
 
 from clickhouse_sim.inspector.errors import InvalidSource
-from clickhouse_sim.inspector.sources.discovery import is_table
 from clickhouse_sim.inspector.sources.records import records
-from clickhouse_sim.inspector.sources.snapshot import NOT_RECORDED, Row, Snapshot
+from clickhouse_sim.inspector.sources.secrets import hide_secrets
+from clickhouse_sim.inspector.sources.shapes import is_table, structure_of
+from clickhouse_sim.inspector.sources.snapshot import NOT_RECORDED, Row, Snapshot, Structure, child_of
 from clickhouse_sim.inspector.sources.system_tables import server_report
 from clickhouse_sim.inspector.sources.znode_records import from_record, milliseconds, normalised, to_record
 from replica.api.errors import ClickHouseError
@@ -34,6 +35,9 @@ def snapshot_lines(snapshot: Snapshot) -> Iterator[bytes]:
         "scope": snapshot.scope,
         "znodes": len(snapshot.nodes),
         "unsearched": snapshot.unsearched,
+        "structures": snapshot.structures,
+        "is_partial": snapshot.is_partial,
+        "changed": snapshot.changed,
         "servers": [asdict(server) for server in snapshot.servers],
     }
     for record in chain([header], (to_record(path, snapshot.nodes[path]) for path in sorted(snapshot.nodes))):
@@ -78,7 +82,23 @@ def parse(content: Iterable[Any]) -> Snapshot:
     is_own = isinstance(first, dict) and _MAGIC in first
     snapshot = _own(first, rest) if is_own else _exported(chain([first], rest))
     snapshot.tables = sorted(path for path, node in snapshot.nodes.items() if is_table(node.children))
+    _add_structures(snapshot)
+    hide_secrets(snapshot)
     return snapshot
+
+
+def _add_structures(snapshot: Snapshot) -> None:
+    """Look everywhere but inside tables and the logs of databases, which have the shapes of other structures."""
+    paths, tables = ["/"] if snapshot.nodes else [], set(snapshot.tables)
+    for path in paths:
+        if path in tables:
+            continue
+        names = snapshot.nodes[path].children
+        if structure := structure_of(path, names):
+            snapshot.structures[path] = structure
+        if structure in (Structure.DDL_QUEUE, Structure.DATABASE):
+            snapshot.ddl_logs.append(path)
+        paths += [child_of(path, name) for name in names if (structure, name) != (Structure.DATABASE, "log")]
 
 
 def _own(header: Row, content: Iterable[Any]) -> Snapshot:
@@ -97,6 +117,12 @@ def _own(header: Row, content: Iterable[Any]) -> Snapshot:
         unsearched={path: str(reason) for path, reason in header["unsearched"].items()},
         scope=str(header["scope"]),
         is_time_estimated=bool(header["is_time_estimated"]),
+        structures={
+            path: Structure(name) if name in tuple(Structure) else Structure.OTHER  # a later release may know more
+            for path, name in header.get("structures", {}).items()
+        },
+        is_partial=bool(header.get("is_partial", True)),
+        changed=None if header.get("changed") is None else list(map(str, header["changed"])),
     )
     _add_nodes(snapshot, content)
     if len(snapshot.nodes) != header["znodes"]:
@@ -106,16 +132,16 @@ def _own(header: Row, content: Iterable[Any]) -> Snapshot:
 
 
 def _exported(content: Iterable[Any]) -> Snapshot:
-    snapshot = Snapshot(0)
+    snapshot = Snapshot(0, is_partial=True)
     _add_nodes(snapshot, content)
     if not snapshot.time:
         snapshot.is_time_estimated = True
         snapshot.time = max(node.stat.mtime for node in snapshot.nodes.values()) / 1000
     snapshot.link()
-    for node in snapshot.nodes.values():
+    for path, node in snapshot.nodes.items():
         if len(node.children) < node.stat.num_children:
             node.gap = f"the file has {len(node.children)} of {node.stat.num_children} children"
-        elif node.gap == NOT_RECORDED and is_table(node.children):
+        elif node.gap == NOT_RECORDED and (is_table(node.children) or structure_of(path, node.children)):
             node.gap = ""  # an export of `path LIKE '/table%'` has the children of /table but not its own row
     return snapshot
 

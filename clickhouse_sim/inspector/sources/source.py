@@ -12,6 +12,7 @@ from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.sources.capture import Detail, capture, locate
 from clickhouse_sim.inspector.sources.discovery import is_below
 from clickhouse_sim.inspector.sources.readers import PacedReader, Reader, SnapshotReader
+from clickhouse_sim.inspector.sources.recheck import changed_znodes
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 
 T = TypeVar("T")
@@ -36,6 +37,7 @@ class LiveSource:
         snapshot = self.read(lambda reader: capture(reader, scope, detail))
         if detail is not Detail.LOG:
             snapshot.servers = self.servers()
+            snapshot.changed = self.read(lambda reader: changed_znodes(reader, snapshot))
         return snapshot
 
 
@@ -52,10 +54,17 @@ class RecordedSource:
 
     def snapshot(self, scope: str = "", detail: Detail = Detail.DIAGNOSIS) -> Snapshot:
         # A snapshot without znodes records that the search found no tables.
-        tables, unsearched = self.read(lambda reader: locate(reader, scope)) if self.recorded.nodes else ([], {})
+        found = self.read(lambda reader: locate(reader, scope)) if self.recorded.nodes else Snapshot(0)
         prefix = scope if scope.startswith("/") else "/"
-        unsearched |= {path: reason for path, reason in self.recorded.unsearched.items() if is_below(path, prefix)}
-        return replace(self.recorded, tables=tables, unsearched=unsearched, scope=scope or self.recorded.scope)
+        hidden = {path: reason for path, reason in self.recorded.unsearched.items() if is_below(path, prefix)}
+        return replace(
+            self.recorded,
+            tables=found.tables,
+            unsearched=found.unsearched | hidden,
+            scope=scope or self.recorded.scope,
+            structures=found.structures | self.recorded.structures,
+            ddl_logs=found.ddl_logs,
+        )
 
 
 Source = LiveSource | RecordedSource

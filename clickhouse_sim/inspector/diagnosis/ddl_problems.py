@@ -1,0 +1,66 @@
+"""A problem in a DDL log, which `check` reports as a finding and `why` as an explanation."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from clickhouse_sim.inspector.diagnosis.advice import Advice, advice
+from clickhouse_sim.inspector.diagnosis.causes import Verdict
+from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question
+from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.ddl import DdlLog, Task
+from replica.protocol.quoting import abbreviated
+
+_VERDICTS = {Severity.ERROR: Verdict.STUCK, Severity.WARNING: Verdict.STUCK, Severity.UNKNOWN: Verdict.UNKNOWN}
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """`severity` is None for a normal wait. `tasks` are the affected ones, starting with the cause."""
+
+    severity: Severity | None
+    kind: str
+    path: str
+    host: str
+    evidence: str
+    tasks: Sequence[Task] = ()
+
+    def finding(self) -> Finding | None:
+        if self.severity is None:
+            return None
+        return Finding(self.severity, self.kind, "", self.path, self.host, self.evidence, *self._advice())
+
+    def explanation(self, question: Question, now: float) -> Explanation | None:
+        names = [task.name for task in self.tasks if question.is_general or question.entry == task.name]
+        is_asked = question.replica in (None, self.host) and (question.is_general or names)
+        if not is_asked or self.severity is Severity.INFO or self.kind == "unreadable":
+            return None
+        age = max((now - task.time for task in self.tasks if task.name in names), default=0)
+        verdict, help_ = (_VERDICTS[self.severity], self._advice()) if self.severity else (Verdict.WAITING, Advice())
+        return Explanation(
+            verdict, self.kind, "", self.path, self.host, names, [], max(0, int(age)), self.evidence, *help_
+        )
+
+    def _advice(self) -> Advice:
+        return advice(self.kind, None, self.path, self.host, task=self.tasks[0].name if self.tasks else None)
+
+
+def task_label(task: Task) -> str:
+    return f"{task.name} ({abbreviated(' '.join(task.query.split()), 100)})" if task.query else task.name
+
+
+def behind_it(tasks: Sequence[Task]) -> str:
+    """Return a sentence after a space, or "" for no tasks."""
+    verb = "waits" if len(tasks) == 1 else "wait"
+    return f" {listed(task.name for task in tasks)} {verb} behind it." if tasks else ""
+
+
+def unreadable(log: DdlLog) -> Iterator[Problem]:
+    by_reason: dict[str, list[str]] = defaultdict(list)
+    for path, reason in log.gaps.items():
+        by_reason[reason].append(path)
+    for reason, paths in by_reason.items():
+        yield Problem(Severity.UNKNOWN, "unreadable", log.path, "", f"Cannot read {listed(paths, 2)}: {reason}.")

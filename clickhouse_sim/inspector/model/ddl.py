@@ -1,0 +1,205 @@
+"""The distributed DDL queue and the logs of Replicated databases. Times are Unix seconds.
+
+ClickHouse: DDLTask.cpp (`DDLLogEntry`), DDLWorker.cpp and DatabaseReplicatedWorker.cpp.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from urllib.parse import unquote
+
+from clickhouse_sim.inspector.sources.secrets import unescaped
+from clickhouse_sim.inspector.sources.shapes import TASK
+from clickhouse_sim.inspector.sources.snapshot import Node, Snapshot, Structure, child_of, name_of, parent_of
+
+# Later format versions only add lines.
+_ENTRY = re.compile(r"version: [1-9][0-9]*\nquery: (.*)\n(?:hosts: \[(.*)\]\n|(?!hosts))(?:initiator: (.*)\n)?")
+_NAME = r"(?:`(?:[^`\\]|\\.)*`|\w+)"
+_OBJECT = re.compile(
+    rf"(CREATE|DROP) (TABLE|DATABASE|DICTIONARY|(?:MATERIALIZED )?VIEW|USER|ROLE|FUNCTION) (?:IF (?:NOT )?EXISTS )?"
+    rf"({_NAME}(?:\.{_NAME})?)"
+)
+_FORCED_RECOVERY = "42"  # the digest with which a replica marks itself as lost
+
+
+@dataclass(frozen=True, slots=True)
+class Status:
+    """How a host finished a task. `code` is 0 for success, and None if it cannot be read."""
+
+    code: int | None
+    message: str
+    time: float
+    zxid: int
+
+
+@dataclass(slots=True)
+class Task:
+    """One `query-N` znode. `query` has no credentials, and `problem` says why the task could not be decoded.
+
+    `active` has the time at which each host started. `replicated` has the hosts of the shards in which one replica
+    has executed the statement for all. `is_complete` is false if some of this is unknown.
+    """
+
+    name: str
+    time: float
+    zxid: int
+    query: str = ""
+    hosts: list[str] = field(default_factory=list)
+    initiator: str = ""
+    problem: str = ""
+    active: dict[str, float] = field(default_factory=dict)
+    finished: dict[str, Status] = field(default_factory=dict)
+    replicated: set[str] = field(default_factory=set)
+    children: list[str] = field(default_factory=list)
+    is_complete: bool = True
+
+    @property
+    def number(self) -> int:
+        return int(self.name.removeprefix("query-"))
+
+    @property
+    def target(self) -> tuple[str, str, str] | None:
+        """The verb, the kind of object and its name, for CREATE and DROP."""
+        found = _OBJECT.match(self.query)
+        return (found[1], found[2], found[3].replace("`", "")) if found else None
+
+
+@dataclass(slots=True)
+class DdlLog:
+    """`gaps` has the paths that could not be read, each with the reason."""
+
+    path: str
+    tasks: list[Task] = field(default_factory=list)
+    gaps: dict[str, str] = field(default_factory=dict)
+
+
+@dataclass(slots=True)
+class DdlQueue(DdlLog):
+    """Hosts are named host:port. `connected` says whether each has a session; older releases do not record it."""
+
+    connected: dict[str, bool] = field(default_factory=dict)
+
+    @property
+    def hosts(self) -> list[str]:
+        return sorted({host for task in self.tasks for host in task.hosts})
+
+
+@dataclass(frozen=True, slots=True)
+class DatabaseReplica:
+    """`name` is shard|replica, and `moved` is when `log_ptr` last changed. None means unknown."""
+
+    name: str
+    is_active: bool | None
+    log_ptr: int | None
+    moved: float
+    is_dropped: bool
+    is_marked_lost: bool
+
+
+@dataclass(slots=True)
+class Database(DdlLog):
+    """`moved` is when `max_log_ptr` last changed."""
+
+    max_log_ptr: int | None = None
+    moved: float = 0
+    logs_to_keep: int | None = None
+    replicas: list[DatabaseReplica] = field(default_factory=list)
+
+    def pending(self, replica: DatabaseReplica) -> list[Task]:
+        """Replicas skip entries that were rolled back or have no query, without moving their pointers."""
+        return [
+            task
+            for task in self.tasks
+            if replica.log_ptr is not None
+            and task.number > replica.log_ptr
+            and replica.name not in task.finished
+            and (task.query or task.problem)
+            and (task.finished or not {"committed", "try"}.isdisjoint(task.children))
+        ]
+
+
+def decode_queues(snapshot: Snapshot) -> list[DdlQueue]:
+    queues = [DdlQueue(path) for path in snapshot.ddl_logs if snapshot.structures[path] is Structure.DDL_QUEUE]
+    for queue in queues:
+        queue.tasks = _Decoder(snapshot, queue).tasks(queue.path)
+        hosts = child_of(parent_of(queue.path), "replicas")
+        for name in snapshot.nodes.get(hosts, Node()).children:
+            if not (node := snapshot.nodes[f"{hosts}/{name}"]).gap:
+                queue.connected[unquote(name)] = "active" in node.children
+    return queues
+
+
+def decode_databases(snapshot: Snapshot) -> list[Database]:
+    found = [Database(path) for path in snapshot.ddl_logs if snapshot.structures[path] is Structure.DATABASE]
+    for database in found:
+        decoder, root = _Decoder(snapshot, database), database.path.rstrip("/")
+        database.tasks = decoder.tasks(f"{root}/log")
+        database.replicas = [decoder.replica(path) for path in decoder.children(f"{root}/replicas")]
+        if database.replicas:
+            database.max_log_ptr = decoder.number(f"{root}/max_log_ptr")
+            database.logs_to_keep = decoder.number(f"{root}/logs_to_keep")
+            database.moved = decoder.node(f"{root}/max_log_ptr").stat.mtime / 1000
+    return found
+
+
+class _Decoder:
+    def __init__(self, snapshot: Snapshot, log: DdlLog) -> None:
+        self._snapshot = snapshot
+        self._gaps = log.gaps
+
+    def tasks(self, path: str) -> list[Task]:
+        return [self._task(each) for each in self.children(path) if TASK.fullmatch(name_of(each))]
+
+    def replica(self, path: str) -> DatabaseReplica:
+        node = self.node(path)
+        is_active = "active" in node.children or (None if node.gap else False)
+        is_dropped = node.text == "DROPPED"
+        log_ptr = None if is_dropped else self.number(f"{path}/log_ptr")
+        moved = (node if is_dropped else self.node(f"{path}/log_ptr")).stat.mtime / 1000
+        is_marked_lost = self.node(f"{path}/digest").text == _FORCED_RECOVERY
+        return DatabaseReplica(name_of(path), is_active, log_ptr, moved, is_dropped, is_marked_lost)
+
+    def number(self, path: str) -> int | None:
+        node = self.node(path)
+        if re.fullmatch(r"[0-9]{1,20}", node.text):
+            return int(node.text)
+        if not node.gap:
+            self._gaps[path] = "it does not exist" if node.data is None else f"unknown format: {node.text[:60]!r}"
+        return None
+
+    def children(self, path: str) -> list[str]:
+        return [child_of(path, name) for name in self.node(path).children]
+
+    def node(self, path: str) -> Node:
+        node = self._snapshot.node(path) or Node()
+        if node.gap:
+            while path not in self._snapshot.nodes:
+                path = parent_of(path)
+            self._gaps[path] = node.gap
+        return node
+
+    def _task(self, path: str) -> Task:
+        gaps, node = len(self._gaps), self.node(path)
+        task = Task(name_of(path), node.stat.ctime / 1000, node.stat.czxid, children=node.children)
+        if found := _ENTRY.match(node.text):
+            task.query, task.initiator = unescaped(found[1]).strip(), unquote(found[3] or "")
+            task.hosts = list(dict.fromkeys(map(unquote, re.findall(r"'([^']*)'", found[2] or ""))))
+        elif node.data is not None:
+            task.problem = "it does not start with the lines version, query and hosts"
+        for each in self.children(f"{path}/active"):
+            task.active[unquote(name_of(each))] = self.node(each).stat.ctime / 1000
+        for each in self.children(f"{path}/finished"):
+            task.finished[unquote(name_of(each))] = self._status(each)
+        for shard in self.children(f"{path}/shards"):
+            if "executed" in self.node(shard).children:
+                task.replicated.update(map(unquote, name_of(shard).split(",")))
+        task.is_complete = len(self._gaps) == gaps
+        return task
+
+    def _status(self, path: str) -> Status:
+        node = self.node(path)
+        code, _, message = node.text.partition("\n")
+        if not (is_number := re.fullmatch(r"-?[0-9]{1,10}", code)) and not node.gap:
+            self._gaps[path] = "unknown format"
+        return Status(int(code) if is_number else None, unescaped(message), node.stat.ctime / 1000, node.stat.czxid)
