@@ -48,6 +48,12 @@ async def assign_alter(state: TableState, plan: AlterPlan) -> Assigned:
     Raises CannotAssignAlter, TableIsReadOnly, BadArguments, and KeeperException, which says if the ALTER may exist.
     """
     session = state.writable_session()
+    if state.wrong_metadata_version is not None:
+        raise CannotAssignAlter(
+            f"Metadata on replica is not up to date with common metadata in Zookeeper: {state.znodes.name} started "
+            f"with {state.wrong_metadata_version} in its metadata_version znode, but its definition has version "
+            f"{state.definition.metadata_version}. Nothing was changed. Retry; if it persists, see `chsim check`"
+        )
     try:
         while (assigned := await _attempt(state, session, plan)) is None:
             pass

@@ -24,6 +24,7 @@ from replica.membership.restoration import attach_restored_parts, check_register
 from replica.merges.assigner import MergeAssigner
 from replica.mutations.finalisation import finalise_mutations
 from replica.mutations.loading import loading_mutations, watch_mutations
+from replica.operations.alter_metadata import load_metadata_version
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import Host
@@ -124,6 +125,7 @@ async def _activate(state: TableState, session: ServerSession, host: Host, ident
     await confirm_own_parts(state, session)
     puller = LogPuller(state, session)
     await puller.pull()
+    await load_metadata_version(state, session)
     return puller
 
 

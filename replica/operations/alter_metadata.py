@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from functools import partial
 
-from coordinator.api import NoNode, Set
+from coordinator.api import Check, NoNode, Set
+from replica.api.errors import CannotParseText
 from replica.keeper.column_ids import read_column_ids
 from replica.keeper.session import ServerSession
 from replica.metadata.shared_metadata import SharedMetadata
-from replica.protocol.log_entry import LogEntry
+from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.znodes import ReplicaZnodes
 from replica.state.replicated import TableState
 
@@ -44,6 +45,29 @@ async def clone_metadata(state: TableState, session: ServerSession, source: Repl
             return
 
 
+async def load_metadata_version(state: TableState, session: ServerSession) -> None:
+    """At activation, after copying the log: read the version that this replica's ALTERs are based on.
+
+    A version of 0 is corrected if no ALTER is queued, and any other wrong one stays
+    (ReplicatedMergeTreeRestartingThread.cpp, `fixReplicaMetadataVersionIfNeeded`). Unlike ClickHouse, a replica that
+    really missed an ALTER keeps its 0. Raises CannotParseText and CoordinationError.
+    """
+    znodes, own = state.znodes, state.definition.metadata_version
+    if not own:
+        return
+    text, stat = await session.get(znodes.metadata_version)
+    if not text.isdigit():
+        raise CannotParseText(f"{znodes.metadata_version} holds {text[:40]!r}: set it to {own}")
+    version = int(text)
+    is_altering = any(each.entry.type is EntryType.ALTER_METADATA for each in state.queue)
+    if not (version or is_altering) and (await session.get(znodes.table.metadata))[1].version == own:
+        await session.multi_checked(
+            [Set(znodes.metadata_version, str(own).encode(), stat.version), Check(znodes.table.metadata, own)]
+        )
+        version = own
+    state.wrong_metadata_version = None if version == own else version
+
+
 async def _advance(state: TableState, session: ServerSession, shared: SharedMetadata) -> None:
     if shared.version < state.definition.metadata_version:
         return
@@ -60,3 +84,4 @@ async def _advance(state: TableState, session: ServerSession, shared: SharedMeta
             Set(znodes.metadata_version, str(shared.version).encode()),
         ]
     )
+    state.wrong_metadata_version = None

@@ -61,6 +61,7 @@ class Ddl:
         """Finish or undo the statements that a crash interrupted, and start what the catalog lists."""
         self._registry.databases.update({each.database: each for each in contents.databases})
         self._registry.detached.update({_name(each): each for each in contents.detached})
+        self._registry.permanently_detached.update(map(_name, contents.detached))
         stored = {_name(each): each for each in contents.definitions}
         for staged in contents.staged:
             if _name(staged) in stored:

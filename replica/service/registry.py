@@ -43,6 +43,7 @@ class TableRegistry:
         self.tables: dict[Name, Table] = {}
         self.memory: dict[Name, MemoryTable] = {}
         self.detached: dict[Name, Definition] = {}
+        self.permanently_detached: set[Name] = set()
         self.names_are_stable = asyncio.Event()  # requests wait for it, so that none sees half of a RENAME
         self.names_are_stable.set()
         self.views = Views(self.databases, self.tables, self.memory, query_engine)

@@ -406,6 +406,10 @@ class Server:
             dependents,
             memory=list(self._registry.memory.values()),
             databases=[each for _, each in sorted(self._registry.databases.items())],
+            detached=[
+                (each, name in self._registry.permanently_detached)
+                for name, each in sorted(self._registry.detached.items())
+            ],
         )
 
     def table(self, database: str, name: str) -> Table:

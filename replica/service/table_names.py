@@ -56,6 +56,7 @@ class TableNames:
         definition = self._own_definition(name)
         if command.permanently:
             await self._catalog.mark_detached(definition, detached=True)
+            self._registry.permanently_detached.add(name)
         self._registry.detached[name] = definition
         await self._lifecycle.stop(name, "detached")
 
@@ -69,6 +70,7 @@ class TableNames:
         if (definition := self._registry.detached.get(name)) is None:
             raise UnknownTable(f"There is no detached table {'.'.join(name)}")
         await self._catalog.mark_detached(definition, detached=False)
+        self._registry.permanently_detached.discard(name)
         problem = await self._lifecycle.start(definition, reread=True)
         del self._registry.detached[name]
         if problem:

@@ -69,6 +69,7 @@ class TableState(StoredTable):
         self.last_queue_update = 0.0
         self.queue_update_started = 0.0
         self.readonly_since: float | None = self.now()
+        self.wrong_metadata_version: int | None = None  # in the znode at activation, if the catalog has another
         self.has_znodes = True  # until a check finds that they are missing
         self._session: ServerSession | None = None
         self._optimizer: Optimizer | None = None

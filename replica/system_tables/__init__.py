@@ -23,7 +23,7 @@ from replica.system_tables.replicas import REPLICAS
 from replica.system_tables.replicated_fetches import REPLICATED_FETCHES
 from replica.system_tables.replication_queue import REPLICATION_QUEUE
 from replica.system_tables.table_columns import COLUMNS
-from replica.system_tables.tables import TABLES
+from replica.system_tables.tables import DETACHED_TABLES, TABLES
 from replica.system_tables.zookeeper import ZOOKEEPER
 from replica.system_tables.zookeeper_log import ZOOKEEPER_LOG
 
@@ -31,6 +31,7 @@ __all__ = ["SYSTEM_TABLES", "Asked", "SystemTable", "scan_system_table", "system
 
 SYSTEM_TABLES: dict[str, SystemTable] = {
     "detached_parts": DETACHED_PARTS,
+    "detached_tables": DETACHED_TABLES,
     "asynchronous_insert_log": ASYNCHRONOUS_INSERT_LOG,
     "asynchronous_inserts": ASYNCHRONOUS_INSERTS,
     "columns": COLUMNS,

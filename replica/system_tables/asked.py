@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 
-from replica.api.commands import ColumnDefinition, CreateDatabase, Dependent
+from replica.api.commands import ColumnDefinition, CreateDatabase, Definition, Dependent
 from replica.async_insert.queue import AsyncInserts
 from replica.state.memory import MemoryTable
 from replica.state.replicated import TableState
@@ -29,6 +29,7 @@ class Asked:
     dependents: Sequence[tuple[Dependent, Sequence[ColumnDefinition]]] = ()
     memory: Sequence[MemoryTable] = ()
     databases: Sequence[CreateDatabase] = ()
+    detached: Sequence[tuple[Definition, bool]] = ()  # each with whether it is permanent
 
     @property
     def replicated(self) -> list[TableState]:

@@ -1,4 +1,4 @@
-"""system.tables: all tables and views outside the `system` database."""
+"""system.tables and system.detached_tables: all tables and views outside the `system` database."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from replica.metadata.create_view import create_dependent_query
 from replica.state.failed import is_unreadable
 from replica.state.memory import MemoryTable
 from replica.state.stored_table import StoredTable
-from replica.storage.file_names import table_folder
+from replica.storage.file_names import escape_for_file_name, table_folder
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
 from replica.system_tables.parts import data_bytes, marks
@@ -125,4 +125,26 @@ def _dependent(definition: Dependent, columns: Sequence[ColumnDefinition]) -> Ro
     return row
 
 
+async def _detached_rows(asked: Asked) -> list[Row]:
+    return [
+        {
+            "database": each.database,
+            "table": each.table,
+            "uuid": each.uuid,
+            "metadata_path": "metadata/{}/{}.json".format(*map(escape_for_file_name, (each.database, each.table))),
+            "is_permanently": int(is_permanent),
+        }
+        for each, is_permanent in asked.detached
+    ]
+
+
+_DETACHED_COLUMNS = Columns.parse("""
+    database String
+    table String
+    uuid UUID
+    metadata_path String
+    is_permanently UInt8
+""")
+
 TABLES = SystemTable(_COLUMNS, _rows)
+DETACHED_TABLES = SystemTable(_DETACHED_COLUMNS, _detached_rows)
