@@ -6,6 +6,7 @@ import operator
 import ssl
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from pathlib import Path
@@ -20,7 +21,7 @@ from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.errors import InvalidSource
 from clickhouse_sim.inspector.model.servers import selected_states
 from clickhouse_sim.inspector.sources.capture import Detail
-from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
+from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import load
 from clickhouse_sim.inspector.sources.source import LiveSource, RecordedSource, Source
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
@@ -77,7 +78,7 @@ class Origin:
         source = self.source()
         with told_if_slow(f"Reading {source.name}. To read less, name a table or a path."):
             snapshot = source.snapshot(table or "", detail)
-        if not selected_states(snapshot):
+        if not selected_states(snapshot) and not snapshot.ddl_logs:
             require_tables(table, snapshot.tables, snapshot.unsearched)
         return snapshot
 
@@ -112,6 +113,14 @@ def _http_reports(readers: list[Callable[[], ServerReport]]) -> list[ServerRepor
         return list(pool.map(operator.call, readers))
 
 
+def _local_tables(address: str) -> dict[str, list[Row]]:
+    tables = {}
+    for table in COLUMNS:
+        with suppress(UnknownTable):  # a server of an earlier release may still be running
+            tables[table] = system_rows(address, table)
+    return tables
+
+
 def _local_reports(cluster: Cluster) -> list[ServerReport]:
     living = cluster.living_replicas()
     reports = [
@@ -119,7 +128,7 @@ def _local_reports(cluster: Cluster) -> list[ServerReport]:
     ]
     for name, address in living.items():
         try:
-            reports.append(server_report(name, {table: system_rows(address, table) for table in COLUMNS}))
+            reports.append(server_report(name, _local_tables(address)))
         except ClickHouseError as error:
             reports.append(ServerReport(name, error=error.message))
     return reports

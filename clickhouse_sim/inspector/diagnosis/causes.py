@@ -72,6 +72,8 @@ def stuck_if(condition: bool) -> Verdict:
 def replica_cause(replica: Replica) -> Cause | None:
     """Return why a replica executes nothing at all."""
     name = replica.name
+    if absence := replica.absence:
+        return Cause(absence.kind, stuck_if(absence.kind != "table-dropped"), name, absence.evidence)
     if replica.is_lost:
         return Cause("replica-lost", Verdict.STUCK, name, f"{name} is marked as lost and must clone another replica.")
     if replica.is_active is None:
@@ -101,6 +103,7 @@ def reported_reason(server: ServerState) -> str:
     for column, verb in (
         ("zookeeper_exception", "It reports"),
         ("last_queue_update_exception", "Its last error was"),
+        ("load_error", "Its system.errors has"),
     ):
         if error := server.status[column].strip():
             return f" {verb}: {error.splitlines()[0].rstrip('.')}."
@@ -113,7 +116,9 @@ def unavailable(table: Table, part: PartName) -> Cause:
     if table.node("replicas").gap or any(_may_hide_parts(table, replica) for replica in table.replicas):
         return Cause("unreadable", Verdict.UNKNOWN, "", "It may be on a replica whose znodes cannot be read.")
     if not names:
-        return Cause("part-lost", Verdict.STUCK, "", "No replica has it or a part that covers it.")
+        return Cause(
+            "part-lost", Verdict.STUCK, "", "No replica has it or a part that covers it.", values={"part": part}
+        )
     state = f"has it, and {names[0]} is" if len(names) == 1 else "have it, and they are"
     return Cause("part-on-inactive-replica", Verdict.STUCK, names[0], f"Only {listed(names)} {state} not active.")
 

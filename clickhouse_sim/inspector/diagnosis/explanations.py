@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from clickhouse_sim.inspector.diagnosis.advice import Advice, table_advice
-from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict, replica_cause
+from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
 from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import label, mutation_label
@@ -91,7 +91,7 @@ def _waits(waits: Waits, replica: Replica, question: Question) -> Iterator[_Wait
     for mutation in waits.mutations[replica].unfinished:
         if question.is_general or question.mutation == mutation.id:
             yield mutation, waits.mutation_cause(replica, mutation)
-    if question.is_general and (cause := replica_cause(replica)):
+    if question.is_general and (cause := waits.unavailable[replica]):
         yield None, cause
 
 

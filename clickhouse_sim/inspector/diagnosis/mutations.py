@@ -14,6 +14,7 @@ from clickhouse_sim.inspector.diagnosis.wording import duration, listed, mutatio
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Lock, Mutation, Replica, Table
 from replica.protocol.log_entry import MERGE_TYPES, LogEntry
+from replica.protocol.part_name import PartName
 from replica.protocol.plurals import counted
 
 
@@ -50,6 +51,10 @@ class MutationProgress:
         numbers = mutation.entry.block_numbers
         return sum(bisect_left(self._versions[partition], number) for partition, number in numbers.items())
 
+    def parts_left(self, mutation: Mutation) -> list[PartName]:
+        numbers = mutation.entry.block_numbers
+        return [part for part in self._replica.parts if part.data_version < numbers.get(part.partition_id, -1)]
+
     def worst_entries(self, mutation: Mutation, rank: Callable[[DecodedEntry], int]) -> Iterator[DecodedEntry]:
         """Yield per partition the lowest-ranked entry that makes or reads a part that the mutation applies to."""
         for partition, number in mutation.entry.block_numbers.items():
@@ -70,8 +75,10 @@ class MutationProgress:
                 cause = lock_cause(table, lock, stuck_after)
                 return cause.through("waits for an earlier insert")
         idle = table.age(max(mutation.time, self._last_progress))
+        server = self._replica.server
         if count := self.parts_to_do(mutation):
-            root = f"No replica has assigned the remaining {counted(count, 'part')}."
+            left = listed(self.parts_left(mutation))
+            root = f"No replica has assigned the remaining {counted(count, 'part')}: {left}."
             if all(
                 each.server and not each.server.status["is_leader"]
                 for each in table.replicas
@@ -79,8 +86,12 @@ class MutationProgress:
             ):
                 return Cause("no-leader", Verdict.STUCK, name, f"{root} No active replica is a leader.")
             is_late = idle >= stuck_after * MERGE_PATIENCE or min(idle, self._seconds_without_merges) >= stuck_after
+            if is_late and not (server and server.parts is not None):
+                root += f" A part that is on no disk is never assigned; add --clickhouse to compare {name}'s disk."
             return Cause("mutation-not-assigned", stuck_if(is_late), name, root)
         root = f"No part is left, but {name} has not advanced its mutation_pointer."
+        if names := server and server.mutations.get(mutation.id, {}).get("parts_to_do_names"):
+            root += f" Its server still waits for {listed(names)}."
         is_first = mutation is self.unfinished[0]
         return Cause("mutation-not-finalised", stuck_if(is_first and idle >= stuck_after), name, root)
 
@@ -113,7 +124,10 @@ def with_mutations(table: Table, entry: LogEntry, cause: Cause) -> Cause:
         return replace(cause, kind="mutation-killed", root=f"{cause.root} Its mutation no longer exists.")
     noun = "mutation" if len(applied) == 1 else "these mutations, oldest first:"
     root = f"{cause.root} The entry applies {noun} {listed(map(mutation_label, applied))}."
-    return replace(cause, root=root, mutation=applied[0].id)
+    case = "is_plain_and_alone" if len(applied) == 1 else "is_one_of_several"
+    return replace(
+        cause, root=root, mutation=applied[0].id, values={case: applied[0].entry.alter_version < 0 or None}
+    )
 
 
 def lock_cause(table: Table, lock: Lock, stuck_after: float) -> Cause:
@@ -126,4 +140,5 @@ def lock_cause(table: Table, lock: Lock, stuck_after: float) -> Cause:
         f"{holder} has held block number {lock.number} of partition {lock.partition} for "
         f"{duration(table.age(lock.time))}. No merge can span it, and later mutations cannot finish."
     )
-    return Cause("stale-lock", stuck_if(table.age(lock.time) >= stuck_after), owner, root)
+    values = {"holder": owner, "persistent": []} if lock.session else {"holder": [], "persistent": lock.path}
+    return Cause("stale-lock", stuck_if(table.age(lock.time) >= stuck_after), owner, root, values=values)

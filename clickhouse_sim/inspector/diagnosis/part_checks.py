@@ -8,11 +8,11 @@ from collections.abc import Iterator
 from itertools import combinations
 
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
-from clickhouse_sim.inspector.diagnosis.replica_checks import has_log_gap
+from clickhouse_sim.inspector.diagnosis.remedy_values import has_log_gap
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.table import Replica, Table
-from clickhouse_sim.inspector.sources.snapshot import Node
+from clickhouse_sim.inspector.sources.snapshot import Node, name_of
 from replica.api.errors import ChecksumDoesntMatch, ClickHouseError
 from replica.protocol.part_name import PartName
 from replica.protocol.plurals import counted
@@ -50,15 +50,19 @@ def divergence(waits: Waits) -> Iterator[Finding]:
     ]
     kept = {part: replica for replica in replicas for part in replica.parts if _is_settled(waits, replica, part)}
     for replica in replicas:
-        if missing := sorted(part for part in kept if not waits.queues[replica].accounts_for(part)):
+        expected = (part for part in kept if part not in waits.disks[replica].unregistered)  # see disk_checks.py
+        if missing := sorted(part for part in expected if not waits.queues[replica].accounts_for(part)):
             holders = listed(sorted({kept[each].name for each in missing}))
             evidence = f"{replica.name} lacks {listed(missing)}, present on {holders}, and has no entry to catch up."
-            yield finding(Severity.ERROR, "part-missing", table, replica.name, evidence)
+            znodes = [name_of(kept[each].registered[each]) for each in missing]  # the month syntax has other names
+            values = {"parts": znodes, "holder": kept[missing[0]].name}
+            yield finding(Severity.ERROR, "part-missing", table, replica.name, evidence, **values)
 
 
 def _is_settled(waits: Waits, replica: Replica, part: PartName) -> bool:
     created = waits.table.snapshot.nodes[replica.registered[part]].stat.ctime / 1000
     is_kept = waits.queues[replica].queue.will_be(part) and str(part) not in waits.failed_quorums
+    is_kept &= part not in waits.disks[replica].absent
     return bool(created) and is_kept and (waits.is_overdue(created) or waits.table.snapshot.is_time_estimated)
 
 
@@ -77,6 +81,7 @@ def checksums(waits: Waits) -> Iterator[Finding]:
             if header := _header(table, replica.registered[part]):
                 headers[part].setdefault(header, replica.name)
     different, undecodable = [], []
+    sides: dict[str, object] = {}
     for part, copies in headers.items():
         try:
             for one, other in combinations(map(PartHeader.parse, copies) if len(copies) > 1 else (), 2):
@@ -84,13 +89,23 @@ def checksums(waits: Waits) -> Iterator[Finding]:
                     compare(one, other)
         except ChecksumDoesntMatch:
             different.append(f"{part} ({', '.join(copies.values())})")
+            sides = sides or _sides(table, part)
         except ClickHouseError:
             undecodable.append(part)
     if different:
-        yield finding(Severity.ERROR, "parts-differ", table, "", f"Checksums differ for {listed(different)}.")
+        evidence = f"Checksums differ for {listed(different)}."
+        yield finding(Severity.ERROR, "parts-differ", table, "", evidence, **sides)
     if undecodable:
         evidence = f"The headers of {listed(undecodable)} differ between replicas and cannot be decoded."
         yield finding(Severity.UNKNOWN, "unreadable", table, "", evidence)
+
+
+def _sides(table: Table, part: PartName) -> dict[str, object]:
+    """Return the part's directory, the replicas with its first copy, and those with another."""
+    paths = {each.name: each.registered[part] for each in table.replicas if part in each.registered}
+    first = next(iter(paths.values()))
+    same = [name for name, path in paths.items() if _header(table, path) == _header(table, first)]
+    return {"part": name_of(first), "one": same, "rest": [name for name in paths if name not in same]}
 
 
 def _header(table: Table, path: str) -> bytes | None:

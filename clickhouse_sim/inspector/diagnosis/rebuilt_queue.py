@@ -32,7 +32,7 @@ class RebuiltQueue:
     def _insert(self, decoded: DecodedEntry, *, is_executing: bool) -> None:
         if decoded.entry is None:
             return
-        entry = _with_full_range(decoded.entry)
+        entry = with_full_range(decoded.entry)
         for part in entry.virtual_parts:
             self.producers.setdefault(part, decoded)
         if entry.type is EntryType.ALTER_METADATA:
@@ -58,12 +58,17 @@ class RebuiltQueue:
         entry = self.producers.get(part)
         return entry if entry and entry.type in MERGE_TYPES else None
 
+    def dropper(self, part: PartName) -> DecodedEntry | None:
+        """Return the entry that will drop the part."""
+        dropped = self.queue.is_going_to_be_dropped(part)
+        return self.entries.get((dropped and self.queue.dropper_of(dropped)) or "")
+
     def accounts_for(self, part: PartName) -> bool:
         """Whether the replica has the part, will get it, or will drop it."""
         return bool(self.queue.virtual_parts.containing(part) or self.queue.is_going_to_be_dropped(part))
 
 
-def _with_full_range(entry: LogEntry) -> LogEntry:
+def with_full_range(entry: LogEntry) -> LogEntry:
     """Old releases write a range to drop without a mutation version, although it also drops mutated parts."""
     dropped = entry.drop_range
     if dropped is None or not dropped.is_fake_drop_range:

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
+from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict, replica_cause
 from clickhouse_sim.inspector.diagnosis.explanations import cause_advice, explain, sentence
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
+from clickhouse_sim.inspector.diagnosis.remedy_values import has_log_gap, log_end
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import duration, entry_count, listed
-from clickhouse_sim.inspector.model.table import Replica, Table
+from clickhouse_sim.inspector.model.table import Replica
 from replica.protocol.log_entry import INSERT_TYPES
 
 # Other checks report these once, instead of once for each queue that they block.
@@ -20,7 +21,10 @@ _REPORTED_ELSEWHERE = (
     "replica-inactive",
     "replica-lost",
     "table-detached",
+    "table-not-served",
     "replica-readonly",
+    "part-not-on-disk",
+    "part-on-no-disk",
     "part-on-inactive-replica",
 )
 
@@ -37,25 +41,12 @@ def availability(waits: Waits) -> Iterator[Finding]:
             backlog = (
                 f"It has {entry_count(len(replica.queue))} queued and {len(replica.uncopied):,} to copy from the log."
             )
-            yield finding(Severity.ERROR, cause.kind, table, replica.name, f"{cause.root} {backlog}")
-            if cause.kind == "replica-readonly" and replica in waits.queues:
-                yield from _queue_conflicts(waits, replica)
-
-
-def _queue_conflicts(waits: Waits, replica: Replica) -> Iterator[Finding]:
-    """A replica cannot load a queue whose entries intersect, so it stays read-only."""
-    for znode, conflict in waits.queues[replica].conflicts.items():
-        if znode.startswith("queue-"):
-            evidence = f"{replica.name} cannot load {znode}: {conflict}"
-            yield finding(Severity.ERROR, "parts-intersect", waits.table, replica.name, evidence)
-            return
-
-
-def has_log_gap(table: Table, replica: Replica) -> bool:
-    """Whether entries were removed from the log before the replica copied them."""
-    log = table.node("log")
-    is_set = replica.log_pointer is not None and table.node(f"replicas/{replica.name}/log_pointer").data
-    return bool(is_set and not log.gap and log.children and log.children[0] > f"log-{replica.log_pointer:010}")
+            state = finding(Severity.ERROR, cause.kind, table, replica.name, f"{cause.root} {backlog}")
+            if (reason := waits.unavailable[replica]) and reason.kind != cause.kind:
+                # Monitoring keeps its one kind for a read-only table. The remedy depends on the reason.
+                yield finding(Severity.ERROR, reason.kind, table, replica.name, reason.root)
+                state = replace(state, remedy=f"See the finding {reason.kind}.", risk="", steps=(), alternatives=())
+            yield state
 
 
 def log_gaps(waits: Waits) -> Iterator[Finding]:
@@ -74,9 +65,7 @@ def log_pointers(waits: Waits) -> Iterator[Finding]:
     table, log = waits.table, waits.table.node("log")
     if log.gap or log.data is None:
         return
-    created = (log.stat.cversion + log.stat.num_children) // 2  # cversion counts creations and deletions
-    numbers = (int(name[4:]) for name in reversed(log.children) if re.fullmatch(r"log-[0-9]{10}", name))
-    end = max(created, next(numbers, -1) + 1)
+    end = log_end(table)
     for replica in table.replicas:
         if replica.is_lost or replica.log_pointer is None or replica.log_pointer <= end:
             continue
@@ -110,9 +99,11 @@ def lag(waits: Waits) -> Iterator[Finding]:
 
 
 def queues(waits: Waits) -> Iterator[Finding]:
+    elsewhere = {*_REPORTED_ELSEWHERE, *(cause.kind for cause in waits.unavailable.values() if cause)}
     for each in explain(waits):
-        if each.entries and each.verdict is not Verdict.WAITING and each.cause not in _REPORTED_ELSEWHERE:
+        if each.entries and each.verdict is not Verdict.WAITING and each.cause not in elsewhere:
             severity = Severity.ERROR if each.verdict is Verdict.STUCK else Severity.UNKNOWN
+            severity = Severity.WARNING if each.cause == "running-too-long" else severity
             evidence = f"{each.explanation} This affects {entry_count(len(each.entries))}."
             place = each.table, each.zookeeper_path, each.replica
             help_ = each.setting, each.remedy, each.risk, each.steps, each.alternatives
@@ -136,13 +127,33 @@ def metadata(waits: Waits) -> Iterator[Finding]:
     for replica, queue in waits.queues.items():
         if queue.alters or replica.is_lost or not replica.is_complete:
             continue
+        is_same = True
         for name in ("columns", "metadata"):
             shared, own = table.node(name), table.node(f"replicas/{replica.name}/{name}")
-            if not (shared.data and own.data and waits.is_overdue(shared.stat.mtime / 1000)):
-                continue
-            if difference := _difference(shared.text, own.text):
+            difference = _difference(shared.text, own.text)
+            is_same &= bool(shared.data and own.data) and not difference
+            if difference and shared.data and own.data and waits.is_overdue(shared.stat.mtime / 1000):
                 evidence = f"The {name} znode of {replica.name} {difference}, and no ALTER is pending."
                 yield finding(Severity.WARNING, "metadata-differs", table, replica.name, evidence)
+        if _has_wrong_version(waits, replica):
+            version = table.node("metadata").stat.version
+            evidence = (
+                f"The metadata_version of {replica.name} is {replica.metadata_version}, the table's metadata znode "
+                f"has version {version}, and no ALTER is queued. A replica that runs with such a version refuses "
+                "every ALTER with CANNOT_ASSIGN_ALTER."
+            )
+            # Setting the version would hide an ALTER that the replica really missed.
+            kind = "metadata-version-stale" if is_same else "alter-missing"
+            yield finding(Severity.ERROR, kind, table, replica.name, evidence, version=version)
+
+
+def _has_wrong_version(waits: Waits, replica: Replica) -> bool:
+    table, shared = waits.table, waits.table.node("metadata")
+    if shared.data is None or replica.metadata_version in (None, shared.stat.version):
+        return False
+    if table.snapshot.changed is None:
+        return waits.is_overdue(shared.stat.mtime / 1000)
+    return "metadata_version" not in table.changed(replica)
 
 
 def _difference(shared: str, own: str) -> str:

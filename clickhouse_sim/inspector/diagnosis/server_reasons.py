@@ -6,14 +6,22 @@ ClickHouse: ReplicatedMergeTreeQueue.cpp (`shouldExecuteLogEntry`) and `canExecu
 from __future__ import annotations
 
 import re
+from dataclasses import replace
+from datetime import datetime
 
-from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict, stuck_if
+from clickhouse_sim.inspector.diagnosis.causes import MERGE_PATIENCE, Cause, Verdict, stuck_if
+from clickhouse_sim.inspector.diagnosis.wording import duration
+from clickhouse_sim.inspector.model.entries import DecodedEntry
+from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.snapshot import Row
+from replica.protocol.log_entry import MERGE_TYPES
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 
 NO_SOURCE = "No active replica has"
 STUCK_TRIES = 10
+_PROGRESS_PATIENCE = 6
+INTERSECTS = r"Part \S+( \(state \w+\))? intersects "
 
 _STOPPED = {
     "fetches-stopped": "fetches are cancelled|Fetching of part was cancelled",
@@ -28,14 +36,21 @@ _THROTTLED = {
     "other-replica-merges": "waiting for .+ to execute",
 }
 _FAILING = {
+    "part-already-on-disk": r"\(state (Active|Committed)\) already exists|DIRECTORY_ALREADY_EXISTS|Code: 84\b",
+    "parts-intersect": INTERSECTS,
     "disk-full": "NOT_ENOUGH_SPACE|Cannot reserve|No space left|Not enough space",
     "sends-stopped": "Transferring part to replica was cancelled",
     "source-unreachable": (
-        "Connection refused|Connection reset|Host not found|DNS_ERROR|NETWORK_ERROR|No route to host"
+        "[Cc]onnection refused|Connection reset|Host not found|DNS_ERROR|NETWORK_ERROR|No route to host"
         "|connect timed out"
         "|Bytes read: 0. Bytes expected: 8|HTTP Basic authenti"
     ),
 }
+# The same input gives the same error. Old releases print only the number of LOGICAL_ERROR.
+_PERMANENT = re.compile(
+    r"Code: 49\b|LOGICAL_ERROR|NOT_IMPLEMENTED|SUPPORT_IS_DISABLED|UNKNOWN_FORMAT_VERSION|FORMAT_VERSION_TOO_OLD"
+    "|UNKNOWN_PART_TYPE|UNKNOWN_CODEC|BAD_DATA_PART_NAME|METADATA_MISMATCH|INCOMPATIBLE_COLUMNS"
+)
 
 
 def latest_reason(row: Row) -> tuple[str, bool]:
@@ -65,13 +80,42 @@ def reported_cause(replica: str, entry_type: str, row: Row, is_overdue: bool) ->
         return Cause(stopped or throttled, stuck_if(bool(stopped)), replica, f"{replica} reports: {shown}.")
     if is_exception:
         is_mutating = entry_type == "MUTATE_PART" and NO_SOURCE not in text
-        kind = _kind(_FAILING, text) or ("mutation-failing" if is_mutating else "entry-failing")
+        other = "entry-cannot-succeed" if _PERMANENT.search(text) else "entry-failing"
+        kind = _kind(_FAILING, text) or ("mutation-failing" if is_mutating else other)
         root = f"{replica} made {counted(row['num_tries'], 'attempt')} and got: {shown}."
         return Cause(kind, stuck_if(keeps_failing or is_overdue), replica, root)
     kind = "postponed"
     if "greater than the current maximum" in text:
         kind = "mutation-too-large" if entry_type == "MUTATE_PART" else "merge-too-large"
     return Cause(kind, stuck_if(is_overdue), replica, f"{replica} reports: {shown}.")
+
+
+def running_cause(
+    table: Table, entry: DecodedEntry, row: Row, work: Row | None, cause: Cause, stuck_after: float
+) -> Cause:
+    """Add how long the attempt has run. `work` is its row in system.merges or system.replicated_fetches.
+
+    An overdue attempt is tolerated while its progress predicts an end within `_PROGRESS_PATIENCE` times the limit.
+    """
+    seconds, progress = (work["elapsed"], work["progress"]) if work else (_attempt_seconds(table, entry, row), 0)
+    if work:
+        cause = replace(cause, root=f"{cause.root} It is {progress:.0%} done after {duration(seconds)}.")
+        if work["is_fetch"] and not progress and seconds >= stuck_after:
+            return Cause("source-unreachable", Verdict.STUCK, cause.replica, cause.root)
+    limit = stuck_after * (MERGE_PATIENCE if entry.type in MERGE_TYPES else 1)
+    if cause.kind != "executing" or seconds < limit * max(1, min(progress, 1) * _PROGRESS_PATIENCE):
+        return cause
+    root = cause.root if work else f"{cause.root} The attempt began {duration(seconds)} ago and shows no progress."
+    return Cause("running-too-long", Verdict.UNKNOWN, cause.replica, root)
+
+
+def _attempt_seconds(table: Table, entry: DecodedEntry, row: Row) -> float:
+    """Return -1 if unknown. Older snapshots have the server's local time, so the entry's age is the upper limit."""
+    try:
+        started = datetime.fromisoformat(f"{row['last_attempt_time'][:19]}+00:00").timestamp()
+    except ValueError:
+        return -1
+    return table.age(max(started, entry.time)) if started > 0 else -1
 
 
 def _kind(patterns: dict[str, str], text: str) -> str:

@@ -9,24 +9,30 @@ from clickhouse_sim.inspector.diagnosis.causes import (
     MERGE_PATIENCE,
     Cause,
     Verdict,
-    replica_cause,
     stuck_if,
     unavailable,
     worst,
 )
+from clickhouse_sim.inspector.diagnosis.disks import Disk, absent_cause, unregistered_cause
+from clickhouse_sim.inspector.diagnosis.missing_parts import dropped_cause, from_sources
 from clickhouse_sim.inspector.diagnosis.mutations import MutationProgress, with_mutations
+from clickhouse_sim.inspector.diagnosis.read_only import why_unavailable
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue
-from clickhouse_sim.inspector.diagnosis.server_reasons import NO_SOURCE, STUCK_TRIES, reported_cause
+from clickhouse_sim.inspector.diagnosis.server_reasons import NO_SOURCE, STUCK_TRIES, reported_cause, running_cause
 from clickhouse_sim.inspector.diagnosis.wording import duration, label, listed
+from clickhouse_sim.inspector.diagnosis.zero_copy import ZeroCopyLocks
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Mutation, Replica, Table
-from clickhouse_sim.inspector.sources.snapshot import Row
 from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType, LogEntry
 from replica.protocol.part_name import PartName
 
 _MAX_DEPTH = 60
 _REJECTED_ENTRY = re.compile("Cannot read the log entry|LogEntry format version|Cannot parse")
-_DATA_IS_MISSING = ("part-lost", "part-on-inactive-replica")
+_AWAITED_ALTER = re.compile(r"another alter ([0-9]+) must be executed|version ([0-9]+) because metadata still not")
+_DATA_IS_MISSING = (
+    *("part-lost", "part-on-inactive-replica", "part-on-no-disk"),
+    *("merged-part-missing", "merged-part-conflict"),
+)
 
 
 class Waits:
@@ -37,7 +43,10 @@ class Waits:
         self.stuck_after = stuck_after
         self.queues = {replica: RebuiltQueue(replica, table.snapshot.time) for replica in table.replicas}
         self.mutations = {replica: MutationProgress(table, replica) for replica in table.replicas}
+        self.disks = {replica: Disk(table, replica, queue, stuck_after) for replica, queue in self.queues.items()}
+        self.unavailable = {replica: why_unavailable(table, replica, queue) for replica, queue in self.queues.items()}
         self.failed_quorums = frozenset(table.node("quorum/failed_parts").children)
+        self.zero_copy = ZeroCopyLocks(table, stuck_after)
         self._causes: dict[tuple[Replica, str], Cause] = {}
         self._following: set[tuple[Replica, str]] = set()
         self._stopped_fetches = {replica: self._why_no_fetches(replica) for replica in table.replicas}
@@ -58,12 +67,12 @@ class Waits:
             if len(self._following) > _MAX_DEPTH:
                 return Cause("postponed", Verdict.UNKNOWN, replica.name, "The chain of waits is too long to follow.")
             self._following.add(key)
-            self._causes[key] = replica_cause(replica) or self._entry_cause(replica, entry)
+            self._causes[key] = self.unavailable[replica] or self._entry_cause(replica, entry)
             self._following.remove(key)
         return self._causes[key]
 
     def mutation_cause(self, replica: Replica, mutation: Mutation) -> Cause:
-        if cause := replica_cause(replica):
+        if cause := self.unavailable[replica]:
             return cause
 
         def rank(entry: DecodedEntry) -> int:
@@ -75,6 +84,10 @@ class Waits:
             entries.append(alter)
         if entries:
             return self._behind(replica, min(entries, key=rank))
+        if self.disks[replica].absent:
+            for part in progress.parts_left(mutation):
+                if part in self.disks[replica].absent:
+                    return absent_cause(self.table, self.disks, replica, part).through(f"needs part {part}")
         return progress.idle_cause(mutation, self.stuck_after)
 
     def _entry_cause(self, replica: Replica, entry: DecodedEntry) -> Cause:
@@ -82,39 +95,99 @@ class Waits:
             return Cause("parts-intersect", Verdict.STUCK, replica.name, conflict)
         if entry.znode.startswith("log-") and replica.uncopied:
             return self._uncopied(replica)
-        reported = self._reported(replica, entry)
+        reported = self.reported(replica, entry)
         if entry.entry is None:
             root = f"The entry cannot be decoded: {entry.problem}."
             return reported or Cause("unreadable", Verdict.UNKNOWN, replica.name, root)
+        if on_disk := self._already_on_disk(replica, entry, entry.entry, reported):
+            return on_disk
         derived = self._dependency(replica, entry, entry.entry)
+        if derived and derived.kind in (*_DATA_IS_MISSING, "part-dropped"):
+            derived = self._unless_dropped(replica, entry, entry.entry, derived)
         is_symptom = reported is None or reported.kind == "postponed" or NO_SOURCE in reported.root
         if derived and (is_symptom or derived.kind in _DATA_IS_MISSING):
             return derived
+        if locked := self.zero_copy.wait(replica, entry, reported, self.cause):
+            return locked
         if reported and entry.type in MERGE_TYPES and NO_SOURCE in reported.root:
             return self._left_to_others(replica, entry) or reported
+        if reported and (refined := self._fetchable(replica, entry.entry, reported)):
+            return refined
+        if reported and reported.kind == "postponed":
+            return self._awaited_alter(replica, reported) or reported
         if reported and reported.kind == "mutation-failing":
             reported = with_mutations(self.table, entry.entry, reported)
         if reported and reported.kind == "other-replica-merges":
             return self._delegated(entry.entry, reported)
-        if reported and replica.server and (work := replica.server.running.get(entry.new_part)):
-            return self._with_progress(reported, work)
+        if reported and (row := replica.reported(entry)) and replica.server:
+            work = replica.server.running.get(entry.new_part)
+            return running_cause(self.table, entry, row, work, reported, self.stuck_after)
         return reported or self._unexplained(replica, entry, entry.entry)
 
-    def _with_progress(self, cause: Cause, work: Row) -> Cause:
-        is_stalled = work["is_fetch"] and not work["progress"] and work["elapsed"] >= self.stuck_after
-        root = f"{cause.root} It is {work['progress']:.0%} done after {duration(work['elapsed'])}."
-        return (
-            Cause("source-unreachable", Verdict.STUCK, cause.replica, root)
-            if is_stalled
-            else replace(cause, root=root)
-        )
+    def _already_on_disk(
+        self, replica: Replica, decoded: DecodedEntry, entry: LogEntry, reported: Cause | None
+    ) -> Cause | None:
+        root = f"The part is on the disk of {replica.name} but is not registered, so no attempt can succeed."
+        if reported and reported.kind == "part-already-on-disk":
+            return unregistered_cause(
+                self.table, self.disks[replica], replica, f"{root} {reported.root}", reported.verdict
+            )
+        is_certain = self.table.snapshot.changed is not None or self.is_overdue(decoded.time)
+        if entry.new_part in self.disks[replica].unregistered and is_certain:
+            return unregistered_cause(self.table, self.disks[replica], replica, root, Verdict.STUCK)
+        return None
 
-    def _reported(self, replica: Replica, entry: DecodedEntry) -> Cause | None:
+    def _unless_dropped(self, replica: Replica, decoded: DecodedEntry, entry: LogEntry, cause: Cause) -> Cause | None:
+        """Return `cause`, a missing part, unless a later entry removes the entry's parts on purpose."""
+        queue = self.queues[replica]
+        droppers = [queue.dropper(part) for part in entry.virtual_parts if not part.is_fake_drop_range]
+        if droppers and all(droppers) and (dropper := droppers[0]):
+            if (replica.reported(decoded) or {}).get("is_currently_executing"):
+                return None  # the drop waits for this attempt
+            return self.cause(replica, dropper).through(f"is made obsolete by {label(dropper)}")
+        verdict = stuck_if(self._is_late(decoded))
+        return dropped_cause(self.table, replica, queue, decoded, cause, verdict) or cause
+
+    def _fetchable(self, replica: Replica, entry: LogEntry, reported: Cause) -> Cause | None:
+        """Refine a merge or mutation that fails only here. It can be made to fetch exactly its result."""
+        is_local = reported.kind in ("entry-failing", "mutation-failing") and NO_SOURCE not in reported.root
+        if not (
+            is_local and entry.type in MERGE_TYPES and entry.new_part and all(map(replica.has, entry.source_parts))
+        ):
+            return None
+        active = self._active_holders(entry.new_part)
+        holders = [
+            each.name for each in self.table.replicas if entry.new_part in each.registered and each.name in active
+        ]
+        if not holders or replica.name in holders:
+            return None
+        root = f"{reported.root} The result, {entry.new_part}, is already on {listed(holders)}."
+        return replace(reported, kind="result-on-other-replica", root=root)
+
+    def _awaited_alter(self, replica: Replica, reported: Cause) -> Cause | None:
+        """Follow the ALTER that the server names. If it is finished, only the server's memory is wrong."""
+        if not ((found := _AWAITED_ALTER.search(reported.root)) and replica.is_complete):
+            return None
+        version = int(found[1] or found[2])
+        if version in self.queues[replica].alters:
+            return self._behind(replica, self.queues[replica].alters[version])
+        for mutation in self.mutations[replica].unfinished if found[1] else ():
+            if mutation.entry.alter_version == version:
+                return self.mutation_cause(replica, mutation).through(f"waits for mutation {mutation.id}")
+        if replica.metadata_version is None or version > replica.metadata_version:
+            return None
+        # The server repeats an old reason until it looks at the entry again.
+        paths = (f"replicas/{replica.name}/metadata_version", f"replicas/{replica.name}/mutation_pointer", "metadata")
+        is_settled = all(self.is_overdue(self.table.node(path).stat.mtime / 1000) for path in paths)
+        root = f"{reported.root} ALTER {version} is finished: it is in no queue and has no unfinished mutation."
+        return Cause("alter-order-stale", reported.verdict if is_settled else Verdict.WAITING, replica.name, root)
+
+    def reported(self, replica: Replica, entry: DecodedEntry) -> Cause | None:
         row = replica.reported(entry)
         return reported_cause(replica.name, entry.type, row, self._is_late(entry)) if row else None
 
     def _why_no_fetches(self, replica: Replica) -> Cause | None:
-        causes = (self._reported(replica, entry) for entry in replica.queue)
+        causes = (self.reported(replica, entry) for entry in replica.queue)
         return next((cause for cause in causes if cause and cause.kind == "fetches-stopped"), None)
 
     def _is_late(self, entry: DecodedEntry) -> bool:
@@ -194,6 +267,11 @@ class Waits:
             for source in entry.source_parts
             if not replica.has(source) and (cause := self._missing_source(replica, source))
         ]
+        causes += [
+            absent_cause(self.table, self.disks, replica, source).through(f"needs part {source}")
+            for source in entry.source_parts
+            if source in self.disks[replica].absent
+        ]
         if self._active_holders(result):  # the replica can fetch the result instead
             causes = [cause for cause in causes if cause.kind not in _DATA_IS_MISSING]
         return worst(causes) if causes else None
@@ -211,6 +289,8 @@ class Waits:
         """Return why the part cannot be fetched."""
         if self._active_holders(part):
             return None
+        if holder := next((each for each in self.table.holders(part) if each.is_active), None):
+            return absent_cause(self.table, self.disks, holder, part).through(f"needs part {part}")
         for other, queue in self.queues.items():
             if (
                 other is not replica
@@ -218,7 +298,10 @@ class Waits:
                 and (other.is_active or not self.table.holders(part))
             ):
                 return self.cause(other, merge).through(f"needs part {part} from {label(merge)} on {other.name}")
-        return unavailable(self.table, part).through(f"needs part {part}")
+        cause = unavailable(self.table, part)
+        if cause.kind == "part-lost" and (part.level or part.mutation):
+            cause = from_sources(self.table, self.disks, part, cause)
+        return cause.through(f"needs part {part}")
 
     def _delegated(self, entry: LogEntry, reported: Cause) -> Cause:
         """Follow a merge that the server leaves to another replica."""
@@ -241,7 +324,7 @@ class Waits:
             if merge is None:
                 if other.is_active is not False:
                     return None  # it may have finished between two reads
-            elif (row := other.reported(merge)) and (own := self._reported(other, merge)) and NO_SOURCE in own.root:
+            elif (row := other.reported(merge)) and (own := self.reported(other, merge)) and NO_SOURCE in own.root:
                 tries = max(tries, row["num_tries"])
             else:
                 causes.append(self.cause(other, merge).through(f"is left to {label(merge)} on {other.name}"))
@@ -253,7 +336,11 @@ class Waits:
         return Cause("wait-cycle", stuck_if(tries >= STUCK_TRIES or self.is_overdue(entry.time)), replica.name, root)
 
     def _active_holders(self, part: PartName) -> list[str]:
-        return [replica.name for replica in self.table.holders(part) if replica.is_active]
+        return [
+            replica.name
+            for replica in self.table.holders(part)
+            if replica.is_active and replica.parts.containing(part) not in self.disks[replica].absent
+        ]
 
     def _unexplained(self, replica: Replica, decoded: DecodedEntry, entry: LogEntry) -> Cause:
         is_late, row = self._is_late(decoded), replica.reported(decoded)

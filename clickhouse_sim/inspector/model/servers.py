@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from clickhouse_sim.inspector.model.entries import decode_part
-from clickhouse_sim.inspector.model.table import ServerState, Table
+from clickhouse_sim.inspector.model.table import Absence, Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import TableName, is_below, is_named
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 
@@ -63,7 +63,7 @@ def attach_servers(tables: list[Table], reports: list[ServerReport]) -> None:
         # A chsim server that cannot read a table's definition knows neither its path nor its replica name.
         by_name[state.table_name, state.status["replica_name"] or state.server].append(state)
     down = {report.name for report in reports if report.is_down}
-    running = {report.name for report in reports if not report.is_down and not report.error}
+    running = {report.name: report for report in reports if not report.is_down and not report.error}
     paths = {table.path for table in tables}
     for table in tables:
         for replica in table.replicas:
@@ -79,6 +79,19 @@ def attach_servers(tables: list[Table], reports: list[ServerReport]) -> None:
                 replica.is_active = False
             elif replica.name in running and table.is_chsim(replica):
                 replica.is_detached = replica.is_active is False
+                replica.absence = _without_definition(replica, running[replica.name])
+
+
+def _without_definition(replica: Replica, report: ServerReport) -> Absence | None:
+    if not replica.is_detached or "detached_tables" not in report.rows:
+        return None
+    rows = (*report.rows["detached_tables"], *report.rows["replicas"])
+    if any((row["database"], row["table"]) == replica.table_name for row in rows):
+        return None
+    evidence = (
+        f"The server of {replica.name} runs, but has no definition of the table, neither attached nor detached."
+    )
+    return Absence("table-definition-missing", evidence)
 
 
 def _path(state: ServerState) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from functools import cached_property
 
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.sources.discovery import TableName
@@ -34,6 +35,14 @@ class ServerState:
         return self.status["database"], self.status["table"]
 
 
+@dataclass(frozen=True, slots=True)
+class Absence:
+    """Why an inactive replica's server is not taken to be down: a kind such as table-dropped, and a sentence."""
+
+    kind: str
+    evidence: str
+
+
 @dataclass(slots=True, eq=False)
 class Replica:
     """`registered` maps all parts to their znode paths, including outdated ones; `parts` has the active ones.
@@ -47,6 +56,7 @@ class Replica:
     is_active: bool | None = None
     is_lost: bool = False
     is_detached: bool = False
+    absence: Absence | None = None
     session: int = 0
     log_pointer: int | None = None
     mutation_pointer: str | None = None
@@ -58,6 +68,16 @@ class Replica:
     intersections: list[tuple[PartName, PartName]] = field(default_factory=list)
     is_complete: bool = True
     server: ServerState | None = None
+
+    @property
+    def is_running(self) -> bool:
+        """Whether its server is known to run, even if the table is read-only or detached."""
+        return bool(self.is_active or self.server or self.is_detached)
+
+    @property
+    def is_working(self) -> bool:
+        is_readonly = self.server and self.server.status["is_readonly"]
+        return bool(self.is_active) and not self.is_lost and not is_readonly
 
     def has(self, part: PartName) -> bool:
         return part in self.registered or self.parts.containing(part) is not None
@@ -92,7 +112,7 @@ class Quorum:
     time: float
 
 
-@dataclass(slots=True)
+@dataclass
 class Table:
     """One shard of a table. `gaps` has the paths that could not be read or decoded, each with the reason.
 
@@ -121,12 +141,28 @@ class Table:
     def is_complete(self) -> bool:
         return not self.node("replicas").gap and all(replica.is_complete for replica in self.replicas)
 
+    @cached_property
+    def drops(self) -> list[DecodedEntry]:
+        """The entries that remove parts, in the log and in any queue."""
+        entries = (*self.log, *(entry for replica in self.replicas for entry in replica.queue))
+        return [each for each in entries if each.entry and each.entry.drop_range]
+
     def node(self, relative_path: str) -> Node:
         """Return an empty node for a znode that does not exist."""
         return self.snapshot.node(f"{self.path.rstrip('/')}/{relative_path}") or Node()
 
     def age(self, time: float) -> float:
         return max(0, self.snapshot.time - time)
+
+    def next_block(self, partition: str) -> int | None:
+        """Return the partition's first block number that was not allocated."""
+        node = self.node(f"block_numbers/{partition}")
+        return None if node.data is None else (node.stat.cversion + node.stat.num_children) // 2
+
+    def changed(self, replica: Replica) -> list[str]:
+        """Return `Snapshot.changed` relative to the replica, where "" stands for the replica itself."""
+        paths = (f"{path}/" for path in self.snapshot.changed or ())
+        return [path[len(replica.path) :].strip("/") for path in paths if path.startswith(f"{replica.path}/")]
 
     def is_chsim(self, replica: Replica) -> bool:
         """A ClickHouse replica on the same ZooKeeper can have the name of a local member."""

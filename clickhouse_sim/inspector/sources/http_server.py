@@ -13,10 +13,18 @@ from urllib.parse import quote, unquote, urlencode, urlsplit
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.inspector.errors import InvalidSource
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
-from clickhouse_sim.inspector.sources.system_tables import COLUMNS, REQUIRED, server_report
+from clickhouse_sim.inspector.sources.system_tables import CLICKHOUSE_COLUMNS, REQUIRED, server_report
+from replica.protocol.quoting import string_literal
 
-# Of `COLUMNS`, only this one makes ClickHouse send requests to ZooKeeper, for each of its tables.
-_NOT_OVER_HTTP = {"zookeeper_exception"}
+# Of `COLUMNS`, only this one makes ClickHouse send requests to ZooKeeper, so it is read only for read-only tables.
+_EXPENSIVE = "zookeeper_exception"
+_MOST_READONLY = 50
+_TIMES = ("last_attempt_time", "last_postpone_time")
+# A table that fails to attach only logs the reason (ReplicatedMergeTreeAttachThread.cpp), but it is counted here.
+_LOAD_ERRORS = (
+    "SELECT name, last_error_message FROM system.errors WHERE NOT remote AND name IN "
+    "('TOO_MANY_UNEXPECTED_DATA_PARTS', 'INCOMPATIBLE_COLUMNS', 'METADATA_MISMATCH') ORDER BY last_error_time DESC"
+)
 _TIMEOUT_SECONDS = 20
 # The selected columns need no access to the parts' files, and the server filters by engine before it lists parts.
 _CONDITIONS = {"parts": " WHERE engine LIKE 'Replicated%'"}
@@ -63,25 +71,55 @@ class HttpServer:
         return http.client.HTTPConnection(self._host, self._port, timeout=_TIMEOUT_SECONDS)
 
     def _tables(self, connection: http.client.HTTPConnection) -> dict[str, list[Row]]:
-        tables = {table: rows for table in COLUMNS if (rows := self._rows(connection, table)) is not None}
+        tables = {table: rows for table in CLICKHOUSE_COLUMNS if (rows := self._rows(connection, table)) is not None}
         # If a table was renamed, exchanged or restarted meanwhile, its name may have no parts or those of another.
         if "parts" in tables and _names(tables["replicas"]) - _names(self._rows(connection, "replicas") or []):
             del tables["parts"]
+        if "detached_parts" in tables:
+            replicated = {name[:2] for name in _names(tables["replicas"])}
+            tables["detached_parts"] = [row for row in tables["detached_parts"] if _name(row) in replicated]
+        if readonly := {_name(row): row for row in tables["replicas"] if int(row["is_readonly"])}:
+            self._add_reasons(connection, readonly)
         return tables
 
-    def _rows(self, connection: http.client.HTTPConnection, table: str) -> list[Row] | None:
-        """Return None for an optional table that is absent, forbidden, too slow or too large."""
-        limit = f" LIMIT {_MOST_PARTS + 1}" if table.endswith("parts") else ""
+    def _add_reasons(self, connection: http.client.HTTPConnection, readonly: dict[tuple[str, ...], Row]) -> None:
+        names = ", ".join(string_literal(table) for _, table in list(readonly)[:_MOST_READONLY])
+        columns = f"database, `table`, {_EXPENSIVE}, toUInt32(last_queue_update) AS pulled"
+        rows = self._optional(connection, f"SELECT {columns} FROM system.replicas WHERE `table` IN ({names})")
+        found = {_name(row): row for row in rows or () if _name(row) in readonly}
+        for name, row in found.items():
+            readonly[name][_EXPENSIVE] = row[_EXPENSIVE]
+        # A table that has ever copied the log did not fail to attach.
+        candidates = {name: readonly[name] for name, row in found.items() if not row["pulled"]}
+        for error in (candidates and self._optional(connection, _LOAD_ERRORS)) or ():
+            text = error["last_error_message"]
+            for (database, table), row in candidates.items():
+                # Only one of these messages names its table. The others fit only if there is no second candidate.
+                if error["name"] == "TOO_MANY_UNEXPECTED_DATA_PARTS":
+                    fits = f" table {database}.{table} " in text.replace("`", "")
+                else:
+                    fits = len(candidates) == 1
+                if fits:
+                    row.setdefault("load_error", f"{text.partition('Local columns:')[0].strip()} ({error['name']})")
+
+    def _optional(self, connection: http.client.HTTPConnection, query: str) -> list[Row] | None:
+        """Return None if the table or column is absent, forbidden or too slow."""
         try:
-            present = {row["name"] for row in self._query(connection, f"DESCRIBE TABLE system.{table}")}
-            columns = ", ".join(f"`{name}`" for name in COLUMNS[table] if name in present - _NOT_OVER_HTTP)
-            rows = self._query(connection, f"SELECT {columns} FROM system.{table}{_CONDITIONS.get(table, '')}{limit}")
+            return self._query(connection, query)
         except (_QueryFailed, TimeoutError):
-            if table in REQUIRED:
-                raise
             connection.close()  # a response may be pending; the next request reconnects
             return None
-        return None if limit and len(rows) > _MOST_PARTS else rows
+
+    def _rows(self, connection: http.client.HTTPConnection, table: str) -> list[Row] | None:
+        """Return None for an optional table that cannot be read or is too large."""
+        run = self._query if table in REQUIRED else self._optional
+        if (described := run(connection, f"DESCRIBE TABLE system.{table}")) is None:
+            return None
+        present = {row["name"] for row in described} - {_EXPENSIVE}
+        columns = ", ".join(_selected(name) for name in CLICKHOUSE_COLUMNS[table] if name in present)
+        limit = f" LIMIT {_MOST_PARTS + 1}" if table.endswith("parts") else ""
+        rows = run(connection, f"SELECT {columns} FROM system.{table}{_CONDITIONS.get(table, '')}{limit}")
+        return None if limit and rows and len(rows) > _MOST_PARTS else rows
 
     def _query(self, connection: http.client.HTTPConnection, query: str) -> list[Row]:
         given = quote(self._url.query, safe="=&%+", errors="surrogateescape")  # http.client's refusal would show it
@@ -104,4 +142,12 @@ class HttpServer:
 
 
 def _names(replicas: list[Row]) -> set[tuple[str, ...]]:
-    return {(row["database"], row["table"], row["zookeeper_path"]) for row in replicas}
+    return {(*_name(row), row["zookeeper_path"]) for row in replicas}
+
+
+def _name(row: Row) -> tuple[str, ...]:
+    return row["database"], row["table"]
+
+
+def _selected(column: str) -> str:
+    return f"toString({column}, 'UTC') AS {column}" if column in _TIMES else f"`{column}`"

@@ -16,7 +16,9 @@ COLUMNS: dict[str, dict[str, type]] = {
         **dict.fromkeys(
             ("zookeeper_path", "replica_name", "last_queue_update_exception", "zookeeper_exception"), str
         ),
+        "load_error": str,  # not a column: the entry of system.errors that explains why it is read-only
         "is_readonly": int,
+        "is_session_expired": int,
         "is_leader": int,
     },
     "replication_queue": {
@@ -25,12 +27,14 @@ COLUMNS: dict[str, dict[str, type]] = {
         **dict.fromkeys(("last_attempt_time", "last_postpone_time"), str),
         **dict.fromkeys(("is_currently_executing", "num_tries", "num_postponed"), int),
     },
-    "mutations": {**_NAME, "mutation_id": str, "is_done": int, "latest_fail_reason": str},
+    "mutations": {**_NAME, "mutation_id": str, "is_done": int, "latest_fail_reason": str, "parts_to_do_names": list},
     "merges": _RUNNING,
     "replicated_fetches": _RUNNING,
     "parts": {**_NAME, "name": str, "active": int, "rows": int},
     "detached_parts": {**_NAME, "name": str, "partition_id": str, "reason": str},
+    "detached_tables": dict[str, type](_NAME),
 }
+CLICKHOUSE_COLUMNS = COLUMNS | {"dropped_tables": dict[str, type](_NAME)}  # the model drops tables at once
 REQUIRED = ("replicas", "replication_queue")
 
 _DEFAULTS = {"is_leader": 1}  # a snapshot without the column must not look leaderless
@@ -41,9 +45,8 @@ def server_report(name: str, tables: Mapping[str, Iterable[Mapping[str, Any]]]) 
 
     A table that was not read stays absent, so that it is not taken for an empty one.
     """
-    return ServerReport(
-        name, {table: [_typed(row, COLUMNS[table]) for row in tables[table]] for table in COLUMNS if table in tables}
-    )
+    read = {table: columns for table, columns in CLICKHOUSE_COLUMNS.items() if table in tables}
+    return ServerReport(name, {table: [_typed(row, read[table]) for row in tables[table]] for table in read})
 
 
 def _typed(row: Mapping[str, Any], columns: dict[str, type]) -> Row:

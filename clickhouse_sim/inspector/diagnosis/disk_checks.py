@@ -1,0 +1,129 @@
+"""Checks of system.parts and system.detached_parts."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+
+from clickhouse_sim.inspector.diagnosis.advice import advice
+from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
+from clickhouse_sim.inspector.diagnosis.disks import absent_cause, unregistered_cause
+from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
+from clickhouse_sim.inspector.diagnosis.missing_parts import blocks_in, may_be_dropped
+from clickhouse_sim.inspector.diagnosis.waits import Waits
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.entries import decode_part
+from clickhouse_sim.inspector.model.table import Replica
+from clickhouse_sim.inspector.sources.discovery import TableName, is_named
+from clickhouse_sim.inspector.sources.snapshot import Row, Snapshot
+from replica.protocol.part_name import PartName
+
+# The reasons for which a server takes rows out of a table by itself (MergeTreePartInfo.h, `DETACH_REASONS`).
+_PUT_AWAY = re.compile(r"(broken(?:-on-start)?|covered-by-broken|unexpected|ignored|clone)_(.+?)(?:_try[0-9]+)?")
+
+
+def registration(waits: Waits) -> Iterator[Finding]:
+    table = waits.table
+    for replica, disk in waits.disks.items():
+        by_kind: dict[str, dict[PartName, Cause]] = defaultdict(dict)
+        for part in sorted(disk.absent):
+            cause = absent_cause(table, waits.disks, replica, part)
+            by_kind[cause.kind][part] = cause
+        # A restart gives up every absent part, so it is not advised while one of them is the last copy.
+        for kind in sorted(by_kind, key=lambda each: each != "part-on-no-disk")[:1]:
+            first, cause = next(iter(by_kind[kind].items()))
+            rest = listed(sorted(disk.absent - {first}))
+            evidence = cause.root + f" The disk of {replica.name} also lacks {rest}." * bool(rest)
+            yield finding(Severity.ERROR, kind, table, replica.name, evidence, **cause.values)
+        if names := listed(row["name"] for row in disk.unexpected):
+            root = f"The system.parts of {replica.name} has {names}, but its znodes do not."
+            cause = unregistered_cause(table, disk, replica, root, Verdict.STUCK)
+            yield finding(Severity.WARNING, cause.kind, table, replica.name, cause.root, **cause.values)
+
+
+def detached(waits: Waits) -> Iterator[Finding]:
+    """Report the parts that a server detached by itself and whose blocks are no longer in the table."""
+    for replica in waits.table.replicas:
+        rows = replica.server.detached if replica.server else None
+        if not (rows and replica.is_working and replica.is_complete):
+            continue
+        filled = _parts_with_rows(waits, replica)
+        found: dict[Severity, list[str]] = defaultdict(list)
+        for name, reason, part in _put_away(rows):
+            others = filled[part.partition_id]
+            is_back = all(any(each.min_block <= n <= each.max_block for each in others) for n in _ends(part))
+            is_dropped = reason == "clone" and may_be_dropped(waits.table, replica, part)  # while it was away
+            if not (is_back or is_dropped or waits.queues[replica].queue.is_going_to_be_dropped(part)):
+                found[Severity.WARNING if _is_loss(waits, replica, part, reason) else Severity.INFO].append(name)
+        for severity, names in found.items():
+            evidence = f"{replica.name} moved {listed(names)} to detached/, and no active part has those blocks."
+            if severity is Severity.INFO:
+                evidence += " They may belong to inserts that failed, or to data that was dropped later."
+            yield finding(severity, "rows-detached", waits.table, replica.name, evidence)
+
+
+def _ends(part: PartName) -> tuple[int, int]:
+    """Blocks in between may be unused numbers."""
+    return part.min_block, part.max_block
+
+
+def _parts_with_rows(waits: Waits, replica: Replica) -> dict[str, list[PartName]]:
+    """Return by partition what the replica has or will get, without the empty parts that replace lost ones."""
+    known = (replica.server.parts if replica.server else None) or {}
+    found = defaultdict(list)
+    for part in {*waits.queues[replica].queue.virtual_parts, *known}:
+        row = known.get(part)
+        if not part.is_fake_drop_range and (row is None or (row["active"] and row["rows"])):
+            found[part.partition_id].append(part)
+    return found
+
+
+def _is_loss(waits: Waits, replica: Replica, part: PartName, reason: str) -> bool:
+    """Whether the part's insert was committed, and no DROP can explain its absence."""
+    table = waits.table
+    if "broken" in reason:
+        count = table.node("lost_part_count").text  # old releases do not count
+        return count != "0" and (bool(count) or not may_be_dropped(table, replica, part))
+    # An insert that is interrupted before its commit leaves a part of level 0 with an allocated number.
+    is_allocated = part.max_block < (table.next_block(part.partition_id) or 0)
+    is_committed = part.level or part.mutation or reason == "clone" or not is_allocated
+    return bool(is_committed) and not may_be_dropped(table, replica, part)
+
+
+def _put_away(rows: Iterable[Row]) -> Iterator[tuple[str, str, PartName]]:
+    for row in rows:
+        if (found := _PUT_AWAY.fullmatch(row["name"])) and (part := decode_part(found[2])):
+            yield row["name"], found[1], part
+
+
+def non_replicated(snapshot: Snapshot) -> Iterator[Finding]:
+    """Report broken parts of tables without replicas.
+
+    A covering part proves nothing here, because merges span the gap and block numbers are reused after a restart.
+    """
+    for report in snapshot.servers:
+        replicated = {_table(row) for row in report.rows.get("replicas", ()) if row["zookeeper_path"]}
+        rows: dict[TableName, list[Row]] = defaultdict(list)
+        for row in report.rows.get("detached_parts", ()):
+            name = _table(row)
+            if name not in replicated and (not snapshot.scope or is_named([name], snapshot.scope)):
+                rows[name].append(row)
+        for name, own in rows.items():
+            names = (row["name"] for row in report.rows.get("parts", ()) if row["active"] and _table(row) == name)
+            active = list(filter(None, map(decode_part, names)))
+            if broken := [
+                folder
+                for folder, reason, part in _put_away(own)
+                if "broken" in reason
+                and blocks_in(each for each in active if each != part and part.contains(each)) < part.blocks_count
+            ]:
+                evidence = (
+                    f"{report.name} moved {listed(broken)} to detached/. The table has no replica to fetch from."
+                )
+                help_ = advice("rows-detached", name, "", report.name)
+                yield Finding(Severity.WARNING, "rows-detached", ".".join(name), "", report.name, evidence, *help_)
+
+
+def _table(row: Row) -> TableName:
+    return row["database"], row["table"]

@@ -1,0 +1,101 @@
+"""Where a replica's system.parts and its znodes disagree (StorageReplicatedMergeTree.cpp, `checkPartsImpl`)."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+
+from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
+from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.entries import decode_part
+from clickhouse_sim.inspector.model.table import Replica, Table
+from clickhouse_sim.inspector.sources.snapshot import Row
+from replica.protocol.part_name import PartName
+
+_COMMIT_SECONDS = 10.0  # system.parts omits a part between its registration and its local commit
+
+
+class Disk:
+    """`absent` parts are registered but not on disk. `unregistered` ones are active and have rows, but no znode.
+
+    `unexpected` has the rows of those that no entry brings either. All are empty if system.parts was not read, or
+    the replica is not working.
+    """
+
+    def __init__(self, table: Table, replica: Replica, queue: RebuiltQueue, stuck_after: float) -> None:
+        self.absent: set[PartName] = set()
+        self.unregistered: set[PartName] = set()
+        self.unexpected: list[Row] = []
+        server, changed = replica.server, table.changed(replica)
+        if not (server and server.parts is not None and replica.is_working and replica.is_complete) or "" in changed:
+            return
+        moved = [part for name in changed if (part := decode_part(name.removeprefix("parts/")))]
+        failed = set(table.node("quorum/failed_parts").children)
+
+        def is_steady(part: PartName) -> bool:
+            is_leaving = str(part) in failed or queue.queue.is_going_to_be_dropped(part)
+            return not (is_leaving or any(not part.is_disjoint(each) for each in moved))
+
+        is_rechecked = table.snapshot.changed is not None
+        grace = min(stuck_after, _COMMIT_SECONDS) if is_rechecked else stuck_after
+        self.absent = {
+            part
+            for part in _uncovered(replica.parts, server.parts)
+            if is_steady(part)
+            and table.age(table.snapshot.nodes[replica.registered[part]].stat.ctime / 1000) >= grace
+        }
+        self.unregistered = {
+            part
+            for part, row in server.parts.items()
+            if row["active"] and row["rows"] and not replica.has(part) and is_steady(part)
+            if is_rechecked or _is_older_than_znodes(table, replica, part)
+        }
+        self.unexpected = [server.parts[part] for part in sorted(self.unregistered) if not queue.accounts_for(part)]
+
+
+def _uncovered(parts: Iterable[PartName], others: Iterable[PartName]) -> list[PartName]:
+    by_partition: dict[str, set[PartName]] = defaultdict(set)
+    for other in others:
+        by_partition[other.partition_id].add(other)
+    candidates = (part for part in parts if part not in by_partition[part.partition_id])
+    return [part for part in candidates if not any(each.contains(part) for each in by_partition[part.partition_id])]
+
+
+def _is_older_than_znodes(table: Table, replica: Replica, part: PartName) -> bool:
+    """Whether it cannot be the result of an insert or merge that followed the read of the znodes."""
+    is_locked = any((lock.partition, lock.number) == (part.partition_id, part.max_block) for lock in table.locks)
+    is_allocated = part.max_block < (table.next_block(part.partition_id) or 0)
+    return is_allocated and not is_locked and not replica.parts.covered_by(part)
+
+
+def absent_cause(table: Table, disks: dict[Replica, Disk], replica: Replica, part: PartName) -> Cause:
+    """Return the cause for a part that is registered on `replica` but not on its disk."""
+    lacking = [each.name for each in table.replicas if any(other.contains(part) for other in disks[each].absent)]
+    holders = [each.name for each in table.holders(part) if each.name not in lacking]
+    if holders:
+        root = (
+            f"Part {part} is registered on {replica.name} but is not in its system.parts. It is on {listed(holders)}."
+        )
+        return Cause("part-not-on-disk", Verdict.STUCK, replica.name, root)
+    root = f"Part {part} is registered on {listed(lacking)}, but no replica has it in system.parts."
+    return Cause("part-on-no-disk", Verdict.STUCK, replica.name, root, values={"lacking": lacking})
+
+
+def unregistered_cause(table: Table, disk: Disk, replica: Replica, root: str, verdict: Verdict) -> Cause:
+    """Return the cause for parts that are on the disk without a znode. Its remedy detaches all of them."""
+    if unique := sorted(
+        part for part in disk.unregistered if not any(each.is_working for each in table.holders(part))
+    ):
+        root += (
+            f" No working replica has registered {listed(unique)}, so only {replica.name} serves those rows, until "
+            "its next restart."
+        )
+        return Cause("part-unregistered", verdict, replica.name, root)
+    names = [row["name"] for row in disk.unexpected]
+    # Old releases fail to start if a registered part lacks these children.
+    paths = (path for each in table.replicas for path in each.registered.values())
+    children = ("/columns", "/checksums") if any(table.snapshot.nodes[path].children for path in paths) else ()
+    znodes = [name + child for name in names for child in ("", *children)]
+    values = {"znodes": znodes, "refetching": [replica.name] * bool(names)}
+    return Cause("part-already-on-disk", verdict, replica.name, root, values=values)
