@@ -83,7 +83,10 @@ class _Checks:
                 f"{host} has taken later tasks in {path}, but not {listed(map(task_label, skipped), 1)}. "
                 "Its schema may differ from that of the other hosts."
             )
-            severity = self._if_overdue(skipped[0].time, self._unless_expired(skipped[-1], Severity.WARNING))
+            # A host that catches up during the read seems to have passed the tasks that were read first.
+            later = (task for task in taken if task.number > skipped[0].number)
+            since = min(task.finished[host].time if host in task.finished else task.active[host] for task in later)
+            severity = self._if_overdue(since, self._unless_expired(skipped[-1], Severity.WARNING))
             yield Problem(severity, "ddl-task-skipped", path, host, evidence, skipped)
 
     def failed(self, host: str, tasks: list[Task]) -> Iterator[Problem]:

@@ -72,6 +72,10 @@ RULES = {
     ),
     "being cleaned up": (queue((CREATE, ONLY_A)).remove(f"query-{0:010}/active"), []),
     "skipped": (queue((CREATE, ONLY_A), (ALTER, DONE)), ["warning ddl-task-skipped b:9000"]),
+    "passed during the read": (
+        queue((CREATE, ONLY_A), (ALTER, ONLY_A)).aged(1).put(f"query-{1:010}/finished/{B}", OK),
+        [],
+    ),
     "failed on one": (queue((ALTER, {A: OK, B: FAILED})), ["warning ddl-task-failed b:9000"]),
     "failed on one, expired": (queue((ALTER, {A: OK, B: FAILED}), age=WEEKS), ["info ddl-task-failed b:9000"]),
     "existed on one": (queue((CREATE, {A: OK, B: "57\nexists"})), ["info ddl-task-failed b:9000"]),
