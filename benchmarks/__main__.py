@@ -24,6 +24,7 @@ _NAMES = (
     "native",
     "verify",
     "check",
+    "rehearse",
     "catch-up",
     "scaling",
     "coordinator",
@@ -113,6 +114,10 @@ def _bench(name: str, inserts: int, absent_for: int) -> Callable[[], list[Row]]:
             from benchmarks.inspection import inspection
 
             return inspection
+        case "rehearse":
+            from benchmarks.rehearsal import rehearsal
+
+            return rehearsal
         case "verify":
             from benchmarks.verification import verification
 

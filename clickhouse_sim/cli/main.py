@@ -27,6 +27,7 @@ _MODULE_OF = {
     "block-id": "block_id",
     "why": "diagnose",
     "check": "diagnose",
+    "rehearse": "diagnose",
     "ui": "diagnose",
     "snapshot": "diagnose",
     "queue": "inspect",

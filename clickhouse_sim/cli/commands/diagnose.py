@@ -1,4 +1,4 @@
-"""The `why`, `check`, `ui` and `snapshot` commands."""
+"""The `why`, `check`, `rehearse`, `ui` and `snapshot` commands."""
 
 from __future__ import annotations
 
@@ -77,6 +77,55 @@ def check(table: str | None, stuck_after: float, origin: Origin, renderer: Rende
     from clickhouse_sim.cli.actions.diagnose import run_check
 
     raise click.exceptions.Exit(run_check(table, stuck_after, origin, renderer))
+
+
+@click.command()
+@table_argument
+@click.option("--sql", metavar="STATEMENTS", help="Statements to try. Default: the remedy that `chsim why` proposes.")
+@replica_option("Run the statements on this replica. Default: the first active one that is stuck.")
+@click.option("--start", multiple=True, metavar="NAME", help="First start this inactive replica. Repeatable.")
+@click.option("--seeds", type=click.IntRange(1, 1000), default=3, show_default=True, help="Number of seeds.")
+@click.option(
+    "--html",
+    type=click.Path(dir_okay=False, writable=True, path_type=Path),
+    help="Also write the timeline of the worst run.",
+)
+@_stuck_after
+@source_options
+@clickhouse_option
+@click.option(
+    "--format",
+    "output",
+    type=click.Choice(["pretty", "json"]),
+    default="pretty",
+    show_default=True,
+    help="Format of stdout.",
+)
+def rehearse(
+    table: str | None,
+    sql: str | None,
+    replica: str | None,
+    start: tuple[str, ...],
+    seeds: int,
+    html: Path | None,
+    stuck_after: float,
+    origin: Origin,
+    output: str,
+) -> None:
+    """Try a remedy in the simulator before running it on the cluster.
+
+    \b
+    chsim rehearse flights
+    chsim rehearse --snapshot incident.jsonl.gz --sql "SYSTEM DROP REPLICA 'r1'"
+
+    Loads the table into the simulator with placeholder parts, runs it without and with the intervention, and reports
+    which block ranges are lost or duplicated. The cluster is only read. Exits with 0 if the table is cured with
+    nothing lost or duplicated, 1 if not, and 3 if there is no verdict.
+    """
+    from clickhouse_sim.cli.actions.rehearse import Request, run_rehearsal
+
+    request = Request(table, sql, replica, start, seeds, stuck_after)
+    raise click.exceptions.Exit(run_rehearsal(request, origin, html, as_json=output == "json"))
 
 
 @click.command()

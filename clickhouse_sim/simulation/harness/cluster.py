@@ -72,9 +72,10 @@ class SimulatedCluster:
         targets: Mapping[str, TableZnodes] = NO_TARGETS,
         query_engine: QueryEngine | None = None,
         fault_points: Callable[[str, Environment], FaultPoints] = lambda name, environment: FaultPoints(),
+        database: str = DEFAULT_DATABASE,
     ) -> None:
         def make_server(name: str, environment: Environment) -> Server:
-            environment = replace(environment, fault_points=fault_points(name, environment))
+            environment = self.ports(name, replace(environment, fault_points=fault_points(name, environment)))
             return Server(environment, ServerConfig(name, settings=settings))
 
         if recording is not None:
@@ -93,8 +94,8 @@ class SimulatedCluster:
         self._tape = tape
         self.habits = Habits()
         self.table = table
-        self._table_name = (DEFAULT_DATABASE, table_name)
-        self.tables = {(DEFAULT_DATABASE, name): each for name, each in {table_name: table, **targets}.items()}
+        self._table_name = (database, table_name)
+        self.tables = {(database, name): each for name, each in {table_name: table, **targets}.items()}
         self._recording = recording
         self._answered = answered
         if recording is not None:
@@ -102,7 +103,16 @@ class SimulatedCluster:
         self._machines = count(1)
         for name in replicas:
             _give_identity(self.world.images[name], next(self._machines))
+        self.boot()
+
+    def boot(self) -> None:
+        """Start the replicas of a new cluster."""
+        for name in self.replicas:
             self.start(name)
+
+    def ports(self, name: str, environment: Environment) -> Environment:
+        """Return the ports that a replica's server gets."""
+        return environment
 
     def start(self, name: str) -> None:
         """Begin a new life of a replica that does not run."""

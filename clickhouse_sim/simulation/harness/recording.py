@@ -125,6 +125,10 @@ class Recording:
 
     # --- the life of entries ---------------------------------------------------------------------------------
 
+    def add_queued(self, replica: str, znode: str, text: str) -> None:
+        """Follow an entry that was in a queue before the run."""
+        self._add(ProtocolEvent(Mark.PULLED, replica, f"{znode} = {text}", znode))
+
     def _add(self, event: ProtocolEvent) -> None:
         now, key = self.now(), (event.who, event.entry)
         self.events.append(Event(now, event.mark, event.who, event.what, event.entry))

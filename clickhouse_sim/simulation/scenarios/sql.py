@@ -9,7 +9,7 @@ from __future__ import annotations
 import io
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import count
 from typing import Any, Protocol, TypeVar
 
@@ -81,7 +81,7 @@ class Link:
         return [Member(name, f"{name}:9000" * (name in running)) for name in self.cluster.replicas]
 
     def connect(self, member: Member) -> AbstractContextManager[Replica]:
-        return nullcontext(Link(self.cluster, self.client, member.name, self.witness))
+        return nullcontext(replace(self, replica=member.name))
 
     def execute(self, command: Command) -> list[dict[str, Any]]:
         if isinstance(command, Question):

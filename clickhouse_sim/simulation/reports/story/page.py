@@ -15,8 +15,15 @@ from clickhouse_sim.simulation.reports.story.subjects import Subjects
 from clickhouse_sim.timeline.sequence import sequence_html, sequence_style
 
 
-def story_page(title: str, ending: str, failure: str, replay: str, recording: Recording) -> str:
-    """Return the page. `failure` is the violated invariant with its evidence, if any; `replay` is a command."""
+def story_page(
+    title: str,
+    ending: str,
+    failure: str,
+    replay: str,
+    recording: Recording,
+    success: str = "No invariant was violated.",
+) -> str:
+    """Return the page. `success` is shown if there is no `failure`, and `replay` is a command."""
     data = {
         "end": recording.now(),
         "lanes": lanes_of(recording),
@@ -32,7 +39,7 @@ def story_page(title: str, ending: str, failure: str, replay: str, recording: Re
         "title": html.escape(title),
         "ending": html.escape(display(ending)),
         "class": "broken" if failure else "held",
-        "failure": html.escape(failure or "No invariant was violated."),
+        "failure": html.escape(failure or success),
         "replay": html.escape(replay),
         "steps": sequence_html(list(steps_of(recording)), CLIENTS),
         "style": _text("story.css") + sequence_style(),

@@ -1,0 +1,117 @@
+"""Implementation of `chsim rehearse`."""
+
+from __future__ import annotations
+
+import shlex
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import click
+
+from clickhouse_sim.cli.actions.diagnose import require_replica
+from clickhouse_sim.cli.actions.origin import Origin
+from clickhouse_sim.cli.output.messages import narrate, told_if_slow
+from clickhouse_sim.cli.output.rehearsals import headline, print_rehearsal, summary
+from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.sources.capture import Detail
+from clickhouse_sim.simulation.rehearsal.rehearsal import Rehearsal, Verdict, rehearsals_of
+from clickhouse_sim.simulation.reports.story import story_page
+from clickhouse_sim.sql.script import split_script
+from clickhouse_sim.sql.session import Session
+from clickhouse_sim.sql.statements import parse_script
+from replica.api.errors import ClickHouseError, NotImplementedInModel, UnknownTable
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """The fields are named after the options."""
+
+    table: str | None
+    sql: str | None
+    replica: str | None
+    start: tuple[str, ...]
+    seeds: int
+    stuck_after: float
+
+
+def run_rehearsal(request: Request, origin: Origin, html: Path | None, *, as_json: bool) -> int:
+    """Return the exit code. Raises click.UsageError."""
+    if html and not html.parent.is_dir():
+        raise click.UsageError(f"The directory {html.parent} does not exist.")
+    statements = [] if request.sql is None else _statements(request.sql)
+    try:
+        # The old log entries, which show what was merged and dropped, are read only for the chosen table.
+        found = _read(origin, request.table, Detail.DIAGNOSIS, request.stuck_after)
+        rehearsal = _read(origin, found.waits.table.path, Detail.EVERYTHING, request.stuck_after)
+    except UnknownTable as error:  # exit code 1 would read as a verdict
+        raise click.UsageError(f"There are {error.message}.") from None
+    steps = _steps(rehearsal, request, statements)
+    with told_if_slow(f"Simulating {rehearsal.waits.table.name}. Use --seeds 1 for a quicker result."):
+        report = rehearsal.run(steps, request.seeds)
+    print_rehearsal(report, as_json=as_json)
+    if html and report.without:
+        command = shlex.join(
+            ["chsim", "rehearse", report.zookeeper_path, *["--sql", request.sql or ""] * bool(statements)]
+        )
+        page = story_page(
+            f"Rehearsal of {report.table}",
+            headline(report),
+            "" if report.verdict is Verdict.CURED else summary(report),
+            command,
+            rehearsal.record(report),
+            success=summary(report),
+        )
+        html.write_text(page, "utf-8", "backslashreplace")
+        narrate(f"Timeline: {html}")
+    return report.verdict.exit_code
+
+
+def _statements(sql: str) -> list[str]:
+    try:
+        parse_script(sql, Session().context)
+    except NotImplementedInModel:
+        pass  # it may be valid in ClickHouse, so there is no verdict instead
+    except ClickHouseError as error:
+        raise click.UsageError(f"--sql: {error.message}") from None
+    return [f"{each.sql} {each.data or ''}".strip() for each in split_script(sql)]
+
+
+def _read(origin: Origin, table: str | None, detail: Detail, stuck_after: float) -> Rehearsal:
+    """Of several tables, the only one with a problem is meant."""
+    rehearsals = rehearsals_of(Diagnosis(origin.capture(table, detail), stuck_after))
+    candidates = [each for each in rehearsals if each.findings or each.explanations] or rehearsals
+    if not candidates:
+        raise click.UsageError("No replicated table was found in the znodes. See `chsim check`.")
+    if len(candidates) > 1:
+        paths = listed((each.waits.table.path for each in candidates), 5)
+        raise click.UsageError(f"A rehearsal takes one table of one shard. Give its name or its path: {paths}.")
+    return candidates[0]
+
+
+def _steps(rehearsal: Rehearsal, request: Request, statements: list[str]) -> list[Step]:
+    table = rehearsal.waits.table
+    for name in (request.replica, *request.start):
+        require_replica(name, [table])
+    running = [each.name for each in table.replicas if each.is_running]
+    if wrong := [name for name in request.start if name in running]:
+        raise click.UsageError(f"--start: {wrong[0]} is already running. To restart it, use SYSTEM RESTART REPLICA.")
+    steps = [Step(Action.START, name) for name in dict.fromkeys(request.start)]
+    if not statements:
+        steps += (each for each in rehearsal.proposed_steps() if each not in steps[: len(request.start)])
+    started = [each.replica for each in steps if each.action is Action.START]
+    if request.replica and request.replica not in (*running, *started):
+        raise click.UsageError(
+            f"{request.replica} is not running. Add --start {request.replica}, or use another replica."
+        )
+    if statements:
+        stuck = [each.replica for each in rehearsal.explanations if each.replica in running]
+        stuck += (each.replica for each in rehearsal.findings if each.replica in running)
+        if (replica := next(iter([*stuck, *running, *started]), None)) is None:
+            raise click.UsageError("No replica is running. Start one with --start.")
+        steps += (Step(Action.SQL, replica, value=each) for each in statements)
+    return [
+        replace(each, replica=request.replica or each.replica) if each.action is Action.SQL else each
+        for each in steps
+    ]

@@ -1,0 +1,103 @@
+"""Print the report of a rehearsal."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from dataclasses import asdict
+
+from clickhouse_sim.cli.output.messages import counted
+from clickhouse_sim.cli.output.screen import write
+from clickhouse_sim.inspector.diagnosis.advice import step_text
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.simulation.rehearsal.outcome import Range
+from clickhouse_sim.simulation.rehearsal.rehearsal import Report, Run, Verdict
+from clickhouse_sim.terminal.escaping import printable, printable_json
+
+_RANGES_SHOWN = 10
+
+
+def headline(report: Report) -> str:
+    if report.verdict is Verdict.HARMFUL and report.with_steps:
+        outcome = report.with_steps.outcome
+        return f"ROWS {listed(['LOST'] * bool(outcome.lost) + ['DUPLICATED'] * bool(outcome.duplicated))}".upper()
+    return report.verdict.replace("-", " ").upper()
+
+
+def summary(report: Report) -> str:
+    if report.verdict is Verdict.NONE or report.with_steps is None:
+        return " ".join(report.reasons)
+    if report.verdict is Verdict.CURED:
+        return f"Nothing is lost or duplicated with {counted(report.seeds, 'seed')}."
+    outcome = report.with_steps.outcome
+    if report.verdict is Verdict.NOT_CURED:
+        return f"The table still has {listed(outcome.problems) or 'pending work or replicas that differ'}."
+    return f"The intervention {'ends' if outcome.is_cured else 'does not end'} the stall, and the rows are wrong."
+
+
+def print_rehearsal(report: Report, *, as_json: bool) -> None:
+    if as_json:
+        write(printable_json(json.dumps(_document(report), indent=2)) + "\n")
+        return
+    place = f" ({report.zookeeper_path})" * (report.table != report.zookeeper_path)
+    lines = [f"Table {report.table}{place}"]
+    if report.without:
+        lines += ["", "Without intervention:", *_run(report.without)]
+    if report.with_steps:
+        lines += ["", "Intervention:", *(f"  {n}. {step_text(each)}" for n, each in enumerate(report.steps, 1))]
+        lines += ["", "With it:", *_run(report.with_steps)]
+    write(printable("\n".join([*lines, "", f"{headline(report)}. {summary(report)}", ""])))
+
+
+def _document(report: Report) -> dict[str, object]:
+    def run(each: Run | None) -> dict[str, object] | None:
+        if each is None:
+            return None
+        return {
+            "seed": each.seed,
+            **asdict(each.outcome),
+            "failed_step": each.failed_step,
+            "assumptions": each.assumptions,
+        }
+
+    return {
+        "verdict": report.verdict,
+        "exit_code": report.verdict.exit_code,
+        "table": report.table,
+        "zookeeper_path": report.zookeeper_path,
+        "seeds": report.seeds,
+        "is_reproduced": report.is_reproduced,
+        "reasons": report.reasons,
+        "steps": list(map(asdict, report.steps)),
+        "without_intervention": run(report.without),
+        "with_intervention": run(report.with_steps),
+    }
+
+
+def _run(run: Run) -> Iterator[str]:
+    outcome = run.outcome
+    fields = {
+        "Error": [run.failed_step] * bool(run.failed_step),
+        "Queues": ["drain" if outcome.queues_drain else "do not drain"],
+        "Mutations": ["none is left" if outcome.mutations_finish else "do not finish"],
+        "Replicas": ["agree" if outcome.replicas_agree else "do not agree"],
+        "Findings": [", ".join(outcome.problems) or "none"],
+        "Lost": _ranges(outcome.lost) or ["nothing"],
+        "Duplicated": _ranges(outcome.duplicated) or ["nothing"],
+        "Unavailable": _ranges(outcome.unavailable),
+        "Added": _ranges(outcome.added),
+        "Assumed": run.assumptions,
+    }
+    for name, values in fields.items():
+        for index, value in enumerate(values):
+            yield f"  {f'{name}:' * (index == 0):<13}{value}"
+
+
+def _ranges(ranges: list[Range]) -> list[str]:
+    lines = []
+    for each in ranges[:_RANGES_SHOWN]:
+        first, last = each.first_block, each.last_block
+        blocks = f"block {first}" if first == last else f"blocks {first} to {last}"
+        lines.append(f"partition {each.partition}, {blocks}: {each.note}")
+    more = len(ranges) - _RANGES_SHOWN
+    return lines + [f"{counted(more, 'more range')}; --format json lists all"] * (more > 0)

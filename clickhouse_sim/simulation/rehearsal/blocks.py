@@ -1,0 +1,95 @@
+"""Placeholder parts, whose rows are the block ranges of the real parts.
+
+Block numbers are cut into ranges at the ends of every part that the snapshot names. A row is the index of one range.
+It keeps its identity through merges, mutations and ATTACH, so counting rows shows loss and duplication.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from collections.abc import Iterable
+from itertools import pairwise
+from typing import NamedTuple
+
+import pyarrow as pa
+
+from replica.api.commands import ColumnDefinition
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.protocol.part_name import PartName
+from replica.runtime.environment import PartFiles
+from replica.schema import TableSchema
+from replica.storage.part_codec import ArrowCodec
+from replica.storage.part_files import PartImage, build_part, read_part
+
+COLUMN = ColumnDefinition("blocks", "UInt32")
+
+
+class BlockRange(NamedTuple):
+    partition: str
+    first: int
+    last: int
+
+
+class Blocks:
+    """The rows of the placeholders. `entries` show which numbers between a merge's sources were never used."""
+
+    def __init__(self, parts: Iterable[PartName], entries: Iterable[LogEntry], schema: TableSchema) -> None:
+        spans = {_span(part) for part in parts}
+        merges = [sorted(map(_span, each.source_parts)) for each in entries if each.type is EntryType.MERGE_PARTS]
+        self.ranges = _cut(spans)
+        self._schema = schema
+        self._images: dict[tuple[int, ...], PartImage] = {}
+        gaps = {
+            BlockRange(before.partition, before.last + 1, after.first - 1)
+            for sources in merges
+            for before, after in pairwise(sources)
+        }
+        # A gap that is not exactly one unnamed range has a part that the merge missed, and its rows count.
+        self._unused = {row for row, each in enumerate(self.ranges) if each in gaps and each not in spans}
+
+    def rows(self, part: PartName) -> list[int]:
+        """Return the rows of a part, or those inside a range to drop."""
+        return [row for row in self._inside(_span(part)) if row not in self._unused]
+
+    def image(self, part: PartName) -> PartImage:
+        if (rows := tuple(self.rows(part))) not in self._images:
+            table = pa.table([rows], self._schema.stored.arrow_schema)
+            self._images[rows] = build_part(table, self._schema, ArrowCodec())
+        return self._images[rows]
+
+    def joined(self, rows: Iterable[int]) -> list[BlockRange]:
+        """Return the ranges of the rows in order, with adjacent ones joined."""
+        found: list[BlockRange] = []
+        for each in (self.ranges[row] for row in sorted(rows)):
+            if found and (found[-1].partition, found[-1].last + 1) == (each.partition, each.first):
+                each = each._replace(first=found.pop().first)
+            found.append(each)
+        return found
+
+    def _inside(self, span: BlockRange) -> range:
+        start = bisect_left(self.ranges, (span.partition, span.first))
+        return range(start, bisect_right(self.ranges, (span.partition, span.last + 1)))
+
+
+def rows_in(files: Iterable[tuple[str, bytes]]) -> list[int]:
+    """Return the rows of a placeholder."""
+    return list(read_part(PartFiles(tuple(files)), ArrowCodec()).column(COLUMN.name).to_pylist())
+
+
+def _span(part: PartName) -> BlockRange:
+    return BlockRange(part.partition_id, part.min_block, part.max_block)
+
+
+def _cut(spans: set[BlockRange]) -> list[BlockRange]:
+    """Return the sorted, disjoint ranges of which the spans consist."""
+    changes: dict[tuple[str, int], int] = defaultdict(int)
+    for partition, first, last in spans:
+        changes[partition, first] += 1
+        changes[partition, last + 1] -= 1
+    ranges, depth = [], 0
+    for start, end in pairwise(sorted(changes)):
+        depth += changes[start]
+        if depth:
+            ranges.append(BlockRange(*start, end[1] - 1))
+    return ranges

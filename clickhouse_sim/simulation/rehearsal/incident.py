@@ -1,0 +1,240 @@
+"""One table of a snapshot, translated into the znodes and disks of a table of placeholders."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+
+from clickhouse_sim.inspector.diagnosis.causes import Verdict
+from clickhouse_sim.inspector.diagnosis.explanations import explain
+from clickhouse_sim.inspector.diagnosis.mutations import lock_cause
+from clickhouse_sim.inspector.diagnosis.rebuilt_queue import with_full_range
+from clickhouse_sim.inspector.diagnosis.waits import Waits
+from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_part
+from clickhouse_sim.inspector.model.table import Replica
+from clickhouse_sim.inspector.sources.capture import ID_DIRECTORIES
+from clickhouse_sim.inspector.sources.discovery import TableName
+from clickhouse_sim.inspector.sources.snapshot import child_of, name_of, parent_of
+from clickhouse_sim.simulation.rehearsal.blocks import COLUMN, Blocks
+from clickhouse_sim.simulation.rehearsal.obstacles import ON_DISK, failures_of, stops_of
+from clickhouse_sim.simulation.world.clock import EPOCH
+from coordinator.api import Create
+from coordinator.core.tree import Node, Tree
+from replica.api.commands import CreateTable
+from replica.metadata.table_structure import TableStructure
+from replica.protocol.log_entry import AlterMetadata, LogEntry, MergeType
+from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartSet
+from replica.protocol.znodes import Host, ReplicaContents, TableZnodes, table_creation
+from replica.service.registry import DEFAULT_DATABASE
+from replica.storage.detached import DetachedName
+
+_DEFINITION = ("columns", "metadata")
+_EMPTY = Tree().nodes()["/"]._replace(data=b"")
+_NO_CHANGE = "DELETE WHERE 0"
+# Their children describe the real rows and columns, or belong to sessions and features that are not simulated.
+_EMPTIED = (*ID_DIRECTORIES, "leader_election", "zero_copy_s3", "zero_copy_hdfs", "temp")
+
+
+class Incident:
+    """The starting state of every run. It is never modified.
+
+    `expected` has the rows that the table should end with: those of the active parts and of the pending entries,
+    except what an entry drops or a quorum has rejected. `stored` has the rows that some replica has in its table.
+    """
+
+    def __init__(self, waits: Waits, other_parts: Iterable[PartName] = ()) -> None:
+        """`other_parts` are named by statements, and may come from a backup."""
+        self.waits = waits
+        self.table = table = waits.table
+        self.paths = TableZnodes(table.path)
+        self.name: TableName = table.table_name or (DEFAULT_DATABASE, name_of(table.path))
+        self.explanations = explain(waits)
+        # A file may lack the stat fields.
+        alters = (version for queue in waits.queues.values() for version in queue.alters)
+        versions = (each.metadata_version or 0 for each in table.replicas if not table.node("metadata").stat.mzxid)
+        self._shared_version = max([table.node("metadata").stat.version, *alters, *versions])
+        self.versions = {each.name: self._version(each) for each in table.replicas}
+        self._structure = TableStructure.from_definition(self._definition(min(self.versions.values(), default=0)))
+        self.unregistered = {each.name: _unregistered(waits, each) for each in table.replicas}
+        self.disks = {each.name: _disk(waits, each) | self.unregistered[each.name] for each in table.replicas}
+        self.detached = {each.name: dict(_detached(each)) for each in table.replicas}
+        self.locks = [
+            each for each in table.locks if lock_cause(table, each, waits.stuck_after).verdict is Verdict.STUCK
+        ]
+        entries = _decoded(each for queue in (table.log, *(each.queue for each in table.replicas)) for each in queue)
+        named = [*other_parts, *(part for entry in entries for part in (*entry.source_parts, *_made(entry)))]
+        for each in table.replicas:
+            named += (*each.registered, *self.disks[each.name], *self.detached[each.name].values())
+        self.blocks = Blocks(named, entries, self._structure.schema)
+        self.stops = stops_of(self.waits)
+        self.failures = failures_of(self.waits, self.blocks)
+        self.stored = self._rows(part for disk in self.disks.values() for part in disk)
+        self.expected = self._expected()
+        self.znodes = dict(self._znodes())
+        self._add_optional_znodes()
+
+    def definition(self, replica: str) -> CreateTable:
+        """A replica that is not in the snapshot gets the shared metadata version."""
+        definition = self._definition(self.versions.get(replica, self._shared_version))
+        if any(each.cause == "no-leader" for each in self.explanations):
+            return replace(definition, settings={"replicated_can_become_leader": "0"})
+        return definition
+
+    def _definition(self, version: int) -> CreateTable:
+        return CreateTable(*self.name, (COLUMN,), self.table.path, "{replica}", COLUMN.name, metadata_version=version)
+
+    def _version(self, replica: Replica) -> int:
+        """Return the version of the replica's definition, which its metadata_version znode can misstate."""
+        table = self.table
+        is_current = not self.waits.queues[replica].alters and all(
+            table.node(name).data == table.node(f"replicas/{replica.name}/{name}").data for name in _DEFINITION
+        )
+        if replica.metadata_version is None or is_current:
+            return self._shared_version
+        return replica.metadata_version
+
+    def _rows(self, parts: Iterable[PartName]) -> set[int]:
+        return {row for part in set(parts) for row in self.blocks.rows(part)}
+
+    def _expected(self) -> set[int]:
+        # A lost replica has missed entries, which may have dropped its parts.
+        current = [each for each in self.table.replicas if not each.is_lost] or self.table.replicas
+        pending = [entry for each in current for entry in (*each.queue, *each.uncopied)]
+        # An executed drop can leave older entries behind. After FORGET PARTITION, newer ones reuse its numbers.
+        drops = sorted(
+            (each.time, each.entry.drop_range) for each in self.table.log if each.entry and each.entry.drop_range
+        )
+        dropped_at = {row: time for time, part in drops for row in self.blocks.rows(part)}
+        promised = {
+            row
+            for each in pending
+            for row in self._rows(_made(each.entry) if each.entry else ())
+            if each.time >= dropped_at.get(row, 0)
+        }
+        kept = self._rows(part for each in current for part in (*each.registered, *self.disks[each.name]))
+        dropped = [entry.drop_range for entry in _decoded(pending) if entry.drop_range]
+        dropped += filter(None, map(decode_part, self.waits.failed_quorums))
+        return (kept | promised) - self._rows(dropped)
+
+    def _znodes(self) -> Iterator[tuple[str, Node]]:
+        """Ages, versions and sequence counters are kept. Ephemeral znodes are left to the simulated sessions."""
+        table, nodes = self.table, self.table.snapshot.nodes
+        values = dict(self._values())
+        parts = {each.path + "/parts" for each in table.replicas}
+        skipped = {each.path for each in table.locks if each not in self.locks} | {self.paths.column_ids}
+        ancestor = table.path
+        while (ancestor := parent_of(ancestor)) != "/":
+            yield ancestor, _EMPTY
+        counters = self._block_counters()
+        paths = [table.path]
+        for path in paths:
+            node, stat = nodes[path], nodes[path].stat
+            data = values.get(path, node.data)
+            if stat.ephemeral_owner or path in skipped or (data is None and parent_of(path) == self.paths.log):
+                continue
+            if parent_of(path) in parts and (part := decode_part(name_of(path))):
+                path, data = child_of(parent_of(path), str(part)), self.blocks.image(part).header.to_bytes()
+            elif path.removeprefix(f"{table.path}/") not in _EMPTIED:
+                paths += (child_of(path, name) for name in node.children)
+            numbers = (int(name[-10:]) + 1 for name in node.children if _is_sequential(name))
+            creates = max((stat.cversion + stat.num_children) // 2, counters.pop(path, 0), *numbers)
+            ctime, mtime = (round(self._time(each / 1000) * 1000) for each in (stat.ctime, stat.mtime))
+            yield (
+                path,
+                _EMPTY._replace(
+                    data=data or b"",
+                    ctime=ctime,
+                    mtime=mtime,
+                    version=self._shared_version if path == self.paths.metadata else stat.version,
+                    creates=creates,
+                ),
+            )
+        if self.paths.block_numbers in nodes:
+            yield from ((path, _EMPTY._replace(creates=creates)) for path, creates in counters.items())
+
+    def _add_optional_znodes(self) -> None:
+        """Add the znodes that an old release lacks, and that a current one creates when it starts."""
+        for name, version in self.versions.items():
+            contents = ReplicaContents(
+                self._structure.metadata_text, self._structure.columns_text, version, False, ""
+            )
+            for each in table_creation(self.paths, self.paths.replica(name), contents):
+                if (
+                    isinstance(each, Create)
+                    and each.path not in self.table.missing
+                    and parent_of(each.path) in self.znodes
+                ):
+                    self.znodes.setdefault(each.path, _EMPTY._replace(data=each.data))
+
+    def _block_counters(self) -> dict[str, int]:
+        """A file without stat fields does not show the counters, which must not give out a number again."""
+        used = [(partition, last) for partition, _, last in self.blocks.ranges]
+        used += (number for each in self.table.mutations for number in each.entry.block_numbers.items())
+        return {self.paths.partition(partition): last + 1 for partition, last in sorted(used)}
+
+    def _values(self) -> Iterator[tuple[str, bytes]]:
+        """Yield the znodes whose values refer to the real columns, parts or addresses, with their new values."""
+        table, paths = self.table, self.paths
+        for root in (paths.root, *(each.path for each in table.replicas)):
+            yield f"{root}/metadata", self._structure.metadata_text.encode()
+            yield f"{root}/columns", self._structure.columns_text.encode()
+        for each in table.mutations:
+            entry = replace(each.entry, commands=_NO_CHANGE, create_time=int(self._time(each.time)))
+            yield paths.mutation(each.id), entry.to_znode()
+        queues = {paths.replica(each.name).queue: each.queue for each in table.replicas} | {paths.log: table.log}
+        for folder, queue in queues.items():
+            yield from (
+                (f"{folder}/{each.znode}", self._entry(each.entry, each.time)) for each in queue if each.entry
+            )
+        for replica in table.replicas:
+            yield paths.replica(replica.name).host, Host(replica.name, 9009, 9000, *self.name).to_text().encode()
+
+    def _entry(self, entry: LogEntry, time: float) -> bytes:
+        plain = replace(
+            with_full_range(entry), create_time=int(self._time(time)), deduplicate=False, deduplicate_by_columns=()
+        )
+        plain = replace(plain, cleanup=False, new_part_uuid="")
+        if entry.merge_type is not MergeType.REGULAR:
+            plain = replace(plain, merge_type=MergeType.TTL_DELETE)
+        if alter := entry.alter_metadata:
+            texts = self._structure.columns_text, self._structure.metadata_text
+            plain = replace(plain, alter_metadata=AlterMetadata(alter.have_mutation, *texts))
+        return plain.to_text().encode()
+
+    def _time(self, real: float) -> float:
+        return max(1, EPOCH - self.table.age(real))
+
+
+def _decoded(entries: Iterable[DecodedEntry]) -> list[LogEntry]:
+    return [each.entry for each in entries if each.entry]
+
+
+def _made(entry: LogEntry) -> list[PartName]:
+    """Return the parts with rows that the entry adds."""
+    return [part for part in entry.virtual_parts if part != entry.drop_range and not part.is_fake_drop_range]
+
+
+def _is_sequential(name: str) -> bool:
+    return len(name) >= 10 and name[-10:].isascii() and name[-10:].isdigit()
+
+
+def _disk(waits: Waits, replica: Replica) -> set[PartName]:
+    """Without the server's rows, a replica has the parts that it has registered."""
+    if replica.server and replica.server.parts is not None and not replica.is_working:
+        return set(replica.server.parts)  # nothing changes between the reads
+    absent = PartSet(waits.disks[replica].absent)
+    return {part for part in replica.registered if not absent.containing(part)}
+
+
+def _unregistered(waits: Waits, replica: Replica) -> set[PartName]:
+    """Return the active parts without a znode, from system.parts or from the exceptions of entries."""
+    causes = ((each.entry, waits.cause(replica, each)) for each in replica.queue)
+    failing = (entry.new_part for entry, cause in causes if entry and cause.kind in ON_DISK and not cause.chain)
+    return waits.disks[replica].unregistered | set(filter(None, failing))
+
+
+def _detached(replica: Replica) -> Iterator[tuple[str, PartName]]:
+    for row in (replica.server and replica.server.detached) or ():
+        if "/" not in row["name"] and (part := DetachedName.parse(row["name"]).part or decode_part(row["name"])):
+            yield row["name"], part

@@ -1,0 +1,156 @@
+"""SYSTEM STOP and failing work, taken from the servers' rows and imposed on the simulated replicas."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from clickhouse_sim.inspector.diagnosis.causes import Verdict
+from clickhouse_sim.inspector.diagnosis.server_reasons import NO_SOURCE, latest_reason
+from clickhouse_sim.inspector.diagnosis.waits import Waits
+from clickhouse_sim.inspector.model.table import Replica
+from clickhouse_sim.inspector.sources.snapshot import name_of
+from clickhouse_sim.simulation.rehearsal.blocks import Blocks, rows_in
+from replica.api.commands import Action
+from replica.protocol.log_entry import EntryType, LogEntry
+from replica.runtime.environment import Disk
+from replica.storage.file_names import FETCH_PREFIX, MERGE_PREFIX, MUTATION_PREFIX
+
+_STOPS = {
+    "fetches-stopped": Action.FETCHES,
+    "merges-stopped": Action.MERGES,
+    "ttl-merges-stopped": Action.TTL_MERGES,
+}
+_NO_PULLING = "Log pulling is cancelled"
+ON_DISK = ("part-already-on-disk", "part-unregistered")
+"""The kinds of entries that fail because of a part on the disk, which the model can have too."""
+_WORK = {
+    EntryType.GET_PART: FETCH_PREFIX,
+    EntryType.ATTACH_PART: FETCH_PREFIX,
+    EntryType.MERGE_PARTS: MERGE_PREFIX,
+    EntryType.MUTATE_PART: MUTATION_PREFIX,
+}
+# These lie outside the server's process, so they hit all such work and survive a restart.
+_ENVIRONMENTAL = {"disk-full": (FETCH_PREFIX, MERGE_PREFIX, MUTATION_PREFIX), "source-unreachable": (FETCH_PREFIX,)}
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """Work that fails on a replica. `work` has the prefixes of the temporary directories that it writes.
+
+    `rows` are those of the failing part, or None for all parts. `mutations` are those that a MUTATE_PART applies.
+    """
+
+    replica: str
+    kind: str
+    work: tuple[str, ...]
+    rows: frozenset[int] | None
+    mutations: tuple[str, ...] = ()
+
+    @property
+    def is_environmental(self) -> bool:
+        return self.kind in _ENVIRONMENTAL
+
+
+def stops_of(waits: Waits) -> set[tuple[str, Action]]:
+    """Return each replica with an action that is stopped on it."""
+    stops = set()
+    for replica in waits.table.replicas:
+        if (
+            replica.uncopied
+            and replica.server
+            and _NO_PULLING in replica.server.status["last_queue_update_exception"]
+        ):
+            stops.add((replica.name, Action.PULLING_REPLICATION_LOG))
+        for each in replica.queue:
+            kind = cause.kind if (cause := waits.reported(replica, each)) else ""
+            if kind in _STOPS:
+                stops.add((replica.name, _STOPS[kind]))
+            elif kind == "sends-stopped" and each.entry and each.entry.new_part:
+                holders = waits.table.holders(each.entry.new_part)
+                stops.update((holder.name, Action.REPLICATED_SENDS) for holder in holders if holder.is_active)
+    return stops
+
+
+def failures_of(waits: Waits, blocks: Blocks) -> dict[Failure, str]:
+    """Return the work that keeps failing or makes no progress, each with the server's exception."""
+    return dict(found for replica in waits.table.replicas for found in _failures(waits, replica, blocks))
+
+
+def _failures(waits: Waits, replica: Replica, blocks: Blocks) -> Iterator[tuple[Failure, str]]:
+    for each in replica.queue:
+        row, entry = replica.reported(each), each.entry
+        if not (row and entry and entry.new_part and entry.type in _WORK):
+            continue
+        text, is_exception = latest_reason(row)
+        own, cause = waits.reported(replica, each), waits.cause(replica, each)
+        is_hanging = row["is_currently_executing"] and not cause.chain
+        is_failing = is_exception and NO_SOURCE not in text and own and own.kind not in (*_STOPS, "sends-stopped")
+        if cause.verdict is Verdict.WAITING or cause.kind in ON_DISK or not (is_failing or is_hanging):
+            continue
+        text = text if is_exception else "It makes no progress"
+        kind = own.kind if own and cause.chain else cause.kind
+        if own and own.kind in _ENVIRONMENTAL:
+            yield Failure(replica.name, own.kind, _ENVIRONMENTAL[own.kind], None), text
+        else:
+            rows = frozenset(blocks.rows(entry.new_part))
+            yield Failure(replica.name, kind, (_WORK[entry.type],), rows, _applied(waits, entry)), text
+
+
+def _applied(waits: Waits, entry: LogEntry) -> tuple[str, ...]:
+    if entry.type is not EntryType.MUTATE_PART or entry.new_part is None:
+        return ()
+    start, end = entry.source_parts[0].data_version, entry.new_part.data_version
+    partition = entry.new_part.partition_id
+    return tuple(
+        each.id for each in waits.table.mutations if start < each.entry.block_numbers.get(partition, 0) <= end
+    )
+
+
+class Failures:
+    """The failures that are in force during one run.
+
+    They are matched by rows and not by part names, so that DETACH and ATTACH do not evade them.
+    """
+
+    def __init__(self, failures: dict[Failure, str]) -> None:
+        self.in_force = dict(failures)
+        self._by_row: dict[tuple[str, str, int | None], list[Failure]] = {}
+        for failure in failures:
+            for key in ((failure.replica, work, row) for work in failure.work for row in failure.rows or [None]):
+                self._by_row.setdefault(key, []).append(failure)
+
+    def lift(self, condition: Callable[[Failure], bool]) -> list[Failure]:
+        """End the failures that meet the condition, and return them."""
+        lifted = list(filter(condition, self.in_force))
+        for each in lifted:
+            del self.in_force[each]
+        return lifted
+
+    def check(self, replica: str, folder: str, files: Sequence[tuple[str, bytes]]) -> None:
+        """Raise the recorded exception as an OSError if this directory is the result of failing work."""
+        work = name_of(folder).rstrip("0123456789")
+        if not self.in_force or work not in _WORK.values():
+            return
+        rows = frozenset(rows_in(files))
+        for failure in (each for row in (None, *rows) for each in self._by_row.get((replica, work, row), ())):
+            # Another selection of sources is another merge, which may well succeed.
+            if failure in self.in_force and (work != MERGE_PREFIX or failure.rows in (None, rows)):
+                raise OSError(self.in_force[failure])
+
+
+class FailingDisk:
+    """A disk port that refuses the results of failing work."""
+
+    def __init__(self, disk: Disk, replica: str, failures: Failures) -> None:
+        self._disk = disk
+        self._replica = replica
+        self._failures = failures
+
+    async def write_folder(self, path: str, files: Sequence[tuple[str, bytes]], fsync: bool) -> None:
+        self._failures.check(self._replica, path, files)
+        await self._disk.write_folder(path, files, fsync)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._disk, name)

@@ -1,0 +1,251 @@
+"""Run an incident without and with an intervention, and judge the intervention.
+
+A cure counts only if the run without it shows every symptom of the real table. Otherwise the model lacks a cause,
+such as state in a server's memory, and loading the snapshot would be mistaken for the cure.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Any
+
+from clickhouse_sim.inspector.diagnosis.causes import Verdict as Wait
+from clickhouse_sim.inspector.diagnosis.causes import replica_cause
+from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.diagnosis.explanations import explain
+from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
+from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.waits import Waits
+from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_part
+from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.rehearsal.incident import Incident
+from clickhouse_sim.simulation.rehearsal.outcome import Outcome, diagnose, outcome_of
+from clickhouse_sim.simulation.rehearsal.stage import PATIENCE_SECONDS, Stage
+from clickhouse_sim.simulation.rehearsal.statements import NotRehearsed
+from clickhouse_sim.simulation.world.loop import run
+from clickhouse_sim.simulation.world.tape import Tape
+from coordinator.api import CoordinationError
+from replica.api.errors import ClickHouseError, NotImplementedInModel
+from replica.protocol.znodes import checked_replica_name, checked_table_path
+
+# Merges and cleanup change these in any run.
+_SIZES = ("too-many-parts", "znode-growth")
+# These follow from waiting entries and mutations, which are compared one by one.
+_CONSEQUENCES = ("mutation-stuck", "replica-lagging")
+
+
+class Verdict(StrEnum):
+    """From the worst to the best."""
+
+    HARMFUL = "rows-lost-or-duplicated"
+    NOT_CURED = "not-cured"
+    NONE = "no-verdict"
+    CURED = "cured"
+
+    @property
+    def exit_code(self) -> int:
+        return {Verdict.CURED: 0, Verdict.NONE: 3}.get(self, 1)
+
+
+@dataclass(slots=True)
+class Run:
+    """`failed_step` has the error of the step at which the intervention stopped."""
+
+    seed: int
+    outcome: Outcome
+    failed_step: str
+    assumptions: list[str]
+    doubts: list[str]
+    is_complete: bool  # false if the model could not execute the intervention, or has not reproduced the incident
+
+    @property
+    def verdict(self) -> Verdict:
+        if not self.is_complete:
+            return Verdict.NONE
+        if self.outcome.lost or self.outcome.duplicated:
+            return Verdict.HARMFUL
+        if not self.outcome.is_cured:
+            return Verdict.NOT_CURED
+        return Verdict.NONE if self.doubts else Verdict.CURED
+
+
+@dataclass(slots=True)
+class Report:
+    """`reasons` say why there is no verdict. `without` and `with_steps` are the worst runs."""
+
+    table: str
+    zookeeper_path: str
+    steps: list[Step]
+    seeds: int
+    verdict: Verdict = Verdict.NONE
+    reasons: list[str] = field(default_factory=list)
+    is_reproduced: bool = False
+    without: Run | None = None
+    with_steps: Run | None = None
+
+
+class Rehearsal:
+    """One table of a diagnosis. It only reads the snapshot."""
+
+    def __init__(self, waits: Waits, findings: list[Finding]) -> None:
+        self.waits = waits
+        self.explanations = [each for each in explain(waits) if each.verdict is not Wait.WAITING]
+        self.findings = _problems(findings, waits.table.path)
+
+    def proposed_steps(self) -> list[Step]:
+        """Return the remedies of `chsim why`, followed by those that only `chsim check` has."""
+        causes = {each.cause for each in self.explanations}
+        remedies = [each.steps for each in self.explanations]
+        remedies += (each.steps for each in self.findings if each.kind not in causes)
+        return [step for steps in dict.fromkeys(remedies) for step in steps]
+
+    def run(self, steps: Sequence[Step], seeds: int) -> Report:
+        table = self.waits.table
+        report = Report(table.name, table.path, list(steps), seeds, reasons=list(self._unloadable()))
+        if report.reasons:
+            return report
+        incident = self._incident(steps)
+        baselines = [self._play(incident, None, seed) for seed in range(1, seeds + 1)]
+        report.without = min(baselines, key=lambda each: each.is_complete)
+        report.is_reproduced = report.without.is_complete
+        report.reasons = [] if report.is_reproduced else report.without.doubts
+        if not steps:
+            report.reasons = report.reasons or ["There is no safe remedy to propose. Give statements with --sql."]
+            return report
+        runs = [self._play(incident, steps, seed) for seed in range(1, seeds + 1)]
+        report.with_steps = worst = min(runs, key=lambda each: list(Verdict).index(each.verdict))
+        if report.is_reproduced:
+            report.verdict = worst.verdict
+        if worst.verdict is Verdict.NONE:
+            report.reasons = [*report.reasons, *worst.doubts]
+        return report
+
+    def record(self, report: Report) -> Recording:
+        """Repeat the report's last run for a timeline."""
+        incident, chosen = self._incident(report.steps), report.with_steps or report.without
+        recording = Recording(incident.paths)
+        self._play(incident, report.steps or None, chosen.seed if chosen else 1, recording)
+        return recording
+
+    def _incident(self, steps: Sequence[Step]) -> Incident:
+        words = (word for step in steps if step.action is Action.SQL for word in re.findall(r"[\w-]+", step.value))
+        return Incident(self.waits, [part for word in words if (part := decode_part(word))])
+
+    def _unloadable(self) -> Iterator[str]:
+        table = self.waits.table
+        try:
+            checked_table_path(table.path)
+            for each in table.replicas:
+                checked_replica_name(each.name)
+        except ClickHouseError as error:
+            yield f"The table cannot be loaded: {error.message}."
+        # A damaged log entry is loaded as it is, because replicas reject it in the same way.
+        rejected = any(each.cause == "log-entry-rejected" for each in self.explanations)
+        unread = [path for path in table.gaps if not (rejected and path.startswith(f"{table.path}/log/"))]
+        if unread:
+            yield f"Some znodes cannot be read or decoded: {listed(unread, 2)}."
+        if not table.replicas:
+            yield "The table has no replicas."
+
+    def _play(
+        self, incident: Incident, steps: Sequence[Step] | None, seed: int, recording: Recording | None = None
+    ) -> Run:
+        tape = Tape(seed)
+        return run(self._run(incident, steps, seed, tape, recording), tape)
+
+    async def _run(
+        self, incident: Incident, steps: Sequence[Step] | None, seed: int, tape: Tape, recording: Recording | None
+    ) -> Run:
+        obstacles: list[str] = []
+
+        def note_bug(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+            # Inconsistent znodes cause ClickHouse's own errors. Any other exception is a fault of the model.
+            if (error := context.get("exception")) and not isinstance(error, ClickHouseError):
+                obstacles.append(f"The model failed with {error!r}. Please report this with the snapshot.")
+
+        asyncio.get_running_loop().set_exception_handler(note_bug)
+        stage, failed = Stage(incident, tape, recording), ""
+        await stage.load()
+        await asyncio.sleep(tape.choose("pause of the operator", range(1, 20)))
+        for number, step in enumerate(steps or (), 1):
+            try:
+                await stage.execute(step)
+            except (NotRehearsed, NotImplementedInModel) as reason:
+                obstacles.append(f"Step {number} cannot be rehearsed: {str(reason).rstrip('.')}.")
+                break
+            except (ClickHouseError, CoordinationError, OSError) as error:
+                failed = f"Step {number} failed: {error}"
+                stage.doubts.append(f"Step {number} failed, so the intervention was not rehearsed to its end.")
+                break
+        is_idle = await stage.settle()
+        model = await diagnose(stage)
+        if is_idle and model.findings():  # cleanup and part checks may yet resolve them
+            await asyncio.sleep(PATIENCE_SECONDS)
+            await stage.settle()
+            model = await diagnose(stage)
+        findings = _problems(model.findings(), incident.table.path)
+        problems = _unique([f"{each.kind}{f' on {each.replica}' * bool(each.replica)}" for each in findings])
+        outcome = outcome_of(stage, model, problems)
+        working = {each.name for each in incident.table.replicas if each.is_working}
+        causes = (replica_cause(each) for table in model.tables for each in table.replicas if each.name in working)
+        if steps is None and (cause := next(filter(None, causes), None)):
+            obstacles.append(f"The model cannot run a replica that works in the snapshot. {cause.root}")
+        elif steps is None and outcome.is_cured:
+            obstacles.append(
+                "The model cannot reproduce a stall: without intervention, the table becomes healthy."
+                if self.findings or self.explanations
+                else "The table is not stalled, so there is nothing to cure."
+            )
+        elif steps is None and (vanished := _unique(list(self._vanished(model, findings)))):
+            obstacles.append(f"The model cannot reproduce {listed(vanished)}: it ends without intervention.")
+        if outcome.added:
+            stage.doubts.append("The added rows may already be in the table under other block numbers, or deleted.")
+        doubts = _unique([*obstacles, *stage.doubts])
+        return Run(seed, outcome, failed, _unique(stage.assumptions), doubts, not obstacles)
+
+    def _vanished(self, model: Diagnosis, findings: list[Finding]) -> Iterator[str]:
+        """Yield the symptoms of the real table that the simulated one does not have."""
+        real = {each.name: each for each in self.waits.table.replicas}
+        simulated = {each.name: (waits, each) for waits in model.waits for each in waits.table.replicas}
+        for each in self.explanations:
+            if each.replica not in simulated:
+                continue
+            waits, replica = simulated[each.replica]
+            entries = self.waits.queues[real[each.replica]].entries
+            pending = set(map(_subject, waits.queues[replica].entries.values()))
+            unfinished = {mutation.id for mutation in waits.mutations[replica].unfinished}
+            is_working = replica_cause(real[each.replica]) and not replica_cause(replica)
+            # The entries of a mutation show its cause, and releases differ in when they call it finished.
+            remain = pending >= {_subject(entries[name]) for name in each.entries}
+            remain &= bool(each.entries) or unfinished >= set(each.mutations)
+            if is_working or not remain:
+                yield f"{each.cause} on {each.replica}"
+        covered = {*(each.cause for each in self.explanations), *_CONSEQUENCES, *(each.kind for each in findings)}
+        yield from (each.kind for each in self.findings if each.kind not in covered)
+
+
+def rehearsals_of(diagnosis: Diagnosis) -> list[Rehearsal]:
+    findings = diagnosis.findings()
+    return [Rehearsal(waits, findings) for waits in diagnosis.waits]
+
+
+def _problems(findings: list[Finding], path: str) -> list[Finding]:
+    return [
+        each
+        for each in findings
+        if each.zookeeper_path == path and each.severity is not Severity.INFO and each.kind not in _SIZES
+    ]
+
+
+def _subject(entry: DecodedEntry) -> str:
+    """An entry gets another name when it is copied from the log, and a merge can become a fetch."""
+    return entry.new_part or entry.detail or entry.znode
+
+
+def _unique(texts: list[str]) -> list[str]:
+    return list(dict.fromkeys(texts))

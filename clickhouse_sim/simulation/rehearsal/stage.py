@@ -1,0 +1,304 @@
+"""A simulated cluster in the state of an incident, on which the steps of a remedy are executed."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from dataclasses import replace
+from itertools import islice
+from typing import cast
+
+from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.model.entries import decode_part
+from clickhouse_sim.inspector.model.table import Replica
+from clickhouse_sim.inspector.sources.snapshot import child_of, parent_of
+from clickhouse_sim.simulation.harness.client import SimulatedClient
+from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
+from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.rehearsal.incident import Incident
+from clickhouse_sim.simulation.rehearsal.obstacles import FailingDisk, Failures
+from clickhouse_sim.simulation.rehearsal.statements import Identifiers, NotRehearsed, PlaceholderLink
+from clickhouse_sim.simulation.world.disk import SimulatedDisk
+from clickhouse_sim.simulation.world.gate import Gate
+from clickhouse_sim.simulation.world.tape import Tape
+from clickhouse_sim.sql.session import Session
+from clickhouse_sim.sql.view_select import ViewEngine
+from coordinator.api import NoNode
+from coordinator.api import Session as CoordinatorSession
+from coordinator.core.tree import Tree
+from replica.api import commands
+from replica.api.errors import ClickHouseError
+from replica.protocol.part_name import PartName
+from replica.runtime.environment import Disk, Environment
+from replica.scheduling.queue import QueuedEntry
+from replica.service.catalog import Catalog
+from replica.service.registry import DEFAULT_DATABASE
+from replica.state.replicated import TableState
+from replica.storage.file_names import DETACHED, table_folder
+
+PATIENCE_SECONDS = 330
+"""A table has stalled after this long without a change. The longest backoff and part check delay are 300 s."""
+
+_LONGEST_RUN_SECONDS = 86_400
+_ENTRIES_IN_TIMELINE = 100
+_QUEUES = commands.Action.REPLICATION_QUEUES
+
+
+class Stage(SimulatedCluster):
+    """Made inside a running `SimulatedLoop`; call `load` first.
+
+    `assumptions` are facts that the result depends on and the snapshot does not show. `doubts` rule out a cure.
+    """
+
+    session: CoordinatorSession
+
+    def __init__(self, incident: Incident, tape: Tape, recording: Recording | None) -> None:
+        self.incident = incident
+        self.folder = table_folder(*incident.name)
+        self.assumptions: list[str] = []
+        self.doubts: list[str] = []
+        self._failures = Failures(incident.failures)
+        self._lock_holders: dict[int, CoordinatorSession] = {}
+        self._identifiers = Identifiers()
+        self._sql_session = Session()
+        self._sql_session.context = replace(self._sql_session.context, database=incident.name[0])
+        names = [each.name for each in incident.table.replicas]
+        database, table = incident.name
+        super().__init__(
+            tape, names, table, incident.paths, recording=recording, query_engine=ViewEngine(), database=database
+        )
+
+    def boot(self) -> None:
+        """The replicas start in `load`, when their disks are filled."""
+
+    def ports(self, name: str, environment: Environment) -> Environment:
+        return replace(environment, disk=cast(Disk, FailingDisk(environment.disk, name, self._failures)))
+
+    def queues(self) -> dict[str, list[QueuedEntry]]:
+        """The recording scans these at every event, so it gets only the head of a long queue."""
+        return {name: list(islice(state.queue, _ENTRIES_IN_TIMELINE)) for name, state in self.states().items()}
+
+    def states(self) -> dict[str, TableState]:
+        """Return the table on each running replica that has loaded it."""
+        found = {}
+        for name in self.world.running:
+            with suppress(ClickHouseError):
+                found[name] = self.server(name).replicated_table(*self.incident.name).state
+        return found
+
+    @property
+    def tree(self) -> Tree:
+        return self.world.service.processor.tree
+
+    async def load(self) -> None:
+        """Fill the coordinator and the disks, and start the servers that run in the snapshot."""
+        incident, processor = self.incident, self.world.service.processor
+        processor.tree = Tree.from_nodes(self.tree.nodes() | incident.znodes)
+        self.session = await self.observer()
+        for lock in (each for each in incident.locks if each.session):
+            if lock.session not in self._lock_holders:
+                self._lock_holders[lock.session] = await self.observer()
+            await self._lock_holders[lock.session].create(
+                lock.path, incident.paths.insert_lock_value.encode(), ephemeral=True
+            )
+        for replica in incident.table.replicas:
+            await self._fill_disk(replica)
+            for each in replica.queue if self._recording else ():
+                assert self._recording
+                self._recording.add_queued(replica.name, each.znode, f"{each.type} {each.new_part}")
+        running = [each.name for each in incident.table.replicas if each.is_running]
+        for name in running:  # no entry may run before SYSTEM STOP is in effect and the peers are active
+            self.start(name)
+            await self.server(name).started.wait()
+            if state := self.states().get(name):
+                for action in (*(each for where, each in incident.stops if where == name), _QUEUES):
+                    state.blockers.stop(action)
+        await self._wait_for_tables()
+        for replica in incident.table.replicas:
+            if state := self.states().get(replica.name):
+                await self._restore_memory(replica, state)
+                state.blockers.start(_QUEUES)
+                state.queue_changed.set()
+
+    async def _restore_memory(self, replica: Replica, state: TableState) -> None:
+        """Loading is a restart that the real server has not had, so undo what it has reset."""
+        for queued in state.queue:
+            queued.num_tries = ((replica.server and replica.server.queue.get(queued.znode_name)) or {}).get(
+                "num_tries", 0
+            )
+        disk = self.incident.waits.disks[replica]
+        for part in sorted(self.incident.unregistered[replica.name]):
+            with suppress(NoNode):
+                await self.session.delete(state.znodes.part(str(part)))
+        for stored in filter(None, map(state.store.get, sorted(disk.absent))):
+            await state.store.detach(stored, "absent")
+            self.world.images[replica.name].remove(f"{self.folder}/{DETACHED}/absent_{stored.name}")
+        if (version := replica.metadata_version) not in (None, self.incident.versions[replica.name]):
+            await self._set(state.znodes.metadata_version, b"%d" % version)
+            state.wrong_metadata_version = version
+
+    async def _fill_disk(self, replica: Replica) -> None:
+        """A working replica starts with a disk that matches its znodes; `_restore_memory` then separates them."""
+        incident, name, image = self.incident, replica.name, self.world.images[replica.name]
+        disk = incident.waits.disks[replica]
+        for part in sorted(incident.unregistered[name]):
+            await self._set(
+                incident.paths.replica(name).part(str(part)), incident.blocks.image(part).header.to_bytes()
+            )
+        catalog = Catalog(SimulatedDisk(name, image, Gate(), self._tape, self.world.trace))
+        if incident.name[0] != DEFAULT_DATABASE:
+            await catalog.add(commands.CreateDatabase(incident.name[0]))
+        await catalog.add(incident.definition(name))
+        if replica.is_detached:
+            await catalog.mark_detached(incident.definition(name), detached=True)
+        image.make_folder(f"{self.folder}/{DETACHED}")
+        for part in sorted(incident.disks[name] | disk.absent):
+            self._write_part(name, str(part), part)
+        for folder, part in incident.detached[name].items():
+            self._write_part(name, f"{DETACHED}/{folder}", part)
+
+    def _write_part(self, replica: str, folder: str, part: PartName) -> None:
+        files = self.incident.blocks.image(part).files.files
+        self.world.images[replica].write_folder(f"{self.folder}/{folder}", files, fsync=False)
+
+    async def _wait_for_tables(self) -> None:
+        """Wait until the running replicas are writable, or have had enough time."""
+        for name in self.world.running:
+            await self.server(name).started.wait()
+        for _ in range(PATIENCE_SECONDS):
+            if not any(state.is_readonly for state in self.states().values()):
+                return
+            await asyncio.sleep(1)
+
+    async def settle(self) -> bool:
+        """Wait until no work is left and return True, or until the znodes have stopped changing."""
+        started = changed = self.world.now()
+        before = None
+        while self.world.now() - changed < PATIENCE_SECONDS:
+            if self.world.now() - started > _LONGEST_RUN_SECONDS:
+                self.doubts.append("The table was still changing after a simulated day.")
+                break
+            await asyncio.sleep(5)
+            now, is_idle = await self._progress()
+            if now != before:
+                before, changed = now, self.world.now()
+            elif is_idle:
+                return True
+        return False
+
+    async def _progress(self) -> tuple[list[object], bool]:
+        """Return a value that changes with every step of progress, and whether nothing is pending."""
+        paths, states = self.incident.paths, self.states()
+        marks: list[object] = [await self.session.exists(paths.log)]
+        is_idle = len(states) == len(self.world.running) > 0
+        last = max(await self._children(paths.mutations), default="").encode()
+        for name, state in states.items():
+            own = paths.replica(name)
+            queue, pointer, *others = await self.session.get_many(
+                [own.queue, own.mutation_pointer, own.parts, own.log_pointer]
+            )
+            marks += (queue, pointer, *others, state.is_readonly)
+            is_idle &= bool(queue and pointer and not queue[1].num_children and pointer[0] >= last)
+            is_idle &= not (state.is_readonly or len(state.parts_to_check))
+        return marks, is_idle
+
+    async def _children(self, path: str) -> list[str]:
+        try:
+            return await self.session.children(path)
+        except NoNode:
+            return []
+
+    async def execute(self, step: Step) -> None:
+        """Raises ClickHouseError and CoordinationError if the step fails, and NotRehearsed."""
+        name, is_running = step.replica, step.replica in self.world.running
+        match step.action:
+            case Action.SQL:
+                await self._run_sql(name, step.value)
+            case Action.START if not is_running:
+                self._restarted(name)
+                self.start(name)
+                await self._wait_for_tables()
+            case Action.STOP if is_running:
+                await self.world.stop(name)
+                session = next(each.session for each in self.incident.table.replicas if each.name == name)
+                if holder := self._lock_holders.pop(session, None):
+                    await holder.close()
+            case Action.SET_ZNODE:
+                await self._set(step.target, step.value.encode())
+            case Action.DELETE_ZNODE:
+                await self._delete(step.target)
+            case Action.REMOVE_PART:
+                self.world.images[name].remove(f"{self.folder}/{decode_part(step.target)}")
+            case Action.REPAIR:
+                self.assumptions.append(f"This step removes the cause: {step.value}")
+                self._failures.lift(lambda each: each.replica == name and each.kind == step.target)
+            case Action.WAIT:
+                await self.settle()
+
+    async def _run_sql(self, replica: str, sql: str) -> None:
+        client = SimulatedClient("operator", self.world.network, PATIENCE_SECONDS, self.habits, self._recording)
+        link = PlaceholderLink(self, client, replica, self._identifiers, self.incident, self._before)
+        await link.rehearse(sql, self._sql_session)
+
+    def _before(self, replica: str, command: commands.Command) -> None:
+        match command:
+            case commands.RestartReplica() | commands.DetachTable() | commands.DropTable():
+                self._restarted(replica)
+            case commands.CreateTable():
+                self.assumptions.append("CREATE TABLE has the table's columns, keys, path and replica name.")
+            case commands.AttachPartition():
+                self._prepare_attach(replica, command.part)
+            case commands.KillMutation(mutation_id=killed):
+                self._kill(killed)
+            case commands.AlterSettings() | commands.DropPartition() | commands.DropPart():
+                self._may_help(replica)
+
+    def _restarted(self, replica: str) -> None:
+        known = next((each for each in self.incident.table.replicas if each.name == replica), None)
+        if known and not (known.server and known.server.parts is not None):
+            self.assumptions.append(f"The disk of {replica} has the parts that it has registered, and no others.")
+        for each in self._failures.lift(lambda each: each.replica == replica and not each.is_environmental):
+            self.doubts.append(f"The snapshot does not show whether a restart of {replica} ends {each.kind}.")
+
+    def _may_help(self, replica: str) -> None:
+        if any(each.replica == replica for each in self._failures.in_force):
+            self.assumptions.append(f"The work that fails on {replica} still fails after the statements.")
+
+    def _kill(self, mutation: str) -> None:
+        is_alter = any(
+            each.id == mutation and each.entry.alter_version >= 0 for each in self.incident.table.mutations
+        )
+        for each in self._failures.lift(lambda each: mutation in each.mutations):
+            if is_alter:
+                self.doubts.append(f"Killing mutation {mutation} keeps its ALTER, which may still be unable to run.")
+            elif len(each.mutations) > 1:
+                self.doubts.append(f"The snapshot does not show which of {', '.join(each.mutations)} fails.")
+
+    def _prepare_attach(self, replica: str, name: str) -> None:
+        if part := PartName.try_parse(name):
+            if not self.world.images[replica].exists(f"{self.folder}/{DETACHED}/{name}"):
+                self.assumptions.append(f"{name} is in detached/ on {replica}, with the rows of its block numbers.")
+                self._write_part(replica, f"{DETACHED}/{name}", part)
+        elif not any(
+            each.name == replica and each.server and each.server.detached is not None
+            for each in self.incident.table.replicas
+        ):
+            self.assumptions.append(
+                f"detached/ on {replica} has no older part of the partition. The snapshot does not list it, and "
+                "ATTACH PARTITION would add such a part too."
+            )
+
+    async def _set(self, path: str, value: bytes) -> None:
+        if not f"{path}/".startswith(f"{self.incident.table.path}/"):
+            raise NotRehearsed("it changes a znode outside the table")
+        if await self.session.exists(path):
+            await self.session.set(path, value)
+            return
+        if not await self.session.exists(parent_of(path)):
+            await self._set(parent_of(path), b"")
+        await self.session.create(path, value)
+
+    async def _delete(self, path: str) -> None:
+        for name in await self.session.children(path):
+            await self._delete(child_of(path, name))
+        await self.session.delete(path)

@@ -1,0 +1,228 @@
+"""`chsim rehearse` on constructed and recorded snapshots."""
+
+import json
+
+import pytest
+
+from clickhouse_sim.inspector.sources.snapshot_file import save
+from tests.support.inspected import HEAD, Tree, alter, chsim, get, merge, mutate
+from tests.support.paths import ROOT
+
+CASES = ROOT / "tests/data/inspector"
+FAILED = {"num_tries": 50, "last_attempt_time": "2023-11-14 22:10:00"}
+FETCHES_STOPPED = {
+    "postpone_reason": "because fetches are cancelled now",
+    "last_postpone_time": "2023-11-14 22:10:00",
+}
+
+
+@pytest.fixture
+def rehearse(tmp_path):
+    def run(source, *arguments):
+        if isinstance(source, Tree):
+            snapshot, source = source.snapshot(), tmp_path / "snapshot.jsonl"
+            save(snapshot, source)
+        result = chsim("rehearse", "--snapshot", source, "--seeds", 1, "--format", "json", *arguments)
+        report = json.loads(result.stdout)
+        assert report["exit_code"] == result.exit_code
+        return report
+
+    return run
+
+
+def ranges(report, kind, run="with_intervention"):
+    return [(each["partition"], each["first_block"], each["last_block"]) for each in report[run][kind]]
+
+
+def stranded(*parts):
+    tree = Tree().parts("r1", *parts).stop("r1")
+    for part in parts:
+        tree.queue("r2", get(part))
+    return tree
+
+
+def test_starting_the_replica_is_the_default_and_cures(rehearse):
+    report = rehearse(stranded("all_1_1_0"))
+    assert (report["verdict"], report["exit_code"]) == ("cured", 0)
+    assert [(each["action"], each["replica"]) for each in report["steps"]] == [("start", "r1")]
+    assert ranges(report, "unavailable", "without_intervention") == [("all", 1, 1)]
+    assert not report["without_intervention"]["queues_drain"]
+
+
+def test_dropping_the_replica_loses_exactly_its_blocks(rehearse):
+    tree = stranded("all_1_1_0", "all_2_2_0", "all_4_4_0", "7_5000000000_9000000000_9")
+    report = rehearse(tree, "--sql", "SYSTEM DROP REPLICA 'r1' FROM TABLE db.t")
+    assert (report["verdict"], report["exit_code"]) == ("rows-lost-or-duplicated", 1)
+    assert ranges(report, "lost") == [("7", 5_000_000_000, 9_000_000_000), ("all", 1, 2), ("all", 4, 4)]
+    assert report["with_intervention"]["queues_drain"]
+
+
+def test_a_replica_that_stays_inactive_is_not_a_cure(rehearse):
+    report = rehearse(stranded("all_1_1_0"), "--sql", "SYSTEM RESTART REPLICA t")
+    assert (report["verdict"], report["exit_code"], ranges(report, "lost")) == ("not-cured", 1, [])
+    assert rehearse(stranded("all_1_1_0"), "--sql", "SYSTEM SYNC REPLICA t", "--start", "r1")["verdict"] == "cured"
+
+
+def test_a_part_from_a_backup_duplicates_the_rows_that_detach_and_attach_keep(rehearse):
+    case = CASES / "real-lost-merge-sources-present.jsonl.gz"
+    report = rehearse(case, "--sql", "ALTER TABLE solo ATTACH PART 'all_0_2_1'")
+    assert (report["exit_code"], ranges(report, "duplicated")) == (1, [("all", 0, 2)])
+    assert not report["with_intervention"]["queues_drain"]
+    assert rehearse(case)["verdict"] == "cured"
+    report = rehearse(case, "--sql", "ALTER TABLE solo DETACH PARTITION tuple()")
+    assert report["with_intervention"]["lost"][0]["note"] == "only in detached/ on r1"
+
+
+def test_a_backup_from_inside_a_merged_part_duplicates_only_its_blocks(rehearse):
+    tree = stranded("all_11_11_0").parts("r1", "all_1_10_2").parts("r2", "all_1_10_2")
+    report = rehearse(tree, "--start", "r1", "--sql", "ALTER TABLE t ATTACH PART 'all_3_4_1'")
+    assert ranges(report, "duplicated") == [("all", 3, 4)]
+
+
+def test_rows_that_were_replaced_on_purpose_are_not_lost(rehearse):
+    case = CASES / "real-replaced-part-called-lost.jsonl.gz"
+    assert rehearse(case)["verdict"] == "cured"
+
+
+def test_rows_of_a_pending_drop_and_unused_numbers_are_not_lost(rehearse):
+    tree = Tree(replicas=("r1",)).stop("r1").parts("r1", "all_5_5_0", "1_0_0_0")
+    tree.queue("r1", f"{HEAD}drop\n1_0_1_999999999_999999999\n").queue(
+        "r1", merge("all_0_0_0", "all_5_5_0", "all_0_5_1")
+    )
+    assert rehearse(tree)["verdict"] == "cured"
+
+
+def test_a_statement_that_fails_is_not_a_cure(rehearse):
+    report = rehearse(stranded("all_1_1_0"), "--start", "r1", "--sql", "ALTER TABLE t DROP PART 'all_7_7_0'")
+    assert (report["verdict"], report["with_intervention"]["failed_step"][:13]) == ("no-verdict", "Step 2 failed")
+
+
+@pytest.mark.parametrize(
+    "name", ["real-duplicate-data-part", "modern-metadata-version-zero", "modern-merge-out-of-memory"]
+)
+def test_state_that_a_restart_would_reset_is_restored(rehearse, name):
+    case = CASES / f"{name}.jsonl.gz"
+    assert rehearse(case, "--sql", "SYSTEM START MERGES")["verdict"] == "not-cured"
+    assert rehearse(case)["verdict"] == "cured"
+
+
+def test_a_partition_value_is_evaluated_with_the_real_key(rehearse):
+    tree = stranded("20240105-7_1_1_0").put("columns", "columns format version: 1\n2 columns:\n`d` Date\n`k` UInt8\n")
+    tree.put("metadata", "primary key: k\npartition key: (d, k)\n")
+    for name in ("columns", "metadata"):
+        for replica in ("r1", "r2"):
+            tree.put(f"replicas/{replica}/{name}", tree.nodes[f"{tree.path}/{name}"].data)
+    report = rehearse(tree, "--start", "r1", "--sql", "ALTER TABLE t DROP PARTITION ('2024-01-05', 7)")
+    assert ranges(report, "lost") == [("20240105-7", 1, 1)]
+
+
+def test_a_stop_is_taken_from_the_server_and_applies_to_one_replica(rehearse):
+    tree = Tree().behind(**FETCHES_STOPPED)
+    assert rehearse(tree, "--sql", "SYSTEM START FETCHES")["verdict"] == "cured"
+    assert rehearse(tree, "--sql", "SYSTEM START FETCHES", "--replica", "r1")["verdict"] == "not-cured"
+
+
+def test_no_verdict_if_the_stall_is_not_reproduced(rehearse):
+    report = rehearse(Tree().behind(), "--sql", "SYSTEM START FETCHES")
+    assert (report["verdict"], report["exit_code"], report["is_reproduced"]) == ("no-verdict", 3, False)
+    assert "cannot reproduce" in report["reasons"][0]
+
+
+def test_no_verdict_if_one_of_two_stalls_is_not_reproduced(rehearse):
+    tree = Tree(replicas=("r1", "r2", "r3")).behind().stop("r3").queue("r3", get("all_1_1_0"))
+    report = rehearse(tree, "--sql", "SYSTEM DROP REPLICA 'r3'")
+    assert report["with_intervention"]["queues_drain"]
+    assert report["verdict"] == "no-verdict"
+    assert "no-visible-cause on r2" in report["reasons"][0]
+
+
+def test_a_full_disk_survives_a_restart_but_another_exception_may_not(rehearse):
+    restart = ("--sql", "SYSTEM RESTART REPLICA t")
+    full = Tree().behind(last_exception="Cannot reserve 1 GiB, not enough space", **FAILED)
+    assert rehearse(full, *restart)["verdict"] == "not-cured"
+    assert rehearse(full)["verdict"] == "cured"
+    other = Tree().behind(last_exception="Something else", **FAILED)
+    assert rehearse(other, *restart)["verdict"] == "no-verdict"
+    assert rehearse(other, "--sql", "SYSTEM START FETCHES")["verdict"] == "not-cured"
+
+
+@pytest.mark.parametrize(("where", "verdict"), [("command LIKE '%throwIf%'", "cured"), ("is_done", "not-cured")])
+def test_kill_mutation_selects_by_the_real_command(rehearse, where, verdict):
+    tree = Tree(replicas=("r1",)).mutation(commands="DELETE WHERE throwIf(k)")
+    tree.queue("r1", mutate("all_0_0_0", "all_0_0_0_5"), last_exception="Value passed to throwIf", **FAILED)
+    report = rehearse(tree, "--sql", f"KILL MUTATION WHERE {where}")
+    assert (report["without_intervention"]["mutations_finish"], report["verdict"]) == (False, verdict)
+
+
+def test_an_alter_and_its_mutation_run_when_the_replica_returns(rehearse):
+    tree = stranded("all_1_1_0").mutation(alter_version=1).queue("r1", alter(1)).stop("r2").queue("r2", alter(1))
+    report = rehearse(tree)
+    assert (report["without_intervention"]["mutations_finish"], report["verdict"]) == (False, "cured")
+
+
+def test_a_lock_is_held_until_its_server_stops(rehearse):
+    tree = Tree().put("block_numbers/all/block-0000000001", "/tables/01/t/temp/x", ephemeral_owner=2).mutation()
+    assert rehearse(tree, "--sql", "SYSTEM RESTART REPLICA t", "--replica", "r2")["verdict"] == "not-cured"
+    assert rehearse(tree)["verdict"] == "cured"
+
+
+@pytest.mark.parametrize(
+    ("folder", "verdict"), [("all_0_0_0", "rows-lost-or-duplicated"), ("all_9_9_0", "no-verdict")]
+)
+def test_attach_partition_also_adds_what_was_detached_before(rehearse, folder, verdict):
+    tree = stranded("all_1_1_0").report("r2", "detached_parts", name=folder, partition_id="all")
+    report = rehearse(tree, "--start", "r1", "--replica", "r2", "--sql", "ALTER TABLE t ATTACH PARTITION ID 'all'")
+    assert report["verdict"] == verdict
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "ALTER TABLE t DELETE WHERE k = 1",
+        "ALTER TABLE t ADD COLUMN x UInt8",
+        "ALTER TABLE t REPLACE PARTITION ID 'all' FROM other",
+        "INSERT INTO t VALUES (1, 2)",
+        "INSERT INTO t SELECT * FROM other",
+        "OPTIMIZE TABLE t FINAL DEDUPLICATE",
+        "SYSTEM RESTART REPLICA other",
+    ],
+)
+def test_no_verdict_for_a_statement_that_needs_the_real_data(rehearse, sql):
+    report = rehearse(stranded("all_1_1_0"), "--start", "r1", "--sql", sql)
+    assert report["verdict"] == "no-verdict"
+    assert "Step 2 cannot be rehearsed" in report["reasons"][0]
+
+
+def test_no_verdict_if_znodes_cannot_be_read(rehearse):
+    report = rehearse(stranded("all_1_1_0").deny("replicas/r1/parts"), "--sql", "SYSTEM DROP REPLICA 'r1'")
+    assert (report["verdict"], report["with_intervention"]) == ("no-verdict", None)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["--sql", "SYSTEM SINK"], "--sql"),
+        (["--sql", ""], "no statement"),
+        (["--replica", "r9"], "no replica r9"),
+        (["--replica", "r1", "--sql", "SYSTEM START MERGES"], "--start r1"),
+        (["--start", "r2"], "already running"),
+        (["nothing"], "no znodes found"),
+        (["--html", "/no/such/folder/a.html"], "does not exist"),
+    ],
+)
+def test_usage_errors(tmp_path, arguments, message):
+    save(stranded("all_1_1_0").snapshot(), file := tmp_path / "snapshot.jsonl")
+    result = chsim("rehearse", "--snapshot", file, *arguments)
+    assert (result.exit_code, message in result.stderr) == (2, True), result.stderr
+
+
+def test_the_only_stalled_table_is_chosen_and_has_a_timeline(tmp_path):
+    file, page = tmp_path / "snapshot.jsonl", tmp_path / "timeline.html"
+    save(stranded("all_1_1_0").snapshot(Tree("/tables/01/u", "u")), file)
+    result = chsim("rehearse", "--snapshot", file, "--sql", "SYSTEM DROP REPLICA 'r1' -- <b>", "--html", page)
+    assert "partition all, block 1: only on the disk of r1" in result.stdout
+    assert "ROWS LOST" in result.stdout
+    assert all(each in page.read_text() for each in ("ROWS LOST", "GET_PART all_1_1_0", "&lt;b&gt;"))
+    save(stranded("all_1_1_0").snapshot(Tree("/tables/02/t").stop("r1")), file)
+    result = chsim("rehearse", "t", "--snapshot", file)
+    assert (result.exit_code, "/tables/01/t and /tables/02/t" in result.stderr) == (2, True)
