@@ -21,6 +21,8 @@ from clickhouse_sim.terminal.escaping import printable
 _EXAMPLES = 3
 _INDENT = 13
 _QUOTED = re.compile(r"(?<!\w)(['`])(?:\\.|(?!\1)[^\\])*\1")
+# Before a numbered step, before an alternative, and between a statement and a sentence.
+_NEW_LINE = re.compile(r"(?<=[.;:]) (?=\([0-9]+\) |If )|(?<=;) (?=[A-Z][a-z])")
 _KEPT_SPACE = "\uffff"  # a noncharacter, at which textwrap does not break
 
 _Item = Explanation | Finding
@@ -97,12 +99,17 @@ def _fields(item: _Item, group: list[_Item]) -> dict[str, str]:
 
 
 def _field(name: str, text: str) -> str:
+    paragraphs = [text]
     if name == "Remedy":  # a line break in a quoted name would change the statement that is copied
-        text = _QUOTED.sub(lambda found: found[0].replace(" ", _KEPT_SPACE), text)
+        paragraphs = _NEW_LINE.split(_QUOTED.sub(lambda found: found[0].replace(" ", _KEPT_SPACE), text))
+    return "\n".join(_wrapped("" if number else f"  {name}:", each) for number, each in enumerate(paragraphs))
+
+
+def _wrapped(title: str, text: str) -> str:
     return textwrap.fill(
         text,
         max(50, min(120, shutil.get_terminal_size((120, 0)).columns)),
-        initial_indent=f"  {name}:".ljust(_INDENT),
+        initial_indent=title.ljust(_INDENT),
         subsequent_indent=" " * _INDENT,
         break_long_words=False,
         break_on_hyphens=False,

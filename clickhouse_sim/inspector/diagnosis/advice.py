@@ -44,7 +44,7 @@ KINDS: dict[str, dict[str, Any]] = {
 }
 
 _MOST_REPEATS = 5
-_UNKNOWN = {"other": "another replica", "peers": "the other replicas", "replica": "the replica"}
+_UNKNOWN = {"other": "another replica", "others": "the other replicas", "peers": "the other replicas"}
 _SENTENCES = {
     Action.SQL: "run on {replica}: {value};",
     Action.START: "start {replica}.",
@@ -175,7 +175,9 @@ def _sentences(steps: Sequence[Step | str]) -> Iterator[str]:
         joined.append(first)
     for each in joined:
         if isinstance(each, Step):
-            yield _SENTENCES[each.action].format(replica=each.replica, target=each.target, value=each.value)
+            is_empty_znode = each.action is Action.SET_ZNODE and not each.value
+            sentence = "create the empty znode {target}." if is_empty_znode else _SENTENCES[each.action]
+            yield sentence.format(replica=each.replica, target=each.target, value=each.value)
         else:
             yield each
 

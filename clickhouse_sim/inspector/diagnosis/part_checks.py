@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from itertools import combinations
 
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
-from clickhouse_sim.inspector.diagnosis.remedy_values import has_log_gap
+from clickhouse_sim.inspector.diagnosis.remedy_values import has_log_gap, missing_part_values
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.table import Replica, Table
@@ -54,8 +54,8 @@ def divergence(waits: Waits) -> Iterator[Finding]:
         if missing := sorted(part for part in expected if not waits.queues[replica].accounts_for(part)):
             holders = listed(sorted({kept[each].name for each in missing}))
             evidence = f"{replica.name} lacks {listed(missing)}, present on {holders}, and has no entry to catch up."
-            znodes = [name_of(kept[each].registered[each]) for each in missing]  # the month syntax has other names
-            values = {"parts": znodes, "holder": kept[missing[0]].name}
+            places = {each: kept[each] for each in missing}
+            values = missing_part_values(table, waits.queues[replica], replica, places)
             yield finding(Severity.ERROR, "part-missing", table, replica.name, evidence, **values)
 
 

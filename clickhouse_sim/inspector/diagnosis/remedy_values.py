@@ -5,14 +5,18 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
-from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue
+from clickhouse_sim.inspector.diagnosis.missing_parts import may_be_dropped
+from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue, with_full_range
 from clickhouse_sim.inspector.model.table import Replica, Table
+from clickhouse_sim.inspector.sources.snapshot import name_of
+from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartSet
 
 # What ClickHouse creates directly below a table's path (StorageReplicatedMergeTree.cpp), except zero-copy locks.
 _TABLE_CHILDREN = re.compile(
     "(async_)?blocks|(nonincrement_)?block_numbers|columns|column_ids|deduplication_hashes|dropped|leader_election|log"
     "|lost_part_count|metadata|mutations|part_moves_shard|pinned_part_uuids|quorum|replicas|table_shared_id|temp"
-    "|alter_partition_version"
+    "|alter_partition_version|lightweight_updates"
 )
 
 
@@ -37,13 +41,13 @@ def _follows_the_log(table: Table, replica: Replica) -> bool:
     )
 
 
-def _is_working(replica: Replica) -> bool:
-    is_readonly = replica.server and replica.server.status["is_readonly"]
-    return bool(replica.is_active) and not replica.is_lost and not is_readonly
+def _has_whole_log(table: Table, name: str) -> bool | None:
+    """A replica that resumes after a gap skips the trimmed entries without an error."""
+    return not any(has_log_gap(table, each) for each in table.replicas if each.name == name) or None
 
 
 def _peers(table: Table, name: str) -> list[str]:
-    return [each.name for each in table.replicas if each.name != name and _is_working(each)]
+    return [each.name for each in table.replicas if each.name != name and each.is_working]
 
 
 def _cloning(table: Table, name: str) -> list[Replica]:
@@ -58,7 +62,7 @@ def _sources(table: Table, name: str) -> list[Replica]:
     cloning = _cloning(table, name)
     sources = [each for each in table.replicas if not each.is_lost and each not in cloning]
     is_sound = table.is_complete and not table.node("log").gap and not any(each.intersections for each in sources)
-    return sources if is_sound and any(map(_is_working, sources)) else []
+    return sources if is_sound and any(each.is_working for each in sources) else []
 
 
 def _has_all_rows(table: Table, source: Replica, others: list[Replica]) -> bool:
@@ -101,9 +105,31 @@ def _is_unused(table: Table, _: str) -> bool | None:
     return not any(path and table.path.endswith(path.rstrip("/")) for path in paths) or None
 
 
+def missing_part_values(
+    table: Table, queue: RebuiltQueue, replica: Replica, holders: dict[PartName, Replica]
+) -> dict[str, object]:
+    """Return the values for parts that `replica` lacks and has no entry for. `holders` has a replica for each."""
+    parts = PartSet(queue.queue.virtual_parts)
+    can_fetch = replica.is_working
+    for part, holder in holders.items():  # a replica with intersecting parts does not start
+        can_fetch = can_fetch and holder.is_working and parts.intersecting(part) is None
+        if can_fetch:
+            parts.add(part)
+    ranges = [with_full_range(each.entry).drop_range for each in table.drops if each.entry]
+    is_doubtful = any(
+        may_be_dropped(table, replica, part) or any(each and each.contains(part) for each in ranges)
+        for part in holders
+    )
+    return {
+        "parts": [name_of(holder.registered[part]) for part, holder in holders.items()],  # also in the month syntax
+        "holder": next(iter(holders.values())).name,
+        "can_fetch" if not is_doubtful else "can_fetch_if_kept": can_fetch or None,
+    }
+
+
 TABLE_VALUES: dict[str, Callable[[Table, str], object]] = {
     "replicas": lambda table, _: [each.name for each in table.replicas],
-    "others": lambda table, name: [each.name for each in table.replicas if each.name != name],
+    "others": lambda table, name: [each.name for each in table.replicas if each.name != name] if name else None,
     "active": lambda table, _: _peers(table, "") or None,
     "inactive": lambda table, _: [each.name for each in table.replicas if each.is_active is False],
     "peers": lambda table, name: _peers(table, name) or None,
@@ -113,6 +139,8 @@ TABLE_VALUES: dict[str, Callable[[Table, str], object]] = {
     "is_clone_lossless": _is_clone_lossless,
     "is_clone_lossy": lambda table, name: bool(_sources(table, name) and not _is_clone_lossless(table, name)) or None,
     "is_metadata_older": _is_metadata_older,
+    "has_whole_log": _has_whole_log,
+    "has_source": lambda table, _: not all(each.is_lost for each in table.replicas) or None,
     "best": _best,
     "undecodable_entry": _undecodable_entry,
     "is_unused": _is_unused,

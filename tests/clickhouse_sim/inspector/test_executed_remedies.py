@@ -7,7 +7,10 @@ from tests.support.incidents.registry import incidents, untested
 from tests.support.incidents.site import ModelSite
 
 
-@pytest.mark.parametrize("name", incidents())
+@pytest.mark.parametrize(
+    "name",
+    [pytest.param(name, marks=[pytest.mark.injects_bug] * each.injects_bug) for name, each in incidents().items()],
+)
 async def test_remedy(cluster, name):
     await in_greenlet(lambda: incidents()[name].verify(ModelSite(cluster)))
 

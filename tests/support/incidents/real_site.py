@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -24,10 +25,12 @@ class RealSite(Site):
     is_real = True
     stuck_after = 0.25
     patience = 60.0
+    retry_seconds = 1.0
 
     def __init__(self, zookeeper: str, folder: Path) -> None:
         super().__init__()
         self.servers: dict[str, ClickHouseServer] = {}
+        self.paused: set[str] = set()
         self._zookeeper, self._folder, self._running = zookeeper, folder, set()
         self._runner = self.stack.enter_context(asyncio.Runner())
         self._session = self._runner.run(KazooCoordinator(zookeeper).connect())
@@ -60,6 +63,23 @@ class RealSite(Site):
     def with_session(self, work: Callable[[Session], Awaitable[T]]) -> T:
         return self._runner.run(work(self._session))
 
+    def settle(self, *replicas: str) -> None:
+        query = "SELECT is_readonly OR queue_size, log_pointer FROM system.replicas WHERE table = 't'"
+        end = max((int(name[4:]) + 1 for name in self.children("log")), default=0)
+
+        def is_settled() -> bool:
+            rows = [self.sql(name, query)[0] for name in replicas or self.running]
+            return all(is_busy == "0" and int(pointer) >= end for is_busy, pointer in rows) and not any(
+                self.children(f"replicas/{name}/queue") for name in replicas or self.running
+            )
+
+        self.until(is_settled, "the replicas execute the log")
+
+    def closed_port(self) -> int:
+        held = self.stack.enter_context(socket.socket())
+        held.bind(("127.0.0.1", 0))
+        return held.getsockname()[1]
+
     def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
@@ -67,4 +87,5 @@ class RealSite(Site):
         return time.time()
 
     def reports(self) -> list[ServerReport]:
-        return [HttpServer(f"127.0.0.1:{self.servers[name].http_port}").report() for name in self.running]
+        ports = (self.servers[name].http_port for name in self.running if name not in self.paused)
+        return [HttpServer(f"127.0.0.1:{port}").report() for port in ports]

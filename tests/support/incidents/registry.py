@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import pkgutil
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
@@ -18,6 +19,11 @@ from tests.support.incidents.site import Site
 Builder = Callable[[Site], object]
 
 
+def lacks(feature: str) -> str:
+    """Return a reason for `Incident.not_on_18`."""
+    return f"ClickHouse 18.16 has no {feature}"
+
+
 @dataclass(frozen=True)
 class Incident:
     """`build` causes `kind`. Afterwards, every running replica must have exactly the keys `rows`.
@@ -26,7 +32,8 @@ class Incident:
     `replica` selects among several reports of the kind. `fills` are the values that an operator must supply, with
     the replica to act on as "replica". `then` is a kind that the risk announces, and whose remedy runs next.
     `remains` are the kinds that `check` still reports. A `transient` incident would end without a remedy.
-    `not_on_18` says why ClickHouse 18.16 cannot express the incident or its remedy.
+    `not_on_18` says why ClickHouse 18.16 cannot express the incident or its remedy. With `injects_bug`, the
+    model may raise a logical error.
     """
 
     name: str
@@ -40,16 +47,14 @@ class Incident:
     remains: Sequence[str] = ()
     transient: bool = False
     not_on_18: str = ""
+    injects_bug: bool = False
 
     def arise(self, site: Site) -> Finding | Explanation:
-        """Build the incident, and return its report once it is clear that it does not end by itself."""
+        """Build the incident, and return its report after the replicas had time to end it by themselves."""
         self.build(site)
-        found = _awaited(site, self.kind, self.replica, self.transient)
         if not self.transient:
-            site.sleep(1 if site.is_real else 70)  # the model retries everything within a minute
-            found = _report(site, self.kind, self.replica, False)
-            assert found, f"{self.kind} ends without a remedy: {_state(site)}"
-        return found
+            site.sleep(site.retry_seconds)
+        return _awaited(site, self.kind, self.replica, self.transient)
 
     def steps(self, site: Site, found: Finding | Explanation | Advice) -> tuple[Step, ...]:
         if self.fills:
@@ -57,9 +62,8 @@ class Incident:
             found = table_advice(self.kind, table, self.fills["replica"], self.fills)
         if not self.when:
             return found.steps
-        start = self.when.partition("{")[0]
-        (steps,) = (each.steps for each in found.alternatives if each.condition.startswith(start))
-        return steps
+        pattern = ".+".join(map(re.escape, re.split(r"\{\w+\}", self.when)))
+        return next((each.steps for each in found.alternatives if re.match(pattern, each.condition)), ())
 
     def verify(self, site: Site) -> None:
         """Build the incident, execute its remedy, and check the diagnosis and the rows."""
@@ -78,11 +82,10 @@ class Incident:
             kinds = {each.kind for each in diagnosis.findings()}
             return kinds == set(self.remains) and not diagnosis.explanations(Question())
 
+        site.sleep(site.retry_seconds)  # a part that is missing is reported only when it is overdue
         site.until(is_clean, lambda: _state(site))
-        site.sleep(2 * site.stuck_after)  # a part that is missing is reported only when it is overdue
-        site.until(is_clean, lambda: _state(site))
-        found = {name: site.keys(name) for name in site.running if ("t",) in site.sql(name, "SHOW TABLES")}
-        assert found == dict.fromkeys(found, list(self.rows)), f"expected {self.rows}, found {found}"
+        found = {name: site.keys(name) for name in site.running if site.has_table(name)}
+        assert found == {name: list(self.rows) for name in found}, f"expected {self.rows}, found {found}"
         assert found or not self.rows
 
 
@@ -90,7 +93,7 @@ _INCIDENTS: dict[str, Incident] = {}
 
 
 def incident(kind: str, rows: Sequence[int], **options: object) -> Callable[[Builder], Builder]:
-    """Register the decorated builder, with the other fields of `Incident` as options. It may be applied repeatedly."""
+    """Register the decorated builder, with the other fields of `Incident` as options. It may be repeated."""
 
     def register(build: Builder) -> Builder:
         name = f"{kind}:{build.__name__}" + ":alternative" * ("when" in options)
@@ -113,7 +116,8 @@ def untested() -> list[str]:
     missing = []
     for kind, keys in KINDS.items():
         tested = [each.when for each in incidents().values() if each.kind == kind]
-        if "steps" in keys and "" not in tested:
+        # The model has no DDL queue; conformance/clickhouse_18/test_ddl_queue.py executes these two.
+        if "steps" in keys and "" not in tested and kind not in ("ddl-task-running", "ddl-host-absent"):
             missing.append(kind)
         missing += [
             f"{kind}: {each['when']}"

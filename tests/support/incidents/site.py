@@ -18,8 +18,9 @@ from clickhouse_sim.simulation.model.standard_table import FOLDER
 from clickhouse_sim.simulation.scenarios.sql import wait
 from clickhouse_sim.simulation.world.clock import EPOCH
 from coordinator.api import Session
+from replica.api.commands import InsertStatus, ListTables
 from replica.api.errors import ClickHouseError
-from tests.support.cluster import ROOT, Cluster
+from tests.support.cluster import ROOT, Cluster, definition, rows
 
 T = TypeVar("T")
 
@@ -34,11 +35,13 @@ class Site(ABC):
     is_real: bool
     stuck_after: float
     patience: float
+    retry_seconds: float
 
     def __init__(self) -> None:
         self.repairs: dict[str, Callable[[], object]] = {}
         self.edits: list[Callable[[Snapshot], object]] = []
         self.stack = ExitStack()
+        self._removed = 0
 
     @property
     @abstractmethod
@@ -99,21 +102,9 @@ class Site(ABC):
         """Assign a merge of all parts, without waiting for it."""
         self.sql(replica, "OPTIMIZE TABLE t FINAL", replication_alter_partitions_sync=0)
 
+    @abstractmethod
     def settle(self, *replicas: str) -> None:
-        """Wait until the replicas, by default all that run, are active and have executed the log."""
-
-        async def is_settled(session: Session) -> bool:
-            end = max((int(name[4:]) + 1 for name in await session.children(f"{ROOT}/log")), default=0)
-            for root in (f"{ROOT}/replicas/{name}" for name in replicas or self.running):
-                pointer, active = await session.get_many([f"{root}/log_pointer", f"{root}/is_active"])
-                if not active or int(pointer[0] or 0) < end or await session.children(f"{root}/queue"):
-                    return False
-            return True
-
-        self.until(lambda: self.with_session(is_settled), "the replicas execute the log")
-        for name in replicas or self.running:
-            query = "SELECT is_readonly FROM system.replicas WHERE table = 't'"
-            self.until(lambda name=name, query=query: not int(self.sql(name, query)[0][0]), f"{name} is writable")
+        """Wait until the replicas, by default all that run, are writable and have executed the log."""
 
     def get_znode(self, path: str) -> bytes:
         """As in the other methods for znodes, a relative path starts at the table's."""
@@ -139,7 +130,17 @@ class Site(ABC):
         self.with_session(lambda session: delete(session, _absolute(path)))
 
     def remove_part(self, replica: str, part: str) -> None:
-        (self.folder(replica) / part).rename(self.folder(replica).parent.parent.parent / f"removed_{part}")
+        self._removed += 1
+        (self.folder(replica) / part).rename(self.folder(replica).parent.parent.parent / f"removed_{self._removed}")
+
+    def copy_part(self, replica: str, part: str, name: str) -> None:
+        (self.folder(replica) / name).mkdir()
+        for file in (self.folder(replica) / part).iterdir():
+            (self.folder(replica) / name / file.name).write_bytes(file.read_bytes())
+
+    def closed_port(self) -> int:
+        """Return a port that refuses connections."""
+        return 1
 
     # --- observing and curing --------------------------------------------------------------------------------
 
@@ -164,6 +165,9 @@ class Site(ABC):
     def keys(self, replica: str) -> list[int]:
         """Reads every column, so that it fails if a part does not match the table's definition."""
         return [int(row[0]) for row in self.sql(replica, "SELECT * FROM t ORDER BY k")]
+
+    def has_table(self, replica: str) -> bool:
+        return ("t",) in self.sql(replica, "SHOW TABLES")
 
     def execute(self, steps: Iterable[Step]) -> None:
         for step in steps:
@@ -203,6 +207,7 @@ class ModelSite(Site):
     is_real = False
     stuck_after = 5.0
     patience = 600.0
+    retry_seconds = 70.0
 
     def __init__(self, cluster: Cluster) -> None:
         super().__init__()
@@ -247,6 +252,31 @@ class ModelSite(Site):
 
     def keys(self, replica: str) -> list[int]:
         return wait(self.cluster.keys(replica))
+
+    def has_table(self, replica: str) -> bool:
+        return any(row["name"] == "t" for row in wait(self.cluster.server(replica).execute(ListTables())))
+
+    def settle(self, *replicas: str) -> None:
+        wait(self.cluster.settled(*replicas))
+
+    # The next two bypass the SQL parser, which would take a third of the tests' time.
+
+    def create(self, *replicas: str, clauses: str = "", **settings: object) -> None:
+        if clauses:
+            return super().create(*replicas, clauses=clauses, **settings)
+        table = definition(partition_by="", settings={name: str(value) for name, value in settings.items()})
+        for name in replicas or ("r1", "r2"):
+            self.start(name)
+            wait(self.cluster.execute(name, table))
+        return self.settle()
+
+    def insert(self, replica: str, *keys: int, **settings: int) -> None:
+        if settings:
+            return super().insert(replica, *keys, **settings)
+        for key in keys:
+            block = rows(key).set_column(1, "v", [[f"v{key}"]])
+            assert wait(self.cluster.replicas[replica].insert(block)).status is InsertStatus.STORED
+        return None
 
     def _report(self, name: str) -> ServerReport:
         server = self.cluster.server(name)
