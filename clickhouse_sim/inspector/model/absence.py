@@ -12,6 +12,7 @@ from contextlib import suppress
 from urllib.parse import urlsplit
 
 from clickhouse_sim.inspector.model.ddl import DdlLog
+from clickhouse_sim.inspector.model.servers import without_definition
 from clickhouse_sim.inspector.model.table import Absence, Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
@@ -48,6 +49,8 @@ def explain_absences(snapshot: Snapshot, tables: list[Table], logs: list[DdlLog]
             continue
         elif at in servers:
             replica.is_detached = True
+            report = next(each for each in snapshot.servers if each.name == servers[at])
+            replica.absence = without_definition(replica, report) if table.is_chsim(replica) else None
         elif at in neighbours:
             evidence = (
                 f"{replica.name} is not active, but its server is, for {neighbours[at]}. "

@@ -79,10 +79,11 @@ def attach_servers(tables: list[Table], reports: list[ServerReport]) -> None:
                 replica.is_active = False
             elif replica.name in running and table.is_chsim(replica):
                 replica.is_detached = replica.is_active is False
-                replica.absence = _without_definition(replica, running[replica.name])
+                replica.absence = without_definition(replica, running[replica.name])
 
 
-def _without_definition(replica: Replica, report: ServerReport) -> Absence | None:
+def without_definition(replica: Replica, report: ServerReport) -> Absence | None:
+    """Only for a chsim server: ClickHouse also omits the tables that it is still loading."""
     if not replica.is_detached or "detached_tables" not in report.rows:
         return None
     rows = (*report.rows["detached_tables"], *report.rows["replicas"])
