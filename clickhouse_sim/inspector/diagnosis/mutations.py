@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import cached_property
+from itertools import islice
 from operator import itemgetter
 
 from clickhouse_sim.inspector.diagnosis.causes import MERGE_PATIENCE, Cause, Verdict, stuck_if
@@ -17,6 +18,8 @@ from replica.protocol.log_entry import MERGE_TYPES, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.plurals import counted
 
+_NAMED = 3
+
 
 class MutationProgress:
     def __init__(self, table: Table, replica: Replica) -> None:
@@ -24,6 +27,7 @@ class MutationProgress:
         self._replica = replica
         self.unfinished = [mutation for mutation in table.mutations if not self._is_done(mutation)]
         self._versions: dict[str, list[int]] = defaultdict(list)
+        self._parts: dict[str, list[PartName]] = defaultdict(list)  # in the order of `_versions`
         self._entries: dict[str, list[tuple[int, DecodedEntry]]] = defaultdict(list)
         self._worst_so_far: dict[str, dict[int, DecodedEntry]] = defaultdict(dict)
         self._last_progress = table.node(f"replicas/{replica.name}/mutation_pointer").stat.mtime / 1000
@@ -38,6 +42,7 @@ class MutationProgress:
     def _index(self) -> None:
         for part in sorted(self._replica.parts, key=lambda each: each.data_version):
             self._versions[part.partition_id].append(part.data_version)
+            self._parts[part.partition_id].append(part)
             if part.mutation:
                 created = self._table.snapshot.nodes[self._replica.registered[part]].stat.ctime / 1000
                 self._last_progress = max(self._last_progress, created)
@@ -51,9 +56,9 @@ class MutationProgress:
         numbers = mutation.entry.block_numbers
         return sum(bisect_left(self._versions[partition], number) for partition, number in numbers.items())
 
-    def parts_left(self, mutation: Mutation) -> list[PartName]:
-        numbers = mutation.entry.block_numbers
-        return [part for part in self._replica.parts if part.data_version < numbers.get(part.partition_id, -1)]
+    def _parts_left(self, mutation: Mutation) -> Iterator[PartName]:
+        for partition, number in mutation.entry.block_numbers.items():
+            yield from islice(self._parts[partition], bisect_left(self._versions[partition], number))
 
     def worst_entries(self, mutation: Mutation, rank: Callable[[DecodedEntry], int]) -> Iterator[DecodedEntry]:
         """Yield per partition the lowest-ranked entry that makes or reads a part that the mutation applies to."""
@@ -77,7 +82,7 @@ class MutationProgress:
         idle = table.age(max(mutation.time, self._last_progress))
         server = self._replica.server
         if count := self.parts_to_do(mutation):
-            left = listed(self.parts_left(mutation))
+            left = listed([*islice(self._parts_left(mutation), _NAMED), *["others"] * (count > _NAMED)])
             root = f"No replica has assigned the remaining {counted(count, 'part')}: {left}."
             if all(
                 each.server and not each.server.status["is_leader"]

@@ -84,10 +84,12 @@ class Waits:
             entries.append(alter)
         if entries:
             return self._behind(replica, min(entries, key=rank))
-        if self.disks[replica].absent:
-            for part in progress.parts_left(mutation):
-                if part in self.disks[replica].absent:
-                    return absent_cause(self.table, self.disks, replica, part).through(f"needs part {part}")
+        numbers = mutation.entry.block_numbers
+        absent = (
+            each for each in self.disks[replica].absent if each.data_version < numbers.get(each.partition_id, -1)
+        )
+        if part := min(absent, default=None):
+            return absent_cause(self.table, self.disks, replica, part).through(f"needs part {part}")
         return progress.idle_cause(mutation, self.stuck_after)
 
     def _entry_cause(self, replica: Replica, entry: DecodedEntry) -> Cause:

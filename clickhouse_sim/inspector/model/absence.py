@@ -31,6 +31,7 @@ def explain_absences(snapshot: Snapshot, tables: list[Table], logs: list[DdlLog]
         return
     servers = _servers(snapshot, placed)
     neighbours = {at: table.name for table, each, at in placed if at and each.is_active}
+    of_chsim = {each for table, each, _ in placed if table.is_chsim(each)}
     unidentified: dict[TableName | None, set[_Endpoint]] = defaultdict(set)
     for replica, at in inactive:
         if at not in servers:
@@ -50,7 +51,7 @@ def explain_absences(snapshot: Snapshot, tables: list[Table], logs: list[DdlLog]
         elif at in servers:
             replica.is_detached = True
             report = next(each for each in snapshot.servers if each.name == servers[at])
-            replica.absence = without_definition(replica, report) if table.is_chsim(replica) else None
+            replica.absence = without_definition(replica, report) if replica in of_chsim else None
         elif at in neighbours:
             evidence = (
                 f"{replica.name} is not active, but its server is, for {neighbours[at]}. "

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from dataclasses import dataclass, field
 from functools import cached_property
 
@@ -161,8 +162,9 @@ class Table:
 
     def changed(self, replica: Replica) -> list[str]:
         """Return `Snapshot.changed` relative to the replica, where "" stands for the replica itself."""
-        paths = (f"{path}/" for path in self.snapshot.changed or ())
-        return [path[len(replica.path) :].strip("/") for path in paths if path.startswith(f"{replica.path}/")]
+        paths, root = self.snapshot.changed or [], replica.path
+        near = paths[bisect_left(paths, root) : bisect_left(paths, f"{root}0")]  # "0" follows "/"
+        return [path[len(root) + 1 :] for path in near if f"{path}/".startswith(f"{root}/")]
 
     def is_chsim(self, replica: Replica) -> bool:
         """A ClickHouse replica on the same ZooKeeper can have the name of a local member."""

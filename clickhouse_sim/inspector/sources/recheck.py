@@ -12,7 +12,7 @@ from coordinator.api import NoNode, RequestRefused
 
 
 async def changed_znodes(reader: Reader, snapshot: Snapshot) -> list[str]:
-    """Return the parts that were registered or removed, and each suspect metadata_version that was written.
+    """Return, sorted, the parts that were registered or removed and each suspect metadata_version that was written.
 
     A replica's own path means that its parts cannot be compared. Raises SessionLost.
     """
@@ -36,7 +36,7 @@ async def changed_znodes(reader: Reader, snapshot: Snapshot) -> list[str]:
         for table in snapshot.tables
         for name in nodes.get(child_of(table, "replicas"), Node()).children
     ]
-    return [path for found in await concurrently(changes, places) for path in found]
+    return sorted(path for found in await concurrently(changes, places) for path in found)
 
 
 async def _changed_parts(reader: Reader, nodes: dict[str, Node], replica: str) -> list[str]:

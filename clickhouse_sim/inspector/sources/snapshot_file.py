@@ -122,7 +122,7 @@ def _own(header: Row, content: Iterable[Any]) -> Snapshot:
             for path, name in header.get("structures", {}).items()
         },
         is_partial=bool(header.get("is_partial", True)),
-        changed=None if header.get("changed") is None else list(map(str, header["changed"])),
+        changed=None if header.get("changed") is None else sorted(map(str, header["changed"])),
     )
     _add_nodes(snapshot, content)
     if len(snapshot.nodes) != header["znodes"]:

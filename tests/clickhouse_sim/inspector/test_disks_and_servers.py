@@ -9,6 +9,7 @@ from clickhouse_sim.inspector.diagnosis.explanations import Question
 from clickhouse_sim.inspector.sources.readers import SnapshotReader
 from clickhouse_sim.inspector.sources.recheck import changed_znodes
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
+from replica.protocol.znodes import Host
 from tests.support.inspected import HEAD, NOW, Tree, alter, get, merge, mutate
 from tests.support.paths import ROOT
 
@@ -197,6 +198,14 @@ CHECKS = {
 def test_check(name):
     tree, expected = CHECKS[name]
     assert kinds(tree.snapshot()) == expected
+
+
+@pytest.mark.parametrize(("scheme", "kind"), [("grpc", "table-definition-missing"), ("http", "table-detached")])
+def test_a_deleted_catalog_file_over_http(scheme, kind):
+    tree, other = Tree().stop("r2"), Tree("/tables/01/u", "u").report("r2", "replicas")
+    tree.put("replicas/r2/host", Host("r2", 9009, 9000, "db", "t", scheme).to_text())
+    other.servers = {"http://server:8123": other.servers["r2"] | {"detached_tables": []}}
+    assert kinds(tree.snapshot(other)) == f"error {kind}"
 
 
 def awaiting():
