@@ -86,7 +86,11 @@ def table_advice(kind: str, table: Table, replica: str, *cases: Values) -> Advic
     Adds {table}, {path}, {replica} and `TABLE_VALUES`. In a step, {table} is the name on the step's replica.
     """
     names = {each.name: each.table_name for each in table.replicas if each.table_name}
-    common = {"table": names.get(replica, table.table_name), "path": table.path, "replica": replica}
+    common: dict[str, object] = {
+        "table": names.get(replica, table.table_name),
+        "path": table.path,
+        "replica": replica,
+    }
     common |= {name: TABLE_VALUES[name](table, replica) for name in _names_in(kind) if name in TABLE_VALUES}
     return _advice(kind, [{**common, **case} for case in cases or [{}]], names)
 

@@ -116,12 +116,22 @@ def missing_part_values(
         if can_fetch:
             parts.add(part)
     ranges = [with_full_range(each.entry).drop_range for each in table.drops if each.entry]
-    is_doubtful = any(
-        may_be_dropped(table, replica, part) or any(each and each.contains(part) for each in ranges)
+    # The number of an insert is not that of a drop, so in a run of inserts only the last can show one.
+    inserted = {(part.partition_id, part.min_block) for part in holders if not part.level}
+    is_doubtful = any(each and each.contains(part) for part in holders for each in ranges) or any(
+        may_be_dropped(table, replica, part)
         for part in holders
+        if (part.partition_id, part.max_block + 1) not in inserted
     )
+    names, znodes = [], []
+    for part, holder in holders.items():
+        path = holder.registered[part]
+        names.append(name_of(path))  # which differs from `part` in the month syntax
+        # Old releases cannot load a table if a registered part lacks its children, columns and checksums.
+        znodes += [name_of(path), *(f"{name_of(path)}/{child}" for child in table.snapshot.nodes[path].children)]
     return {
-        "parts": [name_of(holder.registered[part]) for part, holder in holders.items()],  # also in the month syntax
+        "parts": names,
+        "znodes": znodes,
         "holder": next(iter(holders.values())).name,
         "can_fetch" if not is_doubtful else "can_fetch_if_kept": can_fetch or None,
     }
@@ -141,6 +151,7 @@ TABLE_VALUES: dict[str, Callable[[Table, str], object]] = {
     "is_metadata_older": _is_metadata_older,
     "has_whole_log": _has_whole_log,
     "has_source": lambda table, _: not all(each.is_lost for each in table.replicas) or None,
+    "queued": lambda table, name: [each.znode for one in table.replicas if one.name == name for each in one.queue],
     "best": _best,
     "undecodable_entry": _undecodable_entry,
     "is_unused": _is_unused,

@@ -73,7 +73,9 @@ class Incident:
             assert steps, f"no steps in: {found.remedy}"
             site.execute(steps)
             if self.then:
-                site.execute(_awaited(site, self.then, None, False).steps)
+                following = _awaited(site, self.then, None, False)
+                assert following.steps, f"no steps in: {following.remedy}"
+                site.execute(following.steps)
             self.assert_cured(site)
 
     def assert_cured(self, site: Site) -> None:

@@ -81,12 +81,12 @@ def lock_of_a_session(site):
     site.sql("r1", "ALTER TABLE t DELETE WHERE k = 1")
 
 
-@incident("stale-lock", [2])
+@incident("stale-lock", [1, 2])
 def persistent_lock(site):
+    """No mutation waits for this one, because 18.16 would crash in tryFinalizeMutations."""
     site.filled()
     holder = f"{ROOT}/temp/abandonable_lock-0000000099"
     site.set_znode(holder)
     site.with_session(
         lambda session: session.create(f"{ROOT}/block_numbers/all/block-", holder.encode(), sequential=True)
     )
-    site.sql("r1", "ALTER TABLE t DELETE WHERE k = 1")

@@ -42,10 +42,12 @@ def each_skipped_an_insert(site):
 
 @incident("part-missing", [1, 2], when="If no DROP")
 def skipped_every_insert(site):
-    """A replica without older parts looks like one that has executed a DROP PARTITION."""
+    """With a later block number that is in no part, this looks as if r2 had executed a DROP PARTITION."""
     site.create()
     site.stop("r2")
     site.insert("r1", 1, 2)
+    site.set_znode("block_numbers/all/abandoned")
+    site.delete_znode("block_numbers/all/abandoned")
     skip_log(site, "r2")
     site.start("r2")
 
@@ -103,7 +105,7 @@ def quorum_without_its_second_replica(site):
     site.stop("r2")
 
 
-@incident("too-many-parts", list(range(12)), not_on_18="18.16 assigns merges while they are stopped")
+@incident("too-many-parts", list(range(12)))
 def unmerged_parts(site):
     site.stack.enter_context(patch.object(part_checks, "_PARTS_TO_DELAY_INSERT", 12))
     site.create("r1")

@@ -55,11 +55,21 @@ def stopped_sends(site):
     site.insert("r1", 3)
 
 
-@incident("source-unreachable", [1, 2, 3], when="If sends are stopped")
+@incident(
+    "source-unreachable",
+    [1, 2, 3],
+    when="If sends are stopped",
+    not_on_18="START REPLICATED SENDS has no effect in 18.16",
+)
 def stopped_sends_without_a_message(site):
     stopped_sends(site)
     if not site.is_real:
         reworded(site, last_exception="Connection reset by peer", postpone_reason="")
+
+
+@incident("source-unreachable", [1, 2, 3], when="If they stay stopped")
+def sends_that_stay_stopped(site):
+    stopped_sends_without_a_message(site)
 
 
 @incident("not-started", [1, 2, 3])

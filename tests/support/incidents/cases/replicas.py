@@ -7,8 +7,10 @@ from tests.support.cluster import ROOT
 from tests.support.incidents.registry import incident, lacks
 
 NO_DROP_REPLICA = lacks("SYSTEM DROP REPLICA")
-NO_START = "ClickHouse 18.16 does not start if a table fails to load"
+ONLY_CHSIM = "only a chsim server reports a table that it cannot load in system.replicas"
 NO_STOP_PULLING = lacks("SYSTEM STOP PULLING REPLICATION LOG")
+KEEPS_PARTS = "a replica of 18.16 that clones another keeps the parts that its source lacks"
+NO_START = "ClickHouse 18.16 does not start if a table fails to load"
 NO_RESTORE = lacks("SYSTEM RESTORE REPLICA")
 NO_METADATA_VERSION = lacks("metadata_version")
 
@@ -71,7 +73,9 @@ def all_lost(site):
         site.set_znode(f"replicas/{name}/is_lost", "1")
 
 
-@incident("replica-readonly", [1, 2, 3], when="If they show the cause", not_on_18=NO_START)
+@incident(
+    "replica-readonly", [1, 2, 3], when="If they show the cause", not_on_18="18.16 accepts a damaged log_pointer"
+)
 def damaged_log_pointer(site):
     stopped_server(site)
     pointer = site.get_znode("replicas/r2/log_pointer")
@@ -80,8 +84,8 @@ def damaged_log_pointer(site):
     site.start("r2")
 
 
-@incident("table-not-loaded", [1, 2], injects_bug=True, not_on_18=NO_START)
-@incident("table-not-loaded", [], when="To give the table up", injects_bug=True, not_on_18=NO_START)
+@incident("table-not-loaded", [1, 2], injects_bug=True, not_on_18=ONLY_CHSIM)
+@incident("table-not-loaded", [], when="To give the table up", injects_bug=True, not_on_18=ONLY_CHSIM)
 def damaged_definition(site):
     site.start("r1")
     site.sql("r1", "CREATE TABLE other (k UInt64) ENGINE = ReplicatedMergeTree('/other', 'r1') ORDER BY k")
@@ -128,7 +132,7 @@ def missed_drop(site):
     site.sql("r1", "ALTER TABLE t DROP PARTITION ID 'all'")
 
 
-@incident("log-gap", [4], when="If the parts that are not on", remains=["rows-detached"])
+@incident("log-gap", [4], when="If the parts that are not on", not_on_18=KEEPS_PARTS)
 def trimmed_log_with_a_drop(site):
     missed_drop(site)
     trim_log_past_r2(site)
@@ -145,7 +149,7 @@ def two_pointers_ahead(site):
     site.settle("r1")
 
 
-@incident("log-pointer-ahead", [4], when="If the parts that are not on", remains=["rows-detached"])
+@incident("log-pointer-ahead", [4], when="If the parts that are not on", not_on_18=KEEPS_PARTS)
 def pointer_ahead_of_a_drop(site):
     missed_drop(site)
     site.set_znode("replicas/r2/log_pointer", "999")
@@ -162,7 +166,7 @@ def entry_of_a_newer_release(site):
     """An entry in the known format stands in for an upgrade of the replicas."""
     site.filled()
     known = site.get_znode("log/log-0000000001")
-    path = append_entry(site, b"format version: 99\n" + known.partition(b"\n")[2])
+    path = append_entry(site, known.replace(b"\nget\n", b"\nteleport\n"))
     site.repairs["old-release"] = lambda: site.set_znode(path, known)
     site.insert("r1", 3)
 
