@@ -105,9 +105,8 @@ def queues(waits: Waits) -> Iterator[Finding]:
             severity = Severity.ERROR if each.verdict is Verdict.STUCK else Severity.UNKNOWN
             severity = Severity.WARNING if each.cause == "running-too-long" else severity
             evidence = f"{each.explanation} This affects {entry_count(len(each.entries))}."
-            place = each.table, each.zookeeper_path, each.replica
             help_ = each.setting, each.remedy, each.risk, each.steps, each.alternatives
-            yield Finding(severity, each.cause, *place, evidence, *help_)
+            yield Finding(severity, each.cause, each.table, each.zookeeper_path, each.replica, evidence, *help_)
 
 
 def mutations(waits: Waits) -> Iterator[Finding]:
@@ -116,9 +115,16 @@ def mutations(waits: Waits) -> Iterator[Finding]:
         for mutation in progress.unfinished if replica.is_active else ():
             if (cause := waits.mutation_cause(replica, mutation)).verdict is Verdict.STUCK:
                 evidence = f"{sentence(replica, mutation, cause)} Parts to do: {progress.parts_to_do(mutation):,}."
-                place = waits.table.name, waits.table.path, replica.name
                 help_ = cause_advice(waits.table, replica, cause)
-                yield Finding(Severity.ERROR, "mutation-stuck", *place, evidence, *help_)
+                yield Finding(
+                    Severity.ERROR,
+                    "mutation-stuck",
+                    waits.table.name,
+                    waits.table.path,
+                    replica.name,
+                    evidence,
+                    *help_,
+                )
                 break
 
 

@@ -16,6 +16,10 @@ from tests.support.paths import ROOT
 MERGE = merge("all_0_0_0", "all_1_1_0", "all_0_1_1")
 MUTATE = mutate("all_0_0_0", "all_0_0_0_1")
 DROP = f"{HEAD}drop\nall_0_2_999999999_999999999\n"
+REPLACE = (
+    f"{HEAD}REPLACE_RANGE\ndrop_range_name: all_0_0_999999999_999999999\nfrom_database: db\nfrom_table: s\n"
+    "source_parts: ['all_0_0_0']\nnew_parts: ['all_1_1_0']\npart_checksums: ['AB']\ncolumns_version: -1\n"
+)
 NO_SOURCE = {"last_exception": "No active replica has part", "num_tries": 30}
 
 
@@ -226,6 +230,11 @@ def failing(exception, entry=MERGE):
     return two_parts().queue("r2", entry, last_exception=exception, num_tries=30)
 
 
+def finished_now(tree):
+    tree.age = 1
+    return tree.put("replicas/r2/metadata_version", "1")
+
+
 def behind_alter(tree):
     return tree.queue("r2", alter(2), postpone_reason="because another alter 1 must be executed before")
 
@@ -257,6 +266,31 @@ CAUSES = {
     "DROP PART is queued": (
         emptied().queue("r2", get("all_0_0_0")).queue("r2", f"{HEAD}drop\nall_0_0_0\n", num_tries=0),
         "stuck not-started",
+        "",
+    ),
+    "drop waits for the attempt": (
+        emptied().queue("r2", get("all_0_0_0"), is_currently_executing=1).queue("r2", DROP, is_currently_executing=1),
+        "waiting executing",
+        "",
+    ),
+    "replacement is dropped": (
+        emptied().queue("r2", REPLACE).queue("r2", DROP, num_tries=0),
+        "stuck not-started",
+        "is made obsolete by DROP_RANGE",
+    ),
+    "sources on a stopped replica": (
+        awaiting().stop("r1").remove("replicas/r2/parts/all_1_1_0"),
+        "stuck merged-part-conflict",
+        "r1 is not working",
+    ),
+    "sources with a pending drop": (
+        awaiting().parts("r1", "all_2_2_0").queue("r1", f"{HEAD}drop\nall_2_2_0\n"),
+        "stuck merged-part-conflict",
+        "r1 has yet to drop",
+    ),
+    "old entry behind a new ALTER": (
+        finished_now(behind_alter(stale())),
+        "waiting alter-order-stale",
         "",
     ),
     "dropped elsewhere": (
