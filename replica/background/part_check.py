@@ -127,12 +127,14 @@ async def _search(state: TableState, session: ServerSession, puller: Puller, nam
     for, since an empty part in its place would take its rows away.
     """
     await session.sync(state.znodes.table.root)  # never declare a part lost on stale reads
-    has_piece = False
-    for replica, parts in await _parts_of_replicas(state, session):
-        if any(each.contains(name) for each in parts):
-            log.info("%s: missing part %s is available from replica %s", state.full_name, name, replica)
-            return
-        has_piece = has_piece or any(name.contains(each) for each in parts)
+    registered = await _parts_of_replicas(state, session)
+    # The usual case needs no parsing, which for every entry of a long queue would be quadratic.
+    is_available = any(str(name) in names for names in registered)
+    parts = [] if is_available else [part for names in registered for part in map(PartName.try_parse, names) if part]
+    if is_available or any(each.contains(name) for each in parts):
+        log.info("%s: missing part %s is available from a replica", state.full_name, name)
+        return
+    has_piece = any(name.contains(each) for each in parts)
     making = _entry_making(state, name)
     if making is not None:
         for source in making.entry.source_parts:
@@ -146,17 +148,16 @@ async def _search(state: TableState, session: ServerSession, puller: Puller, nam
         await state.note_progress()
 
 
-async def _parts_of_replicas(state: TableState, session: ServerSession) -> list[tuple[str, list[PartName]]]:
-    """What each replica has registered, this one last."""
+async def _parts_of_replicas(state: TableState, session: ServerSession) -> list[list[str]]:
+    """Return the part names that each replica has registered, this one last."""
     table, own = state.znodes.table, state.znodes.name
     replicas = sorted(await session.children(table.replicas), key=lambda name: (name == own, name))
     found = []
     for replica in replicas:
         try:
-            names = await session.children(table.replica(replica).parts)
+            found.append(await session.children(table.replica(replica).parts))
         except NoNode:
             continue  # it is being dropped
-        found.append((replica, [part for part in map(PartName.try_parse, names) if part is not None]))
     return found
 
 

@@ -51,9 +51,9 @@ async def load_mutations(state: TableState, session: ServerSession, watch: Watch
         for mutation in new:
             state.mutations.add(mutation)
     if not all(each.is_done for each in gone):
-        for queued in state.queue:
+        for queued in list(state.queue):
             if queued.entry.type is EntryType.MUTATE_PART:
-                queued.last_exception_time = 0  # ends the backoff, which the killed mutation may have caused
+                state.queue.end_backoff(queued)  # the killed mutation may have caused it
     if new or gone:
         state.parts_changed.set()
         state.queue_changed.set()

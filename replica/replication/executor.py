@@ -24,7 +24,7 @@ from replica.scheduling.merge_limits import max_bytes_to_merge, max_bytes_to_mut
 from replica.scheduling.pools import NoFreeSlot, Slot
 from replica.scheduling.postponement import Postponement, Wait
 from replica.scheduling.queue import LONGEST_PAUSE_SECONDS, QueuedEntry
-from replica.scheduling.selection import Limits, backoff_ms, select
+from replica.scheduling.selection import Limits, backoff_ms, seconds_to_wait, select
 from replica.state.replicated import TableState, insert_time_operations
 
 log = logging.getLogger(__name__)
@@ -126,15 +126,16 @@ class Executor:
         """
         if self._state.blockers.is_stopped(Action.REPLICATION_QUEUES):
             return None
+        order = self._state.queue.order
         waiting = [
             each
-            for each in self._state.queue.order.not_held()
+            for each in (*order.not_held(), *order.next_released())
             if (each.last_exception_time or each.paused_until) and not each.currently_executing
         ]
         if not waiting:
             return None
         limits = self._limits()
-        waits = [max(backoff_ms(each, looked_at, limits) / 1000, each.pause_left(looked_at)) for each in waiting]
+        waits = [seconds_to_wait(each, looked_at, limits) for each in waiting]
         return min((wait for wait in waits if wait > 0), default=None)
 
     async def _run_entry(self, queued: QueuedEntry) -> None:

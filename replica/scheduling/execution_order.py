@@ -13,6 +13,9 @@ from typing import Generic, TypeVar
 T = TypeVar("T")
 
 NOT_HELD = ""
+TIMED = "timed"
+
+_ROUNDING_SECONDS = 0.002  # a backoff is computed in whole milliseconds
 
 
 class ExecutionOrder(Generic[T]):
@@ -22,6 +25,8 @@ class ExecutionOrder(Generic[T]):
         self._numbers = itertools.count(1)
         self._places: dict[T, tuple[str, int]] = {}
         self._by_cause: dict[str, list[tuple[int, T]]] = defaultdict(list)  # each sorted by position
+        self._ends: list[tuple[float, int, T]] = []  # sorted
+        self._end_of: dict[T, float] = {}
 
     def items(self, skipped_causes: Container[str] = ()) -> Iterator[T]:
         """Iterate in order. Items held by the skipped causes cost nothing."""
@@ -39,6 +44,8 @@ class ExecutionOrder(Generic[T]):
         cause, position = self._places.pop(item)
         held = self._by_cause[cause]
         del held[bisect_left(held, position, key=itemgetter(0))]
+        if cause == TIMED:
+            del self._ends[bisect_left(self._ends, (self._end_of.pop(item), position))]
 
     def hold(self, item: T, cause: str) -> None:
         """Change the item's cause and keep its position."""
@@ -46,6 +53,24 @@ class ExecutionOrder(Generic[T]):
         if cause != previous:
             self.remove(item)
             self._place(item, cause, position)
+
+    def hold_until(self, item: T, end: float) -> None:
+        """Hold an item by `TIMED` until `release` reaches the time. It must not be held by `TIMED` already."""
+        self.hold(item, TIMED)
+        self._end_of[item] = end
+        insort(self._ends, (end, self._places[item][1], item))
+
+    def release(self, now: float) -> None:
+        """Release the timed items whose end has come, or is within a rounding error."""
+        for item in self._ending_by(now):
+            self.hold(item, NOT_HELD)
+
+    def next_released(self) -> list[T]:
+        """Return the timed items that end first."""
+        return self._ending_by(self._ends[0][0]) if self._ends else []
+
+    def _ending_by(self, time: float) -> list[T]:
+        return [item for _, _, item in self._ends[: bisect_left(self._ends, (time + _ROUNDING_SECONDS,))]]
 
     def _place(self, item: T, cause: str, position: int) -> None:
         self._places[item] = cause, position

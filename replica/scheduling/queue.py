@@ -8,6 +8,7 @@ plain code that never waits.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import chain
@@ -17,7 +18,7 @@ from replica.api.errors import LogicalError
 from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, PART_PRODUCING_TYPES, EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet, ReadablePartSet
-from replica.scheduling.execution_order import ExecutionOrder
+from replica.scheduling.execution_order import NOT_HELD, ExecutionOrder
 from replica.scheduling.insert_times import InsertTimeChanges, InsertTimes
 from replica.scheduling.pools import Slot
 from replica.scheduling.postponement import Postponement, Wait
@@ -72,6 +73,8 @@ class ReplicationQueue:
         """Forget everything and begin with the parts that the replica's znodes name."""
         self._entries: dict[str, QueuedEntry] = {}
         self.order: ExecutionOrder[QueuedEntry] = ExecutionOrder()
+        self.last_selection: tuple[float, tuple[int, ...]] = 0, ()  # its time, and the limits of backoffs
+        self._source_counts: Counter[PartName] = Counter()
         self._current_parts = PartSet(parts)
         self._virtual_parts = self._current_parts.copy()
         self._future_parts: dict[PartName, QueuedEntry] = {}
@@ -172,6 +175,7 @@ class ReplicationQueue:
         if entry.type is EntryType.DROP_PART:
             self._pending_drop_parts[znode_name] = _drop_range(entry)
         self._entries[znode_name] = queued
+        self._source_counts.update(entry.source_parts)
         self.order.add(queued, first=entry.drop_range is not None)
         if entry.type in INSERT_TYPES:
             self._insert_times.add(znode_name, entry.create_time)
@@ -273,6 +277,11 @@ class ReplicationQueue:
         queued.last_exception = text
         queued.last_exception_time = now
 
+    def end_backoff(self, queued: QueuedEntry) -> None:
+        """Let a failed entry be selected again at once."""
+        queued.last_exception_time = 0
+        self.order.hold(queued, NOT_HELD)
+
     def postpone(self, queued: QueuedEntry, reason: str, now: float) -> None:
         """The entry was looked at and may not run yet."""
         queued.num_postponed += 1
@@ -290,7 +299,7 @@ class ReplicationQueue:
         the queue; none if there is no such entry.
         """
         before: list[QueuedEntry] = []
-        for queued in self:
+        for queued in self if part in self._source_counts else ():
             if queued.entry.type in MERGE_TYPES and part in queued.entry.source_parts:
                 for sibling in before:
                     if sibling.entry.new_part in queued.entry.source_parts:
@@ -321,6 +330,10 @@ class ReplicationQueue:
         if self._entries.get(queued.znode_name) is not queued:
             raise LogicalError(f"Can't find {queued.znode_name} in the memory queue. It is a bug.")
         del self._entries[queued.znode_name]
+        for part in queued.entry.source_parts:
+            self._source_counts[part] -= 1
+            if not self._source_counts[part]:
+                del self._source_counts[part]
         self.order.remove(queued)
         self._pending_drop_parts.pop(queued.znode_name, None)
         if (dropped := queued.entry.drop_range) is not None:

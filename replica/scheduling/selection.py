@@ -6,6 +6,7 @@ shouldExecuteLogEntry).
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
@@ -13,11 +14,12 @@ from types import MappingProxyType
 from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType, MergeType
 from replica.protocol.part_name import PartName
 from replica.protocol.quoting import readable_size
-from replica.scheduling.execution_order import NOT_HELD
+from replica.scheduling.execution_order import NOT_HELD, TIMED
 from replica.scheduling.postponement import Postponement, Wait
 from replica.scheduling.queue import QueuedEntry, ReplicationQueue
 
 _MAX_DOUBLINGS = 63
+_BACKOFF_TYPES = (EntryType.GET_PART, EntryType.MERGE_PARTS, EntryType.MUTATE_PART, EntryType.DROP_RANGE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,13 +77,15 @@ class Limits:
 def select(queue: ReplicationQueue, now: float, limits: Limits) -> QueuedEntry | None:
     """The first entry that may run, moved to the tail; the caller is to `start` it before anything else happens.
 
-    Each entry passed over gets its postpone reason. A fetch that has no slot, and a fetch or merge that is stopped,
-    is not examined again while that cause lasts, so that the cost does not grow with the length of the queue.
+    Each entry passed over gets its postpone reason. An entry in its backoff, a fetch that has no slot, and a fetch
+    or merge that is stopped are not examined again while that cause lasts, so that the cost does not grow with the
+    length of the queue.
     """
     causes = _lasting_causes(limits)
+    _end_backoffs(queue, now, limits)
     selected = None
     passed: list[tuple[QueuedEntry, str]] = []
-    for queued in queue.order.items(causes):
+    for queued in queue.order.items((*causes, TIMED)):
         cause = NOT_HELD
         if not queued.currently_executing and queued.pause_left(now) <= 0:
             postponed = postponement(queue, queued, now, limits)
@@ -93,10 +97,28 @@ def select(queue: ReplicationQueue, now: float, limits: Limits) -> QueuedEntry |
                 cause = postponed.kind
         passed.append((queued, cause))
     for queued, cause in passed:
-        queue.order.hold(queued, cause)
+        if not queued.currently_executing and (seconds := seconds_to_wait(queued, now, limits)) > 0:
+            queue.order.hold_until(queued, now + seconds)
+        else:
+            queue.order.hold(queued, cause)
     if selected is not None:
         queue.move_to_tail(selected)
     return selected
+
+
+def _end_backoffs(queue: ReplicationQueue, now: float, limits: Limits) -> None:
+    """All backoffs are computed again after a change of their settings, and after the clock was set back."""
+    caps = tuple(map(limits.max_postpone_time_ms, _BACKOFF_TYPES))
+    selected_at, earlier_caps = queue.last_selection
+    queue.order.release(now if now >= selected_at and caps == earlier_caps else math.inf)
+    queue.last_selection = now, caps
+
+
+def seconds_to_wait(queued: QueuedEntry, now: float, limits: Limits) -> float:
+    """Return the rest of the entry's backoff or pause; 0 or less if it has none."""
+    if not (queued.last_exception_time or queued.paused_until):
+        return 0
+    return max(backoff_ms(queued, now, limits) / 1000, queued.pause_left(now))
 
 
 def _lasting_causes(limits: Limits) -> dict[Wait, Container[EntryType]]:

@@ -132,6 +132,28 @@ def test_an_entry_that_failed_waits_twice_as_long_with_every_try() -> None:
     assert reason(queue, 0, now=NOW + 1.024) is None
 
 
+def test_entries_in_their_backoff_are_examined_once() -> None:
+    queue = queue_of(*(get(f"all_{n}_{n}_0") for n in range(3)))
+    for number, queued in enumerate(queue):
+        queued.num_tries, queued.last_exception_time = 20, NOW - 10 * number
+    assert [select(queue, NOW + second, FREE) for second in range(40)] == [None] * 40
+    assert [queued.num_postponed for queued in queue] == [1, 1, 1]
+    assert queue.order.next_released() == [queue["queue-2"]]
+    assert select(queue, NOW + 40, FREE) is queue["queue-2"]
+
+
+@pytest.mark.parametrize("change", ["clock", "setting", "end_backoff"])
+def test_a_backoff_that_is_not_examined_can_still_end_early(change: str) -> None:
+    queue = queue_of(get("all_0_0_0"))
+    queued = queue["queue-0"]
+    queued.num_tries, queued.last_exception_time = 20, NOW
+    assert select(queue, NOW + 1, FREE) is None
+    if change == "end_backoff":
+        queue.end_backoff(queued)
+    limits = Limits(max_postpone_time_for_failed_replicated_fetches_ms=5) if change == "setting" else FREE
+    assert select(queue, NOW - 3600 if change == "clock" else NOW + 2, limits) is queued
+
+
 def test_tries_without_a_failure_do_not_wait() -> None:
     queue = queue_of(get("all_0_0_0"))
     queue["queue-0"].num_tries = 60
