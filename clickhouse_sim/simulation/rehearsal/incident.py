@@ -28,6 +28,7 @@ from replica.protocol.part_set import PartSet
 from replica.protocol.znodes import Host, ReplicaContents, TableZnodes, table_creation
 from replica.service.registry import DEFAULT_DATABASE
 from replica.storage.detached import DetachedName
+from replica.storage.file_names import MERGE_PREFIX
 
 _DEFINITION = ("columns", "metadata")
 _EMPTY = Tree().nodes()["/"]._replace(data=b"")
@@ -76,10 +77,14 @@ class Incident:
 
     def definition(self, replica: str) -> CreateTable:
         """A replica that is not in the snapshot gets the shared metadata version."""
-        definition = self._definition(self.versions.get(replica, self._shared_version))
+        # Retrying a long queue is most of the cost of a run.
+        settings = {f"max_postpone_time_for_failed_replicated_{each}_ms": "120000" for each in ("fetches", "merges")}
         if any(each.cause == "no-leader" for each in self.explanations):
-            return replace(definition, settings={"replicated_can_become_leader": "0"})
-        return definition
+            settings["replicated_can_become_leader"] = "0"
+        # Placeholders are tiny, so all would be merged. New merges matter only if one that fails is assigned again.
+        if not any(each.work == (MERGE_PREFIX,) for each in self.failures):
+            settings["max_bytes_to_merge_at_max_space_in_pool"] = "0"
+        return replace(self._definition(self.versions.get(replica, self._shared_version)), settings=settings)
 
     def _definition(self, version: int) -> CreateTable:
         return CreateTable(*self.name, (COLUMN,), self.table.path, "{replica}", COLUMN.name, metadata_version=version)
@@ -100,7 +105,12 @@ class Incident:
     def _expected(self) -> set[int]:
         # A lost replica has missed entries, which may have dropped its parts.
         current = [each for each in self.table.replicas if not each.is_lost] or self.table.replicas
-        pending = [entry for each in current for entry in (*each.queue, *each.uncopied)]
+        pending = [
+            entry
+            for each in current
+            for entry in (*each.queue, *each.uncopied)
+            if self.waits.cause(each, entry).kind != "part-dropped"
+        ]
         # An executed drop can leave older entries behind. After FORGET PARTITION, newer ones reuse its numbers.
         drops = sorted(
             (each.time, each.entry.drop_range) for each in self.table.log if each.entry and each.entry.drop_range

@@ -22,7 +22,6 @@ _STOPS = {
     "merges-stopped": Action.MERGES,
     "ttl-merges-stopped": Action.TTL_MERGES,
 }
-_NO_PULLING = "Log pulling is cancelled"
 ON_DISK = ("part-already-on-disk", "part-unregistered")
 """The kinds of entries that fail because of a part on the disk, which the model can have too."""
 _WORK = {
@@ -31,7 +30,7 @@ _WORK = {
     EntryType.MERGE_PARTS: MERGE_PREFIX,
     EntryType.MUTATE_PART: MUTATION_PREFIX,
 }
-# These lie outside the server's process, so they hit all such work and survive a restart.
+# These hit all such work on a replica, whatever the part.
 _ENVIRONMENTAL = {"disk-full": (FETCH_PREFIX, MERGE_PREFIX, MUTATION_PREFIX), "source-unreachable": (FETCH_PREFIX,)}
 
 
@@ -48,21 +47,15 @@ class Failure:
     rows: frozenset[int] | None
     mutations: tuple[str, ...] = ()
 
-    @property
-    def is_environmental(self) -> bool:
-        return self.kind in _ENVIRONMENTAL
+    def may_end_with_restart_of(self, replica: str) -> bool:
+        """The cause of a failed fetch can be on either end. A disk stays full."""
+        return self.kind == "source-unreachable" or (self.replica == replica and self.kind != "disk-full")
 
 
 def stops_of(waits: Waits) -> set[tuple[str, Action]]:
     """Return each replica with an action that is stopped on it."""
     stops = set()
     for replica in waits.table.replicas:
-        if (
-            replica.uncopied
-            and replica.server
-            and _NO_PULLING in replica.server.status["last_queue_update_exception"]
-        ):
-            stops.add((replica.name, Action.PULLING_REPLICATION_LOG))
         for each in replica.queue:
             kind = cause.kind if (cause := waits.reported(replica, each)) else ""
             if kind in _STOPS:

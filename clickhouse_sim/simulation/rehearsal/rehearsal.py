@@ -203,6 +203,8 @@ class Rehearsal:
             )
         elif steps is None and (vanished := _unique(list(self._vanished(model, findings)))):
             obstacles.append(f"The model cannot reproduce {listed(vanished)}: it ends without intervention.")
+        if steps and not outcome.is_cured:
+            stage.assumptions += stage.remaining_failures()
         if outcome.added:
             stage.doubts.append("The added rows may already be in the table under other block numbers, or deleted.")
         doubts = _unique([*obstacles, *stage.doubts])

@@ -41,6 +41,7 @@ PATIENCE_SECONDS = 330
 
 _LONGEST_RUN_SECONDS = 86_400
 _ENTRIES_IN_TIMELINE = 100
+_TRIES_AT_LONGEST_BACKOFF = 20
 _QUEUES = commands.Action.REPLICATION_QUEUES
 
 
@@ -123,9 +124,7 @@ class Stage(SimulatedCluster):
     async def _restore_memory(self, replica: Replica, state: TableState) -> None:
         """Loading is a restart that the real server has not had, so undo what it has reset."""
         for queued in state.queue:
-            queued.num_tries = ((replica.server and replica.server.queue.get(queued.znode_name)) or {}).get(
-                "num_tries", 0
-            )
+            queued.num_tries = _TRIES_AT_LONGEST_BACKOFF  # the quick first retries are long past
         disk = self.incident.waits.disks[replica]
         for part in sorted(self.incident.unregistered[replica.name]):
             with suppress(NoNode):
@@ -236,6 +235,8 @@ class Stage(SimulatedCluster):
                 await self.settle()
 
     async def _run_sql(self, replica: str, sql: str) -> None:
+        if replica not in self.world.running:
+            raise NotRehearsed(f"{replica} is not running")
         client = SimulatedClient("operator", self.world.network, PATIENCE_SECONDS, self.habits, self._recording)
         link = PlaceholderLink(self, client, replica, self._identifiers, self.incident, self._before)
         await link.rehearse(sql, self._sql_session)
@@ -250,19 +251,21 @@ class Stage(SimulatedCluster):
                 self._prepare_attach(replica, command.part)
             case commands.KillMutation(mutation_id=killed):
                 self._kill(killed)
-            case commands.AlterSettings() | commands.DropPartition() | commands.DropPart():
-                self._may_help(replica)
+            case commands.SwitchAction(action=commands.Action.REPLICATED_SENDS, stop=False):
+                if self._failures.lift(lambda each: each.kind == "source-unreachable"):
+                    self.doubts.append("The snapshot does not show whether stopped sends cause the failed fetches.")
+
+    def remaining_failures(self) -> list[str]:
+        """Return the assumptions about work that still fails."""
+        places = {(each.kind, each.replica) for each in self._failures.in_force}
+        return [f"The steps do not remove the cause of {kind} on {replica}." for kind, replica in sorted(places)]
 
     def _restarted(self, replica: str) -> None:
         known = next((each for each in self.incident.table.replicas if each.name == replica), None)
         if known and not (known.server and known.server.parts is not None):
             self.assumptions.append(f"The disk of {replica} has the parts that it has registered, and no others.")
-        for each in self._failures.lift(lambda each: each.replica == replica and not each.is_environmental):
+        for each in self._failures.lift(lambda each: each.may_end_with_restart_of(replica)):
             self.doubts.append(f"The snapshot does not show whether a restart of {replica} ends {each.kind}.")
-
-    def _may_help(self, replica: str) -> None:
-        if any(each.replica == replica for each in self._failures.in_force):
-            self.assumptions.append(f"The work that fails on {replica} still fails after the statements.")
 
     def _kill(self, mutation: str) -> None:
         is_alter = any(

@@ -102,19 +102,18 @@ class PlaceholderLink(Link):
         return pa.Table.from_pylist(rows, found.schema).select(columns or found.column_names)
 
     def _translated(self, command: Command) -> Command:
-        incident, values = self.incident, {}
-        if (table := getattr(command, "table", "")) and (getattr(command, "database", ""), table) != incident.name:
-            if not any(each.table_name == (command.database, table) for each in incident.table.replicas):
-                raise NotRehearsed(f"it names another table than {'.'.join(incident.name)}")
-            values = dict(zip(("database", "table"), incident.name, strict=True))
+        incident = self.incident
+        name = getattr(command, "database", ""), getattr(command, "table", "")
+        if name[1] and name not in (incident.name, *(each.table_name for each in incident.table.replicas)):
+            raise NotRehearsed(f"it names another table than {'.'.join(incident.name)}")
         if isinstance(command, commands.CreateTable) and command.zookeeper_path:
             if "{" not in command.zookeeper_path and command.zookeeper_path.rstrip("/") != incident.table.path:
                 raise NotRehearsed(f"it creates the table at another path than {incident.table.path}")
-            return replace(incident.definition(self.replica), metadata_version=0, settings={})
-        if not isinstance(command, _REHEARSED) or getattr(command, "deduplicate", False):
+            return replace(incident.definition(self.replica), metadata_version=0)
+        is_foreign = isinstance(command, commands.FetchPartition) and command.path.rstrip("/") != incident.table.path
+        if is_foreign or not isinstance(command, _REHEARSED) or getattr(command, "deduplicate", False):
             raise NotRehearsed(_NEEDS_ROWS)
-        if isinstance(command, commands.FetchPartition) and command.path.rstrip("/") != incident.table.path:
-            raise NotRehearsed(_NEEDS_ROWS)
+        values: dict[str, Any] = {"database": incident.name[0], "table": incident.name[1]} if name[1] else {}
         if value := getattr(command, "partition", ""):
             values |= {"partition": "", "partition_id": self._partition_key().id_of(value)}
         return replace(command, **values)
