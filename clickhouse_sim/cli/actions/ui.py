@@ -5,19 +5,41 @@ from __future__ import annotations
 from clickhouse_sim.cli.actions.origin import Origin, require_tables
 from clickhouse_sim.cli.output.messages import narrate, told_if_slow
 from clickhouse_sim.cli.output.screen import write
+from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS
+from clickhouse_sim.inspector.sources.http_server import HttpServer
 from clickhouse_sim.inspector.ui.documents import Documents
 from clickhouse_sim.inspector.ui.server import PageServer
 
 
 def serve_page(table: str | None, port: int, refresh: float | None, stuck_after: float, origin: Origin) -> None:
     """Read the source once, so that its errors end the command, and serve until interrupted."""
-    documents = Documents(origin.source, table or "", stuck_after, refresh or (1 if origin.is_local else 10))
+    refresh = refresh or (1 if origin.is_local else 10)
+    documents = Documents(origin.source, table or "", stuck_after, refresh, source_options(origin, stuck_after))
     with PageServer(documents, port) as server:
         with told_if_slow("Reading the tables. To read less, name a table or a path."):
             overview = documents.overview()
         # A table whose znodes are gone appears only in findings.
-        if not any(each["table"] for each in overview["findings"]):
+        if not overview["ddl"] and not any(each["table"] for each in overview["findings"]):
             require_tables(table, [each["path"] for each in overview["tables"]], {})
         write(f"{server.url}\n")
         narrate("Open this URL in a browser. Press Ctrl-C to stop.")
         server.serve_forever()
+
+
+def source_options(origin: Origin, stuck_after: float) -> list[str]:
+    """Return the options that read the same source from any directory, without credentials."""
+    paths = {
+        "--dir": origin.folder if origin.is_local else None,
+        "--snapshot": origin.snapshot,
+        "--tls-ca": origin.tls_ca,
+        "--tls-cert": origin.tls_cert,
+        "--tls-key": origin.tls_key,
+    }
+    options = ["--zookeeper", origin.zookeeper] if origin.zookeeper else []
+    options += ["--tls"] * origin.tls
+    for url in origin.clickhouse:
+        options += ["--clickhouse", HttpServer(url).name]
+    for name, path in paths.items():
+        options += [name, str(path.absolute())] if path else []
+    options += ["--rate", f"{origin.rate:g}"] * (origin.rate != Origin.rate)
+    return options + ["--stuck-after", f"{stuck_after:g}"] * (stuck_after != STUCK_AFTER_SECONDS)

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import math
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.sources.capture import Detail
-from clickhouse_sim.inspector.sources.snapshot import Row, Snapshot
+from clickhouse_sim.inspector.sources.snapshot import Row
 from clickhouse_sim.inspector.sources.source import LiveSource, Source
-from clickhouse_sim.inspector.ui.views import overview, table_view, znode_view
+from clickhouse_sim.inspector.ui.ddl_views import ddl_logs, ddl_view
+from clickhouse_sim.inspector.ui.harm import Harm, cause_groups, harms
+from clickhouse_sim.inspector.ui.search import search_view
+from clickhouse_sim.inspector.ui.views import cause_view, entries_view, overview, table_view, znode_view
 from replica.api.errors import UnknownTable
 
 _CACHED_TABLES = 4
@@ -22,36 +26,72 @@ _TABLE_REST, _OVERVIEW_REST = 3, 20
 class _Cached(NamedTuple):
     expires: float
     document: Row
-    snapshot: Snapshot
+    diagnosis: Diagnosis
+    harms: Sequence[Harm] = ()
 
 
 class Documents:
-    """Thread-safe. Methods raise the errors of the source, and UnknownTable."""
+    """Thread-safe. Methods raise the errors of the source, and UnknownTable.
 
-    def __init__(self, source: Callable[[], Source], scope: str, stuck_after: float, refresh: float) -> None:
+    `options` select the same source in another command. The page shows them, so they must not have credentials.
+    """
+
+    def __init__(
+        self,
+        source: Callable[[], Source],
+        scope: str,
+        stuck_after: float,
+        refresh: float,
+        options: Sequence[str] = (),
+    ) -> None:
         self._source = source
         self._scope = scope
         self._stuck_after = stuck_after
         self._refresh = refresh
-        self._lock = threading.RLock()  # one read at a time keeps the rate limit
+        self._options = options
+        self._lock = threading.RLock()  # one read at a time keeps the rate limit, and a Diagnosis is not thread-safe
         self._overview: _Cached | None = None
         self._tables: dict[str, _Cached] = {}
 
     def overview(self) -> Row:
+        return self._cluster().document
+
+    def cause(self, kind: str, path: str = "", page: int = 1) -> Row:
+        return cause_view(self._cluster().harms, kind, path, page)
+
+    def search(self, query: str, section: str = "", page: int = 1) -> Row:
         with self._lock:
-            if self._overview is None or self._overview.expires <= time.monotonic():
-                started, source = time.monotonic(), self._source()
-                snapshot = source.snapshot(self._scope, Detail.DIAGNOSIS)
-                document = overview(Diagnosis(snapshot, self._stuck_after))
-                document |= {"source": source.name, "refresh": self._refresh * isinstance(source, LiveSource)}
-                self._overview = _Cached(self._expiry(started, _OVERVIEW_REST), document, snapshot)
-            return self._overview.document
+            cluster = self._cluster()
+            return search_view(cluster.diagnosis, cluster.harms, query, section, page)
+
+    def ddl(self, path: str, query: str = "", state: str = "", page: int = 1) -> Row:
+        cluster = self._cluster()
+        for log in ddl_logs(cluster.diagnosis):
+            if log.path == path:
+                groups = cause_groups(each for each in cluster.harms if each.finding.zookeeper_path == path)
+                return ddl_view(log, query, state, page) | {"groups": groups}
+        raise UnknownTable(f"no DDL queue or Replicated database was found at {path}")
 
     def table(self, path: str) -> Row:
         return self._table(path).document
 
+    def entries(self, path: str, replica: str = "", cause: str = "", query: str = "", page: int = 1) -> Row:
+        with self._lock:
+            return entries_view(self._table(path).diagnosis.waits[0], replica, cause, query, page)
+
     def znode(self, table: str, path: str) -> Row:
-        return znode_view((self._tables.get(table) or self._table(table)).snapshot, path)
+        return znode_view((self._tables.get(table) or self._table(table)).diagnosis.snapshot, path)
+
+    def _cluster(self) -> _Cached:
+        with self._lock:
+            if self._overview is None or self._overview.expires <= time.monotonic():
+                started, source = time.monotonic(), self._source()
+                diagnosis = Diagnosis(source.snapshot(self._scope, Detail.DIAGNOSIS), self._stuck_after)
+                found = harms(diagnosis, self._options)
+                document = overview(diagnosis, found)
+                document |= {"source": source.name, "refresh": self._refresh * isinstance(source, LiveSource)}
+                self._overview = _Cached(self._expiry(source, started, _OVERVIEW_REST), document, diagnosis, found)
+            return self._overview
 
     def _table(self, path: str) -> _Cached:
         with self._lock:
@@ -63,13 +103,16 @@ class Documents:
 
     def _read_table(self, path: str) -> _Cached:
         if any(each["path"] == path for each in self.overview()["tables"]):
-            started = time.monotonic()
-            snapshot = self._source().snapshot(path, Detail.EVERYTHING)
+            started, source = time.monotonic(), self._source()
+            snapshot = source.snapshot(path, Detail.EVERYTHING)
             if snapshot.tables:
-                document = table_view(Diagnosis(snapshot, self._stuck_after))
-                return _Cached(self._expiry(started, _TABLE_REST), document, snapshot)
+                diagnosis = Diagnosis(snapshot, self._stuck_after)
+                document = table_view(diagnosis, self._options)
+                return _Cached(self._expiry(source, started, _TABLE_REST), document, diagnosis)
         raise UnknownTable(f"no znodes found for table {path}")
 
-    def _expiry(self, started: float, rest: float) -> float:
+    def _expiry(self, source: Source, started: float, rest: float) -> float:
+        if not isinstance(source, LiveSource):
+            return math.inf
         now = time.monotonic()
         return max(started + self._refresh, now + rest * (now - started))

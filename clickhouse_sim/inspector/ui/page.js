@@ -1,196 +1,108 @@
-// Draws the documents of views.py. Data enters the page only as text nodes.
-"use strict";
+// Shows the view that the URL's fragment names, and refreshes it. The documents come from documents.py.
+import {causePage, ddlPage, overviewPage, searchPage} from "./cluster.js";
+import {fetchDocument, patch, query, utc, withProperties} from "./dom.js";
+import {entriesPage, tablePage} from "./table.js";
 
 const byId = id => document.getElementById(id);
-const drawn = new Map();
-let overview = null;
+const main = document.querySelector("main");
+const currentRoute = () => Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
+const groups = () => [...main.querySelectorAll("details[data-key]")];
+const visited = new Map();  // the scroll position and open groups of each view that was left
+let shown = {};
+let interval = 5;
 let timer = null;
 let latestRequest = 0;
 
-function element(selector, ...children) {
-  const [tag, ...classes] = selector.split(".");
-  const node = document.createElement(tag);
-  node.classList.add(...classes);
-  node.append(...children.flat().filter(Boolean));
-  return node;
+// `name` differs between views, but not between the filters and pages of one.
+function viewOf(route) {
+  const view = (document, subject, build) => ({name: `${document} ${subject}`, document, parameters: {path: subject, ...route}, build});
+  if (route.q) return view("search", route.section, searchPage);
+  if (route.ddl) return view("ddl", route.ddl, ddlPage);
+  if (route.table) return route.view === "entries" ? view("entries", route.table, entriesPage) : view("table", route.table, tablePage);
+  if (route.cause) return {...view("cause", route.path, causePage), name: `cause ${route.cause} ${route.path}`};
+  return view(null, null, overviewPage);
 }
 
-const withProperties = Object.assign;
-const badge = (kind, text = kind) => element(`span.badge.${kind}`, text);
-const note = text => element("p.note", text);
-const row = (...cells) => element("tr", cells.map(cell => element("td", cell)));
-const shortName = name => name.replace(/-0+(?=\d)/, "-");
-const chosenPath = () => new URLSearchParams(location.hash.slice(1)).get("table");
-
-function listNote(list, whenEmpty) {
-  if (list.gap) return note(`Incomplete: ${list.gap}.`);
-  if (list.total > list.rows.length) return note(`Showing ${list.rows.length} of ${list.total.toLocaleString()}.`);
-  return !list.total && whenEmpty && note(whenEmpty);
+// An only table or DDL log is opened at once, unless that would hide a finding.
+function firstRoute({tables, ddl, findings}) {
+  if (tables.length === 1 && !findings.length) return {table: tables[0].path};
+  const isOnlyLog = !tables.length && ddl.length === 1 && findings.every(each => each.zookeeper_path === ddl[0].path);
+  return isOnlyLog ? {ddl: ddl[0].path} : {view: "overview"};
 }
 
-// Redraws only after a change, and keeps scroll positions and open findings.
-function draw(id, data, build) {
-  const text = JSON.stringify(data);
-  if (drawn.get(id) === text) return;
-  drawn.set(id, text);
-  const keyed = () => [...byId(id).querySelectorAll("details, .scroll")].filter(node => node.key);
-  const states = new Map(keyed().map(({key, open, scrollTop}) => [key, {open, scrollTop}]));
-  byId(id).replaceChildren(...build(data).filter(Boolean));
-  for (const node of keyed()) withProperties(node, states.get(node.key));
-}
-
-async function fetchDocument(name, parameters = {}) {
-  const response = await fetch(`${name}?${new URLSearchParams(parameters)}`);
-  if (!response.ok) throw new Error(await response.text());
-  return response.json();
-}
-
-function findingList(findings) {
-  if (!findings.length) return [badge("active", "No findings")];
-  return findings.map(finding => {
-    const advice = Object.entries({Setting: finding.setting, Remedy: finding.remedy, Risk: finding.risk});
-    const details = element("details",
-      element("summary", badge(finding.severity), " ", element("b", finding.kind), " ", finding.evidence),
-      advice.map(([name, text]) => text && element("p", element("b", `${name}: `), text)));
-    return withProperties(details, {key: `${finding.kind} ${finding.replica}`});
-  });
-}
-
-function sharedLog([log, replicas]) {
-  let unplaced = replicas.filter(replica => replica.pointer !== null);
-  const pointersAbove = number => {
-    const here = unplaced.filter(replica => replica.pointer > number);
-    unplaced = unplaced.filter(replica => replica.pointer <= number);
-    const badges = here.map(replica => badge(replica.state, `${replica.name} at ${replica.pointer}`));
-    return here.length && element("tr.pointer", withProperties(element("td", badges), {colSpan: 4}));
-  };
-  const rows = [...log.rows].reverse().flatMap(entry => [
-    pointersAbove(Number(entry.name.slice(-10)) || 0),
-    withProperties(row(shortName(entry.name), entry.type, entry.part || entry.detail, entry.source && `by ${entry.source}`), {title: entry.detail}),
-  ]);
-  return [element("table", rows, pointersAbove(-Infinity)), listNote(log, "The log is empty.")];
-}
-
-function replicaCard(replica) {
-  const pool = name => replica.pools ? replica.pools[name].join(", ") || "idle" : "unknown";
-  const facts = {
-    "Log": replica.pointer === null ? "unknown" : replica.uncopied ? `${replica.uncopied} to copy` : "all copied",
-    "Fetch pool": pool("fetch"),
-    "Merge pool": pool("merge"),
-    "Mutations": replica.mutations.length && `${replica.mutations.length} unfinished, from ${replica.mutations[0]}`,
-    "Queue": replica.queue.gap ? "unknown" : String(replica.queue.total || "empty"),
-  };
-  const entries = replica.queue.rows.map(entry => element("div.entry",
-    badge(entry.verdict), ` ${shortName(entry.name)}`, element("code", `${entry.type} ${entry.part}`), note(entry.reason)));
-  return element("section",
-    element("h2", replica.name, " ", badge(replica.state)),
-    element("dl", Object.entries(facts).flatMap(([name, value]) => value ? [element("dt", name), element("dd", value)] : [])),
-    withProperties(element("div.scroll", entries, listNote(replica.queue)), {key: replica.name}));
-}
-
-// Widths are logarithmic, so that a new one-block part stays visible next to a part of a million blocks.
-function blockPositions(parts) {
-  const edges = [...new Set(parts.flatMap(part => [part.from, part.to]))].sort((a, b) => a - b);
-  let total = 0;
-  const offsets = new Map(edges.map((edge, index) => [edge, total += index && 1 + Math.log2(edge - edges[index - 1])]));
-  return edge => 100 * offsets.get(edge) / Math.max(total, 6);
-}
-
-function partitionChart(partition, replicaNames) {
-  const position = blockPositions(partition.parts);
-  const bar = part => {
-    const isCovered = part.state === "expected" && partition.parts.some(other =>
-      other !== part && other.replica === part.replica && other.from < part.to && part.from < other.to);
-    const node = withProperties(element(`span.${part.state}`, !isCovered && part.name), {title: `${part.name}: ${part.state}`});
-    withProperties(node.style, {left: `${position(part.from)}%`, width: `${position(part.to) - position(part.from)}%`});
-    return node;
-  };
-  return element("div.partition", element("small.wide", `Partition ${partition.id}`), replicaNames.flatMap(name => [
-    element("span", name), element("div.track", partition.parts.filter(part => part.replica === name).map(bar)),
-  ]));
-}
-
-function znodeTree(table, path, {name, children, preview}) {
-  const body = element("div");
-  const summary = element("summary", element("code", name), " ", element("small", children ? `(${children})` : preview));
-  const details = element("details", summary, body);
-  details.addEventListener("toggle", async () => {
-    if (!details.open) return;
-    try {
-      const node = await fetchDocument("znode", {table, path});
-      const {version, mtime, ephemeral_owner: owner} = node.stat;
-      const session = owner === "0" ? "" : `, session 0x${BigInt.asUintN(64, BigInt(owner)).toString(16)}`;
-      body.replaceChildren(element("div",
-        mtime !== "0" && note(`version ${version}, modified ${utc(mtime / 1000)}${session}`),
-        node.value && element("pre", node.value),
-        node.rows.map(child => znodeTree(table, `${path.replace(/\/$/, "")}/${child.name}`, child)),
-        listNote(node)));
-    } catch (error) {
-      body.replaceChildren(note(error.message));
-    }
-  });
-  return details;
-}
-
-function utc(seconds) {
-  return `${new Date(seconds * 1000).toISOString().slice(0, 19).replace("T", " ")} UTC`;
-}
-
-function drawTable(table) {
-  draw("log", [table.log, table.replicas.map(({name, pointer, state}) => ({name, pointer, state}))], sharedLog);
-  draw("replicas", table.replicas, replicas => replicas.map(replicaCard));
-  draw("parts", [table.partitions, table.replicas.map(replica => replica.name)], ([partitions, names]) => [
-    ...partitions.rows.map(each => partitionChart(each, names)), listNote(partitions, "No parts were found."),
-  ]);
-  draw("ids", table.ids, ids => [
-    element("table", ids.rows.map(each => withProperties(row(each.id, each.part), {title: each.directory}))),
-    listNote(ids, "There are no ids."),
-  ]);
-  draw("znodes", table.path, path => [withProperties(znodeTree(path, path, {name: path}), {open: true})]);
-  draw("limits", table.limits, limits => limits.map(note));
-}
-
-function drawTableChoice() {
-  const label = table => `${table.name} · ${table.path}${table.severity ? ` (${table.severity})` : ""}`;
-  const wanted = byId("filter").value.toLowerCase();
-  const shown = overview.tables.filter(table => table.path === chosenPath() || label(table).toLowerCase().includes(wanted));
-  draw("tables", shown, tables => tables.map(table => new Option(label(table), table.path)));
-  if (byId("tables").value !== chosenPath()) byId("tables").value = chosenPath();
-  byId("filter").hidden = overview.tables.length < 10;
-}
-
-async function load(request) {
-  overview = await fetchDocument("overview");
-  const chosen = overview.tables.find(table => table.path === chosenPath()) ?? overview.tables[0];
-  if (chosen) history.replaceState(null, "", `#${new URLSearchParams({table: chosen.path})}`);
-  const table = chosen && await fetchDocument("table", {path: chosen.path});
-  if (request !== latestRequest) return;
-  if (table) {
-    chosen.severity = table.findings[0]?.severity;  // the overview may be older
-    drawTable(table);
+function draw(name, route, nodes) {
+  const focused = document.activeElement, isNewView = name !== shown.name, isNewPage = route.page !== shown.page;
+  if (isNewView) {
+    visited.set(shown.name, {top: scrollY, open: new Map(groups().map(node => [node.dataset.key, node.open]))});
+    main.replaceChildren();
   }
-  drawTableChoice();
-  draw("findings", [...table?.findings ?? [], ...overview.findings], findingList);
-  document.querySelector("main").hidden = !table;
-  byId("live").hidden = !overview.refresh;
-  byId("status").textContent = `${overview.refresh ? "Live" : "Snapshot"}: ${overview.source}${table ? `, ${utc(table.time)}` : ""}`;
+  patch(main, nodes.filter(Boolean));
+  shown = {name, page: route.page};
+  for (const field of main.querySelectorAll("[name]")) setField(field, route[field.name]);
+  setField(byId("search"), route.q);
+  document.title = `${main.querySelector("h1")?.textContent ?? "Error"} · chsim ui`;
+  if (isNewView) {
+    const {top = 0, open} = visited.get(name) ?? {};
+    for (const node of groups()) node.open = open?.get(node.dataset.key) ?? node.open;
+    scrollTo(0, top);
+  } else if (isNewPage && route.page) {
+    const list = main.querySelector(".pager")?.parentElement;
+    if (list?.getBoundingClientRect().top < 0) list.scrollIntoView();
+  }
+  if (focused !== document.activeElement) (focused.isConnected ? focused : main).focus({preventScroll: true});
+}
+
+function setField(field, value = "") {
+  if (field.value !== value) field.value = value;
+}
+
+async function load(isCurrent) {
+  const overview = await fetchDocument("overview");
+  if (!isCurrent()) return;
+  interval = overview.refresh;
+  // While a new cluster is empty, the choice is left for its first table.
+  if (!location.hash && overview.tables.length + overview.ddl.length) history.replaceState(null, "", `#${query(firstRoute(overview))}`);
+  const route = currentRoute(), view = viewOf(route);
+  const data = view.document ? await fetchDocument(view.document, view.parameters) : overview;
+  if (!isCurrent()) return;
+  draw(view.name, route, view.build(data, route, overview));
+  byId("live").hidden = !interval;
+  byId("status").textContent = `${interval ? "Live" : "Snapshot"}: ${overview.source}, ${utc(data.time ?? overview.time)}`;
 }
 
 async function refresh() {
-  const request = ++latestRequest;
-  const problem = await load(request).then(() => "", error => `Cannot refresh, so the data below is out of date: ${error.message}`);
-  withProperties(byId("error"), {textContent: problem, hidden: !problem});
-  document.body.classList.toggle("stale", Boolean(problem));
+  clearTimeout(timer);
+  const request = ++latestRequest, isCurrent = () => request === latestRequest;
+  const error = await load(isCurrent).catch(error => error);
+  if (!isCurrent()) return;
+  const isStale = Boolean(error) && shown.name === viewOf(currentRoute()).name;
+  if (error && !isStale) draw(null, currentRoute(), []);
+  const problem = error && `${isStale ? "Cannot refresh, so the data below is out of date" : "Cannot show this view"}: ${error.message}`;
+  patch(withProperties(byId("error"), {hidden: !error}), error ? [new Text(problem)] : []);
+  document.body.classList.toggle("stale", isStale);
   schedule();
 }
 
 function schedule() {
-  clearTimeout(timer);
-  const seconds = overview?.refresh ?? 5;
-  if (seconds) timer = setTimeout(() => (byId("pause").checked || document.hidden ? schedule() : refresh()), 1000 * seconds);
+  if (interval) timer = setTimeout(() => (byId("pause").checked || document.hidden ? schedule() : refresh()), 1000 * interval);
 }
 
-byId("tables").addEventListener("change", event => { location.hash = new URLSearchParams({table: event.target.value}); });
-byId("filter").addEventListener("input", drawTableChoice);
+// Typing makes one history entry, not one for each key.
+function edit(field, name, route) {
+  const isContinued = field.type === "search" && currentRoute()[name];
+  history[isContinued ? "replaceState" : "pushState"](null, "", `#${query(route)}`);
+  latestRequest++;  // a response for the previous text must not overwrite the field
+  clearTimeout(timer);
+  timer = setTimeout(refresh, 150);
+}
+
+main.addEventListener("input", ({target}) => edit(target, target.name, {...currentRoute(), [target.name]: target.value, page: ""}));
+byId("search").addEventListener("input", ({target}) => edit(target, "q", target.value ? {q: target.value} : {view: "overview"}));
+document.addEventListener("keydown", event => {
+  if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target.matches("input[type=search], select")) return;
+  event.preventDefault();
+  byId("search").focus();
+});
+history.scrollRestoration = "manual";  // the browser would restore it before the view is drawn
 window.addEventListener("hashchange", refresh);
 refresh();

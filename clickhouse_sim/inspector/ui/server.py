@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import re
 import secrets
+from collections import defaultdict
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from importlib.resources import files
@@ -20,7 +22,7 @@ from replica.api.errors import ClickHouseError
 _FILES = {
     "": ("page.html", "text/html"),
     "page.css": ("page.css", "text/css"),
-    "page.js": ("page.js", "text/javascript"),
+    **{name: (name, "text/javascript") for name in ("page.js", "dom.js", "cluster.js", "table.js")},
 }
 _HEADERS = {
     "Content-Security-Policy": "default-src 'self'; img-src data:; frame-ancestors 'none'",
@@ -69,13 +71,23 @@ class _Handler(BaseHTTPRequestHandler):
                 self._send(200 if document else 404, json.dumps(document), "application/json")
 
     def _document(self, name: str, parameters: dict[str, str]) -> Row | None:
+        documents, given = self.server.documents, defaultdict(str, parameters)
+        page = int(given["page"]) if re.fullmatch(r"[0-9]{1,9}", given["page"]) else 1
         match name, parameters:
             case "overview", _:
-                return self.server.documents.overview()
+                return documents.overview()
+            case "cause", {"cause": kind}:
+                return documents.cause(kind, given["path"], page)
+            case "search", {"q": query}:
+                return documents.search(query, given["section"], page)
+            case "ddl", {"path": path}:
+                return documents.ddl(path, given["filter"], given["state"], page)
             case "table", {"path": path}:
-                return self.server.documents.table(path)
+                return documents.table(path)
+            case "entries", {"path": path}:
+                return documents.entries(path, given["replica"], given["cause"], given["filter"], page)
             case "znode", {"table": table, "path": path}:
-                return self.server.documents.znode(table, path)
+                return documents.znode(table, path)
         return None
 
     def _send(self, status: int, text: str, media_type: str = "text/plain") -> None:

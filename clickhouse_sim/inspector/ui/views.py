@@ -3,50 +3,102 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Sequence
 from dataclasses import asdict
 
+from clickhouse_sim.inspector.diagnosis.causes import Verdict
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.diagnosis.explanations import sentence
-from clickhouse_sim.inspector.diagnosis.findings import Severity
+from clickhouse_sim.inspector.diagnosis.explanations import Question, explain, sentence
+from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.model.entries import DecodedEntry
-from clickhouse_sim.inspector.model.table import Replica, Table
+from clickhouse_sim.inspector.model.table import Mutation, Replica, Table
 from clickhouse_sim.inspector.sources.capture import ID_DIRECTORIES
 from clickhouse_sim.inspector.sources.snapshot import Node, Row, Snapshot, child_of
+from clickhouse_sim.inspector.ui.ddl_views import ddl_logs, ddl_summary
+from clickhouse_sim.inspector.ui.harm import Harm, Wait, cause_group, cause_groups, harms, pending
+from clickhouse_sim.inspector.ui.lists import ROWS, matcher, paged
 from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES
 from replica.protocol.part_name import PartName
 from replica.protocol.quoting import abbreviated
 
-_ROWS = 100
+_EXAMPLES = 5
 _PARTITIONS = 24
 _CHILDREN = 1000
 
 
-def overview(diagnosis: Diagnosis) -> Row:
-    """List the tables, those with the worst findings first."""
-    findings = diagnosis.findings()
-    worst = {each.zookeeper_path: each.severity for each in reversed(findings)}
-    order, paths = [*Severity, None], set(diagnosis.snapshot.tables)
-    tables = sorted(diagnosis.tables, key=lambda table: (order.index(worst.get(table.path)), table.name))
+def overview(diagnosis: Diagnosis, found: Sequence[Harm] | None = None) -> Row:
+    """List the causes and the tables, the most harmful first. `found` is the result of `harms`."""
+    found = harms(diagnosis) if found is None else found
+    by_path: dict[str, list[Finding]] = defaultdict(list)
+    for each in found:
+        by_path[each.finding.zookeeper_path].append(each.finding)
+    position = {path: index for index, path in enumerate(by_path)}
+    tables = sorted(diagnosis.waits, key=lambda each: (position.get(each.table.path, len(position)), each.table.name))
+    paths = set(diagnosis.snapshot.tables)
     return {
-        "tables": [{"path": each.path, "name": each.name, "severity": worst.get(each.path)} for each in tables],
-        "findings": [asdict(each) for each in findings if each.zookeeper_path not in paths],
+        "time": diagnosis.snapshot.time,
+        "groups": cause_groups(found, shown=1),
+        "tables": [_table_summary(each) | _problems(by_path[each.table.path]) for each in tables],
+        "ddl": [ddl_summary(each) | _problems(by_path[each.path]) for each in ddl_logs(diagnosis)],
+        "findings": [asdict(each) for each in _by_severity(found) if each.zookeeper_path not in paths],
+        "unchecked": diagnosis.unchecked(),
+        "limits": diagnosis.limits(),
     }
 
 
-def table_view(diagnosis: Diagnosis) -> Row:
-    """Describe the first table."""
-    waits, table = diagnosis.waits[0], diagnosis.tables[0]
+def cause_view(found: Sequence[Harm], kind: str, path: str, page: int) -> Row:
+    """List the findings of one kind, each as a group of its own."""
+    kept = [each for each in found if each.finding.kind == kind and path in ("", each.finding.zookeeper_path)]
+    return paged(kept, page, lambda each: cause_group([each]))
+
+
+def table_view(diagnosis: Diagnosis, options: Sequence[str] = ()) -> Row:
+    """Describe the first table. Its groups include the servers that could not be queried."""
+    waits, table, found = diagnosis.waits[0], diagnosis.tables[0], harms(diagnosis, options)
+    own = [each for each in found if each.finding.zookeeper_path == table.path]
+    general = [each for each in found if not (each.finding.zookeeper_path or each.finding.table)]
     return {
         "path": table.path,
+        "name": table.name,
         "time": diagnosis.snapshot.time,
-        "findings": [asdict(each) for each in diagnosis.findings() if each.zookeeper_path == table.path],
+        "findings": list(map(asdict, _by_severity(own))),
+        "groups": cause_groups([*own, *general]),
         "limits": diagnosis.limits(),
-        "log": {"total": len(table.log), "gap": table.node("log").gap, "rows": list(map(_entry, table.log[-_ROWS:]))},
+        "log": {"total": len(table.log), "gap": table.node("log").gap, "rows": list(map(_entry, table.log[-ROWS:]))},
         "replicas": [_replica(waits, replica) for replica in table.replicas],
         "partitions": _partitions(waits),
         "ids": _deduplication_ids(table),
     }
+
+
+def entries_view(waits: Waits, replica: str, cause: str, query: str, page: int) -> Row:
+    """List the pending entries and mutations. An empty filter selects all."""
+    table, matches = waits.table, matcher(query)
+    everything = [wait for each in table.replicas for wait in pending(waits, each)]
+    kept = [
+        each
+        for each in everything
+        if replica in ("", each.replica.name) and cause in ("", each.cause.kind) and matches(*wait_texts(each))
+    ]
+    kept.sort(key=lambda each: each.cause.verdict.rank)
+    explanations = explain(waits, Question(replica or None)) if cause else []
+    return {
+        "path": table.path,
+        "name": table.name,
+        "time": table.snapshot.time,
+        "replicas": [each.name for each in table.replicas],
+        "causes": sorted({each.cause.kind for each in everything}),
+        "is_complete": table.is_complete,
+        "remedies": [asdict(each) for each in explanations if each.cause == cause and each.remedy],
+        "entries": paged(kept, page, _wait),
+    }
+
+
+def wait_texts(wait: Wait) -> tuple[str, ...]:
+    """Return the name, type and part, followed by the other texts that a filter searches."""
+    row = _subject(wait.subject)
+    return row["name"], row["type"], row["part"], row["detail"], wait.cause.kind, wait.cause.root
 
 
 def znode_view(snapshot: Snapshot, path: str) -> Row:
@@ -72,21 +124,77 @@ def _entry(decoded: DecodedEntry) -> Row:
     return {"name": decoded.znode, "type": kind, "part": decoded.new_part, "source": source, "detail": decoded.detail}
 
 
-def _replica(waits: Waits, replica: Replica) -> Row:
-    causes = sorted(
-        ((each, waits.cause(replica, each)) for each in replica.queue), key=lambda pair: pair[1].verdict.rank
-    )
-    rows = [
+def _by_severity(found: Sequence[Harm]) -> list[Finding]:
+    return sorted((each.finding for each in found), key=lambda each: list(Severity).index(each.severity))
+
+
+def _problems(findings: list[Finding]) -> Row:
+    """Return the worst severity, and that of each kind."""
+    order, kinds = list(Severity).index, dict[str, Severity]()
+    for each in findings:
+        kinds[each.kind] = min(each.severity, kinds.get(each.kind, each.severity), key=order)
+    return {"severity": min(kinds.values(), key=order, default=None), "kinds": kinds}
+
+
+def _table_summary(waits: Waits) -> Row:
+    table = waits.table
+    return {
+        "path": table.path,
+        "name": table.name,
+        "replicas": len(table.replicas),
+        "working": sum(each.is_working for each in table.replicas),
+        "pending": sum(
+            len(waits.queues[each].entries) + len(waits.mutations[each].unfinished) for each in table.replicas
+        ),
+        "is_complete": table.is_complete,
+    }
+
+
+def _subject(subject: DecodedEntry | Mutation) -> Row:
+    if isinstance(subject, DecodedEntry):
+        return _entry(subject)
+    entry = subject.entry
+    return {"name": subject.id, "type": "MUTATION", "part": "", "source": "", "detail": entry.commands}
+
+
+def _wait(wait: Wait) -> Row:
+    replica, subject, cause = wait
+    return {
+        **_subject(subject),
+        "replica": replica.name,
+        "verdict": cause.verdict,
+        "cause": cause.kind,
+        "reason": sentence(replica, subject, cause) if cause.chain else cause.root,
+    }
+
+
+def _queue_groups(waits: Waits, replica: Replica) -> list[Row]:
+    """Group by cause, the worst verdict and the largest group first."""
+    by_kind: dict[str, list[Wait]] = defaultdict(list)
+    for each in sorted(pending(waits, replica), key=lambda each: each.cause.verdict.rank):
+        by_kind[each.cause.kind].append(each)
+    groups = sorted(by_kind.values(), key=lambda group: (group[0].cause.verdict.rank, -len(group)))
+    return [
         {
-            **_entry(entry),
-            "verdict": cause.verdict,
-            "reason": sentence(replica, entry, cause) if cause.chain else cause.root,
+            "cause": group[0].cause.kind,
+            "verdicts": {
+                verdict: count
+                for verdict in Verdict
+                if (count := sum(each.cause.verdict is verdict for each in group))
+            },
+            "total": len(group),
+            "rows": list(map(_wait, group[:_EXAMPLES])),
         }
-        for entry, cause in causes[:_ROWS]
+        for group in groups
     ]
+
+
+def _replica(waits: Waits, replica: Replica) -> Row:
+    queued = (Wait(replica, each, waits.cause(replica, each)) for each in replica.queue)
+    rows = list(map(_wait, sorted(queued, key=lambda each: each.cause.verdict.rank)[:ROWS]))
     return {
         "name": replica.name,
-        "state": _state(replica),
+        "state": replica_state(replica),
         "pointer": replica.log_pointer,
         "uncopied": len(replica.uncopied),
         "queue": {
@@ -94,12 +202,15 @@ def _replica(waits: Waits, replica: Replica) -> Row:
             "gap": waits.table.node(f"replicas/{replica.name}/queue").gap,
             "rows": rows,
         },
+        "groups": _queue_groups(waits, replica),
         "mutations": [each.id for each in waits.mutations[replica].unfinished],
         "pools": _pools(replica),
     }
 
 
-def _state(replica: Replica) -> str:
+def replica_state(replica: Replica) -> str:
+    if replica.absence and replica.absence.kind == "table-dropped":
+        return "dropped"
     if replica.is_lost:
         return "lost"
     if replica.server and replica.server.status["is_readonly"]:
@@ -160,5 +271,5 @@ def _deduplication_ids(table: Table) -> Row:
     return {
         "total": len(ids),
         "gap": max(table.node(folder).gap for folder in ID_DIRECTORIES),
-        "rows": [{"directory": folder, "id": name, "part": node.text} for folder, name, node in ids[:_ROWS]],
+        "rows": [{"directory": folder, "id": name, "part": node.text} for folder, name, node in ids[:ROWS]],
     }

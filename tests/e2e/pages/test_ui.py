@@ -11,10 +11,15 @@ from clickhouse_sim.inspector.sources.snapshot_file import save
 from tests.support.http_cluster import http_cluster
 from tests.support.inspected import Tree, get, merge
 from tests.support.paths import ROOT
+from tests.support.znode_trees import Log
 
 pytestmark = pytest.mark.slow
 
 MARKUP = "\"'><img src=x onerror=fail()>&amp;#%"
+DISK_FULL = {
+    "num_tries": 50,
+    "last_exception": "Code: 243. DB::Exception: Cannot reserve 1.00 GiB. (NOT_ENOUGH_SPACE)",
+}
 
 
 @contextmanager
@@ -35,8 +40,12 @@ def url(tmp_path_factory):
     busy = Tree("/busy", age=1).behind(is_currently_executing=1)
     busy.queue("r1", merge("all_0_0_0", "all_1_1_0", "all_0_1_1"), is_currently_executing=1)
     busy.report("r1", "merges", result_part_name="all_0_1_1", progress=0.25)
+    full = Tree("/full", "full")
+    for block in range(1, 121):
+        full.parts("r1", f"all_{block}_{block}_0").queue("r2", get(f"all_{block}_{block}_0"), **DISK_FULL)
+    queue = Log("/ddl").task(f"DROP TABLE `{MARKUP}`", {"b:9000": f"60\n{MARKUP}"}, active=["a:9000"])
     path = tmp_path_factory.mktemp("ui") / "snapshot"
-    save(tree.snapshot(busy), path)
+    save(tree.snapshot(busy, full, queue), path)
     with ui("--snapshot", path) as url:
         yield url
 
@@ -47,15 +56,61 @@ def shows(page, selector, text):
 
 def test_markup_stays_text(page, url):
     page.goto(url)
-    for section in ("#tables", "#findings", "#log", "#replicas h2", ".entry", "#parts", "#ids"):
+    shows(page, "#findings", MARKUP)
+    page.locator("#tables a", has_text=MARKUP).click()
+    for section in ("h1", "#findings", "#log", "#replicas h2", ".entry", "#parts", "#ids"):
         shows(page, section, MARKUP)
     page.locator("#znodes details details summary", has_text=MARKUP).click()
     shows(page, "#znodes pre", f"</script>{MARKUP}")
+    page.locator("#replicas .more a").first.click()
+    shows(page, "#entries", MARKUP)
+    page.fill("#search", MARKUP)
+    page.locator(".results a", has_text="query-0").click()
+    shows(page, "#tasks code", MARKUP)
+    shows(page, "#tasks .note", MARKUP)
+
+
+def test_every_entry_is_reached_by_keyboard_and_has_a_url(page, url):
+    page.set_viewport_size({"width": 400, "height": 600})
+    page.goto(url)
+    shows(page, ".cause:first-child .harm", "120 entries blocked")
+    for link in (".cause:first-child h3 a", "a:text('All 120 entries')", "a:text('Next')"):
+        page.locator(link).first.press("Enter")
+    shows(page, "#entries", "queue-119")
+    assert page.evaluate("document.documentElement.scrollWidth") == 400
+    page.get_by_label("Filter entries").press_sequentially("all_7_7")
+    shows(page, "#entries h2", "1 entry")
+    page.reload()
+    shows(page, "#entries", "queue-6")
+    assert page.get_by_label("Filter entries").input_value() == "all_7_7"
+    page.go_back()
+    shows(page, "#entries", "Page 2 of 2")
+    page.goto(f"{url}#table=/gone")
+    shows(page, "#error", "no znodes found for table /gone")
+    assert page.inner_text("main") == ""
+
+
+def test_a_refresh_keeps_focus_scroll_position_and_open_groups(page, url):
+    overview = urllib3.request("GET", f"{url}overview", timeout=120).json() | {"refresh": 0.05}
+    page.route("**/overview?*", lambda route: route.fulfill(json=overview))
+    page.set_viewport_size({"width": 400, "height": 300})
+    page.goto(url)
+    summary = page.locator(".cause", has_text="ddl-task-running").locator("summary")
+    summary.press("Enter")
+    top = summary.bounding_box()["y"]
+    overview["source"] = "refreshed"
+    shows(page, "#status", "refreshed")
+    assert page.evaluate("scrollY") > 0
+    assert summary.bounding_box()["y"] == pytest.approx(top, abs=1)
+    overview |= {"groups": overview["groups"][::-1], "source": "reordered"}
+    shows(page, "#status", "reordered")
+    assert summary.evaluate("node => node === document.activeElement")
+    assert page.locator(".cause:has(details[open]) h3 b").all_inner_texts() == ["ddl-task-running", "disk-full"]
 
 
 def test_choosing_a_table_shows_its_pools(page, url):
     page.goto(url)
-    page.select_option("#tables", "/busy")
+    page.locator("#tables tr", has_text="/busy").locator("a").first.click()
     shows(page, "#findings", "No findings")
     assert page.locator("dt:text('Fetch pool') + dd").all_inner_texts() == ["idle", "all_1_1_0"]
     assert page.locator("dt:text('Merge pool') + dd").all_inner_texts() == ["all_0_1_1 (25%)", "idle"]

@@ -1,0 +1,161 @@
+// The views of the whole cluster: the overview, one cause, a DDL log and the search.
+import {badge, choice, counted, disclosure, element, grid, joined, keyed, link, note, number, pager, row, shortName, textFilter, utc, withProperties} from "./dom.js";
+
+const UNITS = {entries: ["entry", "entries"], mutations: ["mutation"], tasks: ["DDL task"]};
+const TABLES_PER_PAGE = 25;
+
+export const heading = (...text) => element("h1", text);
+const some = names => names.length > 4 ? `${names.slice(0, 3).join(", ")} and ${number(names.length - 3)} more` : names.join(", ");
+
+function placeLink({path, name}, overview) {
+  if (overview.tables.some(table => table.path === path)) return link({table: path}, name || path);
+  return overview.ddl.some(log => log.path === path) ? link({ddl: path}, path) : name || path;
+}
+
+// Each numbered step and each alternative starts a line, as on a terminal.
+const lines = text => text.split(/(?<=[.:]) (?=\(\d+\) |If )/).map(line => element("div", line));
+
+// Sets the statements of the steps apart, so that they can be copied.
+function remedyText({remedy, steps, alternatives}) {
+  const statements = [...steps, ...alternatives.flatMap(each => each.steps)]
+    .filter(step => step.action === "sql").map(step => step.value).sort((a, b) => b.length - a.length);
+  const pieces = [];
+  for (let rest = remedy; rest;) {
+    // The semicolon keeps a statement from matching the start of a longer one.
+    const [found] = statements.map(text => ({text, at: `${rest};`.indexOf(`${text};`)})).filter(({at}) => at >= 0).sort((a, b) => a.at - b.at);
+    if (!found) return [...pieces, lines(rest)];
+    pieces.push(lines(rest.slice(0, found.at)), element("pre", found.text));
+    rest = rest.slice(found.at + found.text.length).replace(/^; ?/, "");
+  }
+  return pieces;
+}
+
+export function advice(item) {
+  const facts = {
+    Setting: item.setting && element("code", item.setting),
+    Remedy: item.remedy && remedyText(item),
+    Risk: item.risk,
+    "Try it first": item.rehearsal && withProperties(element("pre.rehearsal", item.rehearsal),
+      {title: "Runs this table's remedies in the simulator. Add credentials if the cluster needs them."}),
+  };
+  return element("dl.advice", Object.entries(facts).map(([name, value]) => value && [element("dt", name), element("dd", value)]));
+}
+
+// `here` is the path that the view is about, which need not be named again.
+function causeCard(group, overview, {key = `${group.kind} ${group.severity}`, open = false, here}) {
+  const [first] = group.rows, {places} = group;
+  const isPartial = group.total > group.rows.length;
+  const where = places.total > places.rows.length
+    ? [link({cause: group.kind}, counted(places.total, places.tables === places.total ? "table" : "place"))]
+    : joined(places.rows.filter(place => place.path !== here).map(place => placeLink(place, overview)), ", ");
+  const blocked = Object.entries(group.blocked).map(([unit, count]) => counted(count, ...UNITS[unit])).join(", ");
+  const example = places.total > 1 && (first.table || first.zookeeper_path);
+  const subject = isPartial && [example, group.replicas.length > 1 && first.replica].filter(Boolean).join(" on ");
+  const isHarmful = group.risks_rows || blocked;
+  return keyed(key, element(`article.cause.is-${group.severity}${isHarmful ? ".harmful" : ""}`,
+    element("div.title",
+      element("h3", badge(group.severity), " ", element("b", group.kind),
+        group.replicas.length > 0 && ` on ${some(group.replicas)}`, where.length > 0 && [" in ", where]),
+      element("strong.harm", joined([group.risks_rows && "Rows lost or at risk", blocked && `${blocked} blocked`], " · "))),
+    element("p", example && element("span.note", `${example}: `), first.evidence),
+    (group.rows.length > 1 || first.remedy || first.setting) && disclosure(`remedy ${key}`, open,
+      `Remedy and risk${subject ? ` for ${subject}` : ""}`,
+      group.rows.map((finding, index) => [index > 0 && element("p.next", finding.replica && element("b", `On ${finding.replica}: `), finding.evidence), advice(finding)])),
+    isPartial && element("p.more", link({cause: group.kind}, `All ${counted(group.total, "finding")}, each with its remedy`))));
+}
+
+export function causeList(groups, overview, options = {}) {
+  const cards = groups.map((group, index) => causeCard(group, overview, {...options, open: options.openFirst && !index}));
+  return element("div#findings", cards, !groups.length && element("section", element("b", "No findings"), " in what was checked."));
+}
+
+export function coverage(unchecked, limits) {
+  return unchecked.length + limits.length > 0 && element("aside#limits",
+    unchecked.length > 0 && element("p", element("b", "Not checked: "), `${unchecked.join("; ")}.`),
+    limits.map(limit => element("p", element("b", "Limit of this source: "), limit)));
+}
+
+const kindBadges = kinds => Object.keys(kinds).length
+  ? joined(Object.entries(kinds).map(([kind, severity]) => badge(severity, kind)), " ") : element("span.note", "no findings");
+
+function tableList(tables, route) {
+  const words = (route.filter ?? "").toLowerCase().split(/\s+/);
+  const kept = tables.filter(table => {
+    const text = [table.name, table.path, ...Object.keys(table.kinds)].join(" ").toLowerCase();
+    return words.every(word => text.includes(word));
+  });
+  const pages = Math.ceil(kept.length / TABLES_PER_PAGE), page = Math.max(1, Math.min(parseInt(route.page) || 1, pages));
+  return element("section#tables",
+    element("div.title", element("h2", "Tables ", element("small", "the most harmed first")), textFilter("Filter tables")),
+    grid(["Table", "Findings", "Working replicas", "Pending", "Path"], kept.slice((page - 1) * TABLES_PER_PAGE, page * TABLES_PER_PAGE).map(table =>
+      keyed(table.path, row(link({table: table.path}, table.name), kindBadges(table.kinds), `${table.working} of ${table.replicas}`,
+        table.pending ? link({view: "entries", table: table.path}, number(table.pending)) : table.is_complete ? "0" : "unknown",
+        element("code", table.path))))),
+    !kept.length && note("No table matches."), pager({page, pages}, route));
+}
+
+export function overviewPage(overview, route) {
+  const {tables, ddl, groups} = overview;
+  const logs = ["DDL queue", "Replicated database"].map(name => [ddl.filter(log => log.name === name).length, name]);
+  const read = [counted(tables.length, "table"), ...logs.filter(([count]) => count).map(each => counted(...each))];
+  return [
+    heading(groups.length ? counted(groups.length, "cause") : "Overview", " ",
+      element("small", `${read.join(" and ")} checked${groups.length > 1 ? "; the most harmful cause first" : ""}`)),
+    coverage(overview.unchecked, overview.limits),
+    causeList(groups, overview, {openFirst: true}),
+    ddl.length > 0 && element("section#ddl", element("h2", "DDL queues and Replicated databases"),
+      grid(["Path", "Findings", "Type", "Hosts", "Unfinished tasks"], ddl.map(log => keyed(log.path,
+        row(link({ddl: log.path}, log.path), kindBadges(log.kinds), log.name, number(log.hosts), `${number(log.unfinished)} of ${number(log.tasks)}`))))),
+    tables.length > 0 && tableList(tables, route),
+  ];
+}
+
+export function causePage(list, route, overview) {
+  const card = group => causeCard(group, overview, {key: `${group.rows[0].zookeeper_path} ${group.replicas}`, open: list.total <= 3});
+  return [
+    heading(route.cause, " ", element("small", counted(list.total, "finding"), route.path && ` in ${route.path}`)),
+    element("div#findings", list.rows.map(card)),
+    pager(list, route),
+  ];
+}
+
+function taskStates(task) {
+  const done = task.hosts.filter(host => host.state === "done").map(host => host.name);
+  return [
+    task.hosts.filter(host => host.state !== "done").map(host =>
+      element("div", badge(host.state), ` ${host.name}`, host.message && note(host.message))),
+    done.length > 0 && withProperties(element("div", badge("done"), ` ${some(done)}`), {title: done.join(", ")}),
+  ];
+}
+
+export function ddlPage(log, route, overview) {
+  const isDatabase = log.name !== "DDL queue", counts = ["running", "pending", "failed", "done"];
+  return [
+    heading(log.name, " ", element("small", log.path)),
+    coverage(overview.unchecked, []),
+    causeList(log.groups, overview, {here: log.path, openFirst: true}),
+    element("section#hosts", element("h2", isDatabase ? "Replicas" : "Hosts"),
+      grid(["Name", "Session", ...isDatabase ? ["log_ptr"] : [], "Running", "Pending", "Failed", "Done"], log.hosts.map(host => keyed(host.name, row(
+        host.name, host.state === "unknown" ? element("span.note", "not recorded") : badge(host.state),
+        ...isDatabase ? [`${host.log_ptr ?? "unknown"} of ${log.max_log_ptr ?? "unknown"}`] : [], ...counts.map(state => number(host[state]))))))),
+    element("section#tasks",
+      element("div.title", element("h2", counted(log.tasks.total, "task"), " ", element("small", "unfinished ones first, then the newest")),
+        element("div.filters", choice("state", "Any state", [...counts, "skipped", "unknown"], route), textFilter("Filter tasks"))),
+      grid(["Task", "Created", "Statement", "State"], log.tasks.rows.map(task => keyed(task.name,
+        row(shortName(task.name), task.time > 0 && utc(task.time), task.problem ? `Cannot be decoded: ${task.problem}.` : element("code", task.query), taskStates(task))))),
+      pager(log.tasks, route)),
+  ];
+}
+
+export function searchPage({sections}, route) {
+  const hit = each => row(link(each.route, shortName(each.name)), each.place, each.detail);
+  return [
+    heading("Search ", element("small", route.q)),
+    route.section && element("p.back", link({q: route.q}, "All kinds of results")),
+    ...sections.map(section => keyed(section.name, element("section.results",
+      element("h2", section.name, " ", element("small", number(section.total))),
+      element("table.grid", section.rows.map(hit)),
+      route.section ? pager(section, route) : section.pages > 1 && element("p.more", link({q: route.q, section: section.name}, `All ${number(section.total)}`))))),
+    !sections.length && element("section", "Nothing matches. Log entries that all replicas have copied, deduplication ids and other znodes are not searched."),
+  ];
+}

@@ -1,0 +1,145 @@
+"""Group findings by cause and order them by harm: rows first, then the amount of blocked work, then severity."""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import asdict
+from typing import NamedTuple
+
+from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
+from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
+from clickhouse_sim.inspector.diagnosis.waits import Waits
+from clickhouse_sim.inspector.model.entries import DecodedEntry
+from clickhouse_sim.inspector.model.table import Mutation, Replica
+from clickhouse_sim.inspector.sources.snapshot import Row
+
+ROWS_AT_RISK = frozenset(
+    {
+        "all-replicas-lost",
+        "log-gap",
+        "log-pointer-ahead",
+        "merged-part-conflict",
+        "part-lost",
+        "part-missing",
+        "part-not-on-disk",
+        "part-on-inactive-replica",
+        "part-on-no-disk",
+        "part-unregistered",
+        "parts-differ",
+        "parts-intersect",
+        "rows-detached",
+    }
+)
+"""The kinds with which rows are gone, may go, or differ between replicas although no entry will repair that."""
+
+_PLACES = 3
+
+
+class Wait(NamedTuple):
+    """An entry in a replica's queue, a log entry that it has yet to copy, or an unfinished mutation."""
+
+    replica: Replica
+    subject: DecodedEntry | Mutation
+    cause: Cause
+
+    @property
+    def name(self) -> str:
+        return self.subject.id if isinstance(self.subject, Mutation) else self.subject.znode
+
+
+class Work(NamedTuple):
+    """`unit` is entries, mutations or tasks."""
+
+    unit: str
+    path: str
+    replica: str
+    name: str
+
+
+class Harm(NamedTuple):
+    finding: Finding
+    blocked: frozenset[Work]
+    rehearsal: str
+
+    @property
+    def risks_rows(self) -> bool:
+        return self.finding.kind in ROWS_AT_RISK and self.finding.severity in (Severity.ERROR, Severity.WARNING)
+
+
+def pending(waits: Waits, replica: Replica) -> Iterator[Wait]:
+    for entry in waits.queues[replica].entries.values():
+        yield Wait(replica, entry, waits.cause(replica, entry))
+    for mutation in waits.mutations[replica].unfinished:
+        yield Wait(replica, mutation, waits.mutation_cause(replica, mutation))
+
+
+def harms(diagnosis: Diagnosis, options: Sequence[str] = ()) -> list[Harm]:
+    """Return all findings, the most harmful first. `options` make `chsim rehearse` read the same source."""
+    blocked, tables = _blocked(diagnosis), {table.path for table in diagnosis.tables}
+    found = []
+    for each in diagnosis.findings():
+        path = each.zookeeper_path
+        work = blocked.get((path, each.kind, each.replica), ()) if each.severity is not Severity.INFO else ()
+        command = shlex.join(["chsim", "rehearse", path, *options]) if each.steps and path in tables else ""
+        found.append(Harm(each, frozenset(work), command))
+    return sorted(found, key=lambda each: _rank([each]))
+
+
+def cause_groups(found: Iterable[Harm], shown: int | None = None) -> list[Row]:
+    """Return one group for each kind and severity, with its first `shown` findings."""
+    groups: dict[tuple[str, Severity], list[Harm]] = defaultdict(list)
+    for each in found:
+        groups[each.finding.kind, each.finding.severity].append(each)
+    return [cause_group(members, shown) for members in sorted(groups.values(), key=_rank)]
+
+
+def cause_group(members: Sequence[Harm], shown: int | None = None) -> Row:
+    first = members[0].finding
+    places = list(dict.fromkeys((each.finding.zookeeper_path, each.finding.table) for each in members))
+    return {
+        "kind": first.kind,
+        "severity": first.severity,
+        "risks_rows": members[0].risks_rows,
+        "blocked": Counter(sorted(each.unit for each in _work(members))),
+        "replicas": sorted({each.finding.replica for each in members} - {""}),
+        "places": {
+            "total": len(places),
+            "tables": sum(bool(name) for _, name in places),
+            "rows": [{"path": path, "name": name} for path, name in places[:_PLACES]],
+        },
+        "total": len(members),
+        "rows": [asdict(each.finding) | {"rehearsal": each.rehearsal} for each in members[:shown]],
+    }
+
+
+def _work(members: Sequence[Harm]) -> set[Work]:
+    return {work for each in members for work in each.blocked}
+
+
+def _rank(members: Sequence[Harm]) -> tuple[bool, int, int, int]:
+    severity = list(Severity).index(members[0].finding.severity)
+    return not members[0].risks_rows, -len(_work(members)), severity, -len(members)
+
+
+def _blocked(diagnosis: Diagnosis) -> dict[tuple[str, str, str], set[Work]]:
+    """Index the work by path, kind and replica. A finding names the replica that waits, the one at fault, or none."""
+    blocked: dict[tuple[str, str, str], set[Work]] = defaultdict(set)
+    for waits in diagnosis.waits:
+        path = waits.table.path
+        for wait in (each for replica in waits.table.replicas for each in pending(waits, replica)):
+            if wait.cause.verdict is not Verdict.WAITING:
+                is_mutation = isinstance(wait.subject, Mutation)
+                work = Work("mutations" if is_mutation else "entries", path, wait.replica.name, wait.name)
+                for name in (wait.replica.name, wait.cause.replica, ""):
+                    blocked[path, wait.cause.kind, name].add(work)
+                if is_mutation:
+                    blocked[path, "mutation-stuck", wait.replica.name].add(work)
+    for each in diagnosis.ddl_problems:
+        if each.severity is Severity.ERROR:  # the tasks of a warning have failed or were skipped, and hold up nothing
+            blocked[each.path, each.kind, each.host].update(
+                Work("tasks", each.path, "", task.name) for task in each.tasks
+            )
+    return blocked

@@ -1,0 +1,148 @@
+"""The documents behind `chsim ui`. The page itself is tested in tests/e2e/pages."""
+
+import shlex
+from pathlib import Path
+
+import pytest
+
+from clickhouse_sim.cli.actions.origin import Origin
+from clickhouse_sim.cli.actions.ui import source_options
+from clickhouse_sim.inspector.diagnosis.advice import KINDS
+from clickhouse_sim.inspector.sources.source import RecordedSource
+from clickhouse_sim.inspector.ui.documents import Documents
+from clickhouse_sim.inspector.ui.harm import ROWS_AT_RISK
+from clickhouse_sim.inspector.ui.server import PageServer
+from replica.api.errors import UnknownTable
+from tests.support.inspected import Tree, chsim, get
+from tests.support.paths import ROOT
+from tests.support.znode_trees import Log, live
+
+DATA = ROOT / "tests/data/inspector"
+DISK_FULL = "Code: 243. DB::Exception: Cannot reserve 1.00 GiB, not enough space. (NOT_ENOUGH_SPACE)"
+
+
+def documents(*trees, options=()):
+    source = RecordedSource("file", live(*trees))
+    return Documents(lambda: source, "", 300, 1, options)
+
+
+def table(name):
+    return Tree(f"/tables/{name}", name, ("r1", "r2", "r3")).stop("r3")
+
+
+def failing(tree, count, exception=DISK_FULL):
+    for part in (f"all_{block}_{block}_0" for block in range(1, count + 1)):
+        tree.parts("r1", part).parts("r3", part).queue("r2", get(part), num_tries=50, last_exception=exception)
+    return tree
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    lost = table("lost").queue("r2", get("all_9_9_0"))
+    few = failing(table("few"), 2, "Code: 1000. Something else")
+    return documents(*(table(f"a{number}") for number in range(10)), few, failing(table("full"), 130), lost)
+
+
+def test_rows_come_before_blocked_work_and_that_before_the_number_of_tables(cluster):
+    overview = cluster.overview()
+    assert [(each["kind"], each["risks_rows"], each["blocked"], each["total"]) for each in overview["groups"]] == [
+        ("part-lost", True, {"entries": 1}, 1),
+        ("disk-full", False, {"entries": 130}, 1),
+        ("entry-failing", False, {"entries": 2}, 1),
+        ("replica-inactive", False, {}, 13),
+        ("replica-lagging", False, {}, 3),
+    ]
+    assert [each["name"] for each in overview["tables"][:4]] == ["db.lost", "db.full", "db.few", "db.a0"]
+    assert len({each["rows"][0]["remedy"] for each in cluster.cause("replica-inactive")["rows"]}) == 13
+
+
+def test_the_kinds_that_risk_rows_exist():
+    assert KINDS.keys() >= ROWS_AT_RISK
+
+
+def test_work_counts_for_the_replica_at_fault():
+    tree = Tree().behind().stop("r1")
+    first = documents(tree).overview()["groups"][0]
+    assert (first["kind"], first["replicas"], first["blocked"]) == (
+        "part-on-inactive-replica",
+        ["r1"],
+        {"entries": 1},
+    )
+
+
+def test_work_that_is_not_overdue_is_pending_but_not_blocked():
+    tree = Tree().behind()
+    tree.age = 1
+    overview = documents(tree.parts("r1", "all_2_2_0").queue("r2", get("all_2_2_0"))).overview()
+    assert (overview["tables"][0]["pending"], overview["groups"][0]["blocked"]) == (2, {"entries": 1})
+
+
+def test_a_long_queue_is_one_group_and_its_pages_have_every_entry(cluster):
+    (group,) = cluster.table("/tables/full")["replicas"][1]["groups"]
+    assert (group["cause"], group["verdicts"], len(group["rows"])) == ("disk-full", {"stuck": 130}, 5)
+    pages = [cluster.entries("/tables/full", "r2", "disk-full", page=page)["entries"] for page in (0, 99)]
+    assert [row["name"] for page in pages for row in page["rows"]] == [f"queue-{each:010}" for each in range(130)]
+    for filters in ({"replica": "r1"}, {"cause": "part-lost"}, {"query": "queue-130"}):
+        assert cluster.entries("/tables/full", **filters)["entries"]["total"] == 0
+
+
+@pytest.mark.parametrize(
+    ("query", "expected"),
+    [
+        ("/tables/A7", {"Tables and DDL logs": 1, "Replicas": 3}),
+        ("r3 inactive a7", {"Causes": 1, "Replicas": 1}),
+        ("part-lost", {"Causes": 1, "Entries and mutations": 1}),
+        ("all_77_77_0", {"Entries and mutations": 1, "Parts": 1}),
+        ("full queue-129", {"Entries and mutations": 1}),
+        ("nothing", {}),
+    ],
+)
+def test_search(cluster, query, expected):
+    assert {each["name"]: each["total"] for each in cluster.search(query)["sections"]} == expected
+
+
+def test_the_rehearsal_is_quoted_and_has_the_source_without_credentials():
+    url = "http://user:secret@127.0.0.1:8123/?password=secret"
+    origin = Origin(Path(), zookeeper="127.0.0.1/a b", clickhouse=(url,), digest="user:secret")
+    path = "/it's $(a) `b`; c"
+    (group,) = documents(Tree(path).stop("r2"), options=source_options(origin, 5)).overview()["groups"]
+    source = ["--zookeeper", "127.0.0.1/a b", "--clickhouse", "http://127.0.0.1:8123", "--stuck-after", "5"]
+    assert shlex.split(group["rows"][0]["rehearsal"]) == ["chsim", "rehearse", path, *source]
+
+
+def test_a_ddl_queue_without_tables():
+    queue = (
+        Log("/ddl")
+        .task("DROP TABLE a", {"a:9000": "60\nNo table"})
+        .task("DROP TABLE b", {"a:9000": "0\n"}, ["b:9000"])
+    )
+    pages = documents(queue.task("DROP TABLE c", {"a:9000": "0\n"}))
+    overview = pages.overview()
+    first = overview["groups"][0]
+    assert (first["kind"], first["blocked"], first["rows"][0]["rehearsal"]) == ("ddl-task-running", {"tasks": 2}, "")
+    assert (overview["tables"], overview["ddl"][0]["unfinished"]) == ([], 2)
+    assert [
+        (task["query"], [host["state"] for host in task["hosts"]]) for task in pages.ddl("/ddl")["tasks"]["rows"]
+    ] == [
+        ("DROP TABLE b", ["done", "running"]),
+        ("DROP TABLE c", ["done", "pending"]),
+        ("DROP TABLE a", ["failed", "skipped"]),
+    ]
+    assert pages.ddl("/ddl", state="failed")["tasks"]["total"] == pages.ddl("/ddl", "query-2")["tasks"]["total"] == 1
+    with pytest.raises(UnknownTable):
+        pages.ddl("/other")
+
+
+def test_the_argument_may_be_a_database(monkeypatch):
+    served, path = [], "/clickhouse/databases/db"
+    monkeypatch.setattr(PageServer, "serve_forever", lambda server: served.append(server.documents))
+    assert chsim("ui", path, "--snapshot", DATA / "modern-replicated-database-behind.jsonl.gz").exit_code == 0
+    hosts = served[0].ddl(path)["hosts"]
+    assert [(each["name"], each["log_ptr"], each["pending"]) for each in hosts] == [("s1|r1", 12, 0), ("s1|r2", 3, 9)]
+    assert f"anything outside {path}" in served[0].overview()["unchecked"]
+
+
+def test_a_cluster_without_findings_still_has_its_limits():
+    overview = documents(Tree()).overview()
+    assert overview["groups"] == []
+    assert "Only znodes were read for r1 and r2" in overview["limits"][0]
