@@ -27,7 +27,7 @@ _stuck_after = click.option(
 @click.command()
 @table_argument
 @replica_option("Only this replica.")
-@click.option("--entry", metavar="NAME", help="Only this entry, such as queue-12.")
+@click.option("--entry", metavar="NAME", help="Only this entry, such as queue-12 or query-7.")
 @click.option("--part", metavar="NAME", help="Only entries that make or need this part.")
 @click.option("--mutation", metavar="ID", help="Only this mutation.")
 @_stuck_after
@@ -166,7 +166,7 @@ def snapshot(table: str | None, output: Path, origin: Origin) -> None:
 @source_options
 @clickhouse_option
 def ui(table: str | None, port: int, refresh: float | None, stuck_after: float, origin: Origin) -> None:
-    """Show the log, queues, parts and znodes in a browser.
+    """Show causes, queues, parts and znodes in a browser.
 
     \b
     chsim ui

@@ -28,7 +28,6 @@ from replica.protocol.part_set import PartSet
 from replica.protocol.znodes import Host, ReplicaContents, TableZnodes, table_creation
 from replica.service.registry import DEFAULT_DATABASE
 from replica.storage.detached import DetachedName
-from replica.storage.file_names import MERGE_PREFIX
 
 _DEFINITION = ("columns", "metadata")
 _EMPTY = Tree().nodes()["/"]._replace(data=b"")
@@ -81,9 +80,7 @@ class Incident:
         settings = {f"max_postpone_time_for_failed_replicated_{each}_ms": "120000" for each in ("fetches", "merges")}
         if any(each.cause == "no-leader" for each in self.explanations):
             settings["replicated_can_become_leader"] = "0"
-        # Placeholders are tiny, so all would be merged. New merges matter only if one that fails is assigned again.
-        if not any(each.work == (MERGE_PREFIX,) for each in self.failures):
-            settings["max_bytes_to_merge_at_max_space_in_pool"] = "0"
+        settings["max_bytes_to_merge_at_max_space_in_pool"] = "0"  # placeholders are tiny, so all would be merged
         return replace(self._definition(self.versions.get(replica, self._shared_version)), settings=settings)
 
     def _definition(self, version: int) -> CreateTable:

@@ -128,8 +128,8 @@ class Failures:
             return
         rows = frozenset(rows_in(files))
         for failure in (each for row in (None, *rows) for each in self._by_row.get((replica, work, row), ())):
-            # Another selection of sources is another merge, which may well succeed.
-            if failure in self.in_force and (work != MERGE_PREFIX or failure.rows in (None, rows)):
+            # A merge of fewer sources may well succeed.
+            if failure in self.in_force and (work != MERGE_PREFIX or rows.issuperset(failure.rows or ())):
                 raise OSError(self.in_force[failure])
 
 

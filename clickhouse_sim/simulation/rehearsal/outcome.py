@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import chain
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.sources.capture import Detail, capture
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
-from clickhouse_sim.simulation.rehearsal.blocks import rows_in
 from clickhouse_sim.simulation.rehearsal.stage import Stage
 from clickhouse_sim.simulation.world.clock import EPOCH
 from replica.storage.file_names import DETACHED
@@ -62,10 +62,7 @@ async def diagnose(stage: Stage) -> Diagnosis:
 
 def outcome_of(stage: Stage, diagnosis: Diagnosis, problems: list[str]) -> Outcome:
     incident = stage.incident
-    held = {
-        name: Counter(row for part in state.store.active_parts() for row in _rows(stage, name, str(part.name)))
-        for name, state in stage.states().items()
-    }
+    held = {name: Counter(chain.from_iterable(parts)) for name, parts in stage.active_rows().items()}
     visible = set().union(*held.values())
     members = {each.name for table in diagnosis.tables for each in table.replicas}
     missing = incident.expected - visible
@@ -93,10 +90,6 @@ def outcome_of(stage: Stage, diagnosis: Diagnosis, problems: list[str]) -> Outco
     )
 
 
-def _rows(stage: Stage, replica: str, folder: str) -> list[int]:
-    return rows_in(stage.world.images[replica].read_folder(f"{stage.folder}/{folder}").items())
-
-
 def _folders(stage: Stage, replica: str, below: str) -> Iterator[str]:
     image, path = stage.world.images[replica], f"{stage.folder}/{below}".rstrip("/")
     for name in image.names(path) if image.exists(path) else ():
@@ -108,9 +101,7 @@ def _places(stage: Stage, rows: set[int], replicas: list[str], below: str) -> di
     """Return for each of the rows the replicas whose disks have it in the table's directory or one below it."""
     found: dict[int, list[str]] = defaultdict(list)
     for replica in replicas if rows else ():
-        for row in rows & {
-            row for folder in _folders(stage, replica, below) for row in _rows(stage, replica, folder)
-        }:
+        for row in rows & {row for folder in _folders(stage, replica, below) for row in stage.rows(replica, folder)}:
             found[row].append(replica)
     return found
 

@@ -24,10 +24,11 @@ from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_part
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.rehearsal.incident import Incident
+from clickhouse_sim.simulation.rehearsal.intervention import Intervention
 from clickhouse_sim.simulation.rehearsal.outcome import Outcome, diagnose, outcome_of
 from clickhouse_sim.simulation.rehearsal.stage import PATIENCE_SECONDS, Stage
 from clickhouse_sim.simulation.rehearsal.statements import NotRehearsed
-from clickhouse_sim.simulation.world.loop import run
+from clickhouse_sim.simulation.world.loop import SimulationError, run
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import CoordinationError
 from replica.api.errors import ClickHouseError, NotImplementedInModel
@@ -109,21 +110,28 @@ class Rehearsal:
         report = Report(table.name, table.path, list(steps), seeds, reasons=list(self._unloadable()))
         if report.reasons:
             return report
-        incident = self._incident(steps)
-        baselines = [self._play(incident, None, seed) for seed in range(1, seeds + 1)]
-        report.without = min(baselines, key=lambda each: each.is_complete)
+        try:
+            self._compare(report)
+        except (ClickHouseError, CoordinationError, SimulationError, OSError) as error:
+            return Report(
+                table.name, table.path, list(steps), seeds, reasons=[f"The table cannot be simulated: {error}"]
+            )
+        return report
+
+    def _compare(self, report: Report) -> None:
+        incident, seeds = self._incident(report.steps), range(1, report.seeds + 1)
+        report.without = min((self._play(incident, None, seed) for seed in seeds), key=lambda each: each.is_complete)
         report.is_reproduced = report.without.is_complete
         report.reasons = [] if report.is_reproduced else report.without.doubts
-        if not steps:
+        if not report.steps:
             report.reasons = report.reasons or ["There is no safe remedy to propose. Give statements with --sql."]
-            return report
-        runs = [self._play(incident, steps, seed) for seed in range(1, seeds + 1)]
+            return
+        runs = (self._play(incident, report.steps, seed) for seed in seeds)
         report.with_steps = worst = min(runs, key=lambda each: list(Verdict).index(each.verdict))
         if report.is_reproduced:
             report.verdict = worst.verdict
         if worst.verdict is Verdict.NONE:
-            report.reasons = [*report.reasons, *worst.doubts]
-        return report
+            report.reasons = _unique([*report.reasons, *worst.doubts])
 
     def record(self, report: Report) -> Recording:
         """Repeat the report's last run for a timeline."""
@@ -144,11 +152,8 @@ class Rehearsal:
                 checked_replica_name(each.name)
         except ClickHouseError as error:
             yield f"The table cannot be loaded: {error.message}."
-        # A damaged log entry is loaded as it is, because replicas reject it in the same way.
-        rejected = any(each.cause == "log-entry-rejected" for each in self.explanations)
-        unread = [path for path in table.gaps if not (rejected and path.startswith(f"{table.path}/log/"))]
-        if unread:
-            yield f"Some znodes cannot be read or decoded: {listed(unread, 2)}."
+        if table.gaps:
+            yield f"Some znodes cannot be read or decoded: {listed(table.gaps, 2)}."
         if not table.replicas:
             yield "The table has no replicas."
 
@@ -171,16 +176,17 @@ class Rehearsal:
         asyncio.get_running_loop().set_exception_handler(note_bug)
         stage, failed = Stage(incident, tape, recording), ""
         await stage.load()
+        intervention = Intervention(stage)
         await asyncio.sleep(tape.choose("pause of the operator", range(1, 20)))
         for number, step in enumerate(steps or (), 1):
             try:
-                await stage.execute(step)
+                await intervention.execute(step)
             except (NotRehearsed, NotImplementedInModel) as reason:
                 obstacles.append(f"Step {number} cannot be rehearsed: {str(reason).rstrip('.')}.")
                 break
             except (ClickHouseError, CoordinationError, OSError) as error:
                 failed = f"Step {number} failed: {error}"
-                stage.doubts.append(f"Step {number} failed, so the intervention was not rehearsed to its end.")
+                intervention.doubts.append(f"Step {number} failed, so the intervention was not rehearsed to its end.")
                 break
         is_idle = await stage.settle()
         model = await diagnose(stage)
@@ -191,24 +197,27 @@ class Rehearsal:
         findings = _problems(model.findings(), incident.table.path)
         problems = _unique([f"{each.kind}{f' on {each.replica}' * bool(each.replica)}" for each in findings])
         outcome = outcome_of(stage, model, problems)
-        working = {each.name for each in incident.table.replicas if each.is_working}
+        if steps is not None:
+            intervention.review(outcome, model)
+        elif difference := self._difference(model, findings, outcome):
+            obstacles.append(difference)
+        if stage.is_restless:
+            obstacles.append("The table was still changing after a simulated day.")
+        doubts = _unique([*obstacles, *intervention.doubts])
+        return Run(seed, outcome, failed, _unique(intervention.assumptions), doubts, not obstacles)
+
+    def _difference(self, model: Diagnosis, findings: list[Finding], outcome: Outcome) -> str:
+        """Return why a run without intervention does not show the real table's stall; "" if it does."""
+        working = {each.name for each in self.waits.table.replicas if each.is_working}
         causes = (replica_cause(each) for table in model.tables for each in table.replicas if each.name in working)
-        if steps is None and (cause := next(filter(None, causes), None)):
-            obstacles.append(f"The model cannot run a replica that works in the snapshot. {cause.root}")
-        elif steps is None and outcome.is_cured:
-            obstacles.append(
-                "The model cannot reproduce a stall: without intervention, the table becomes healthy."
-                if self.findings or self.explanations
-                else "The table is not stalled, so there is nothing to cure."
-            )
-        elif steps is None and (vanished := _unique(list(self._vanished(model, findings)))):
-            obstacles.append(f"The model cannot reproduce {listed(vanished)}: it ends without intervention.")
-        if steps and not outcome.is_cured:
-            stage.assumptions += stage.remaining_failures()
-        if outcome.added:
-            stage.doubts.append("The added rows may already be in the table under other block numbers, or deleted.")
-        doubts = _unique([*obstacles, *stage.doubts])
-        return Run(seed, outcome, failed, _unique(stage.assumptions), doubts, not obstacles)
+        if cause := next(filter(None, causes), None):
+            return f"The model cannot run a replica that works in the snapshot. {cause.root}"
+        if outcome.is_cured and not (self.findings or self.explanations):
+            return "The table is not stalled, so there is nothing to cure."
+        if outcome.is_cured:
+            return "The model cannot reproduce the stall: without intervention, the table becomes healthy."
+        vanished = _unique(list(self._vanished(model, findings)))
+        return f"The model cannot reproduce {listed(vanished)}: it ends without intervention." if vanished else ""
 
     def _vanished(self, model: Diagnosis, findings: list[Finding]) -> Iterator[str]:
         """Yield the symptoms of the real table that the simulated one does not have."""

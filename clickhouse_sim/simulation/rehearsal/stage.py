@@ -1,4 +1,4 @@
-"""A simulated cluster in the state of an incident, on which the steps of a remedy are executed."""
+"""A simulated cluster in the state of an incident."""
 
 from __future__ import annotations
 
@@ -8,20 +8,17 @@ from dataclasses import replace
 from itertools import islice
 from typing import cast
 
-from clickhouse_sim.inspector.diagnosis.steps import Action, Step
-from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.model.table import Replica
 from clickhouse_sim.inspector.sources.snapshot import child_of, parent_of
 from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.rehearsal.blocks import rows_in
 from clickhouse_sim.simulation.rehearsal.incident import Incident
 from clickhouse_sim.simulation.rehearsal.obstacles import FailingDisk, Failures
-from clickhouse_sim.simulation.rehearsal.statements import Identifiers, NotRehearsed, PlaceholderLink
 from clickhouse_sim.simulation.world.disk import SimulatedDisk
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.tape import Tape
-from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.api import NoNode
 from coordinator.api import Session as CoordinatorSession
@@ -46,23 +43,16 @@ _QUEUES = commands.Action.REPLICATION_QUEUES
 
 
 class Stage(SimulatedCluster):
-    """Made inside a running `SimulatedLoop`; call `load` first.
-
-    `assumptions` are facts that the result depends on and the snapshot does not show. `doubts` rule out a cure.
-    """
+    """Made inside a running `SimulatedLoop`; call `load` first. `lock_holders` are by real session id."""
 
     session: CoordinatorSession
 
     def __init__(self, incident: Incident, tape: Tape, recording: Recording | None) -> None:
         self.incident = incident
         self.folder = table_folder(*incident.name)
-        self.assumptions: list[str] = []
-        self.doubts: list[str] = []
-        self._failures = Failures(incident.failures)
-        self._lock_holders: dict[int, CoordinatorSession] = {}
-        self._identifiers = Identifiers()
-        self._sql_session = Session()
-        self._sql_session.context = replace(self._sql_session.context, database=incident.name[0])
+        self.is_restless = False
+        self.failures = Failures(incident.failures)
+        self.lock_holders: dict[int, CoordinatorSession] = {}
         names = [each.name for each in incident.table.replicas]
         database, table = incident.name
         super().__init__(
@@ -73,7 +63,7 @@ class Stage(SimulatedCluster):
         """The replicas start in `load`, when their disks are filled."""
 
     def ports(self, name: str, environment: Environment) -> Environment:
-        return replace(environment, disk=cast(Disk, FailingDisk(environment.disk, name, self._failures)))
+        return replace(environment, disk=cast(Disk, FailingDisk(environment.disk, name, self.failures)))
 
     def queues(self) -> dict[str, list[QueuedEntry]]:
         """The recording scans these at every event, so it gets only the head of a long queue."""
@@ -87,26 +77,34 @@ class Stage(SimulatedCluster):
                 found[name] = self.server(name).replicated_table(*self.incident.name).state
         return found
 
-    @property
-    def tree(self) -> Tree:
-        return self.world.service.processor.tree
+    def rows(self, replica: str, folder: str) -> list[int]:
+        """Return the rows of the placeholder in a directory below the table's."""
+        return rows_in(self.world.images[replica].read_folder(f"{self.folder}/{folder}").items())
+
+    def active_rows(self) -> dict[str, list[list[int]]]:
+        """Return the rows of each active part, by running replica."""
+        parts = {name: state.store.active_parts() for name, state in self.states().items()}
+        return {name: [self.rows(name, str(part.name)) for part in own] for name, own in parts.items()}
+
+    def client(self, name: str) -> SimulatedClient:
+        return SimulatedClient(name, self.world.network, PATIENCE_SECONDS, self.habits, self._recording)
 
     async def load(self) -> None:
         """Fill the coordinator and the disks, and start the servers that run in the snapshot."""
         incident, processor = self.incident, self.world.service.processor
-        processor.tree = Tree.from_nodes(self.tree.nodes() | incident.znodes)
+        processor.tree = Tree.from_nodes(processor.tree.nodes() | incident.znodes)
         self.session = await self.observer()
         for lock in (each for each in incident.locks if each.session):
-            if lock.session not in self._lock_holders:
-                self._lock_holders[lock.session] = await self.observer()
-            await self._lock_holders[lock.session].create(
+            if lock.session not in self.lock_holders:
+                self.lock_holders[lock.session] = await self.observer()
+            await self.lock_holders[lock.session].create(
                 lock.path, incident.paths.insert_lock_value.encode(), ephemeral=True
             )
         for replica in incident.table.replicas:
             await self._fill_disk(replica)
-            for each in replica.queue if self._recording else ():
-                assert self._recording
-                self._recording.add_queued(replica.name, each.znode, f"{each.type} {each.new_part}")
+            if self._recording:
+                for each in replica.queue[:_ENTRIES_IN_TIMELINE]:
+                    self._recording.add_queued(replica.name, each.znode, f"{each.type} {each.new_part}")
         running = [each.name for each in incident.table.replicas if each.is_running]
         for name in running:  # no entry may run before SYSTEM STOP is in effect and the peers are active
             self.start(name)
@@ -114,7 +112,7 @@ class Stage(SimulatedCluster):
             if state := self.states().get(name):
                 for action in (*(each for where, each in incident.stops if where == name), _QUEUES):
                     state.blockers.stop(action)
-        await self._wait_for_tables()
+        await self.wait_for_tables()
         for replica in incident.table.replicas:
             if state := self.states().get(replica.name):
                 await self._restore_memory(replica, state)
@@ -133,7 +131,7 @@ class Stage(SimulatedCluster):
             await state.store.detach(stored, "absent")
             self.world.images[replica.name].remove(f"{self.folder}/{DETACHED}/absent_{stored.name}")
         if (version := replica.metadata_version) not in (None, self.incident.versions[replica.name]):
-            await self._set(state.znodes.metadata_version, b"%d" % version)
+            await self.set_znode(state.znodes.metadata_version, b"%d" % version)
             state.wrong_metadata_version = version
 
     async def _fill_disk(self, replica: Replica) -> None:
@@ -141,7 +139,7 @@ class Stage(SimulatedCluster):
         incident, name, image = self.incident, replica.name, self.world.images[replica.name]
         disk = incident.waits.disks[replica]
         for part in sorted(incident.unregistered[name]):
-            await self._set(
+            await self.set_znode(
                 incident.paths.replica(name).part(str(part)), incident.blocks.image(part).header.to_bytes()
             )
         catalog = Catalog(SimulatedDisk(name, image, Gate(), self._tape, self.world.trace))
@@ -152,15 +150,15 @@ class Stage(SimulatedCluster):
             await catalog.mark_detached(incident.definition(name), detached=True)
         image.make_folder(f"{self.folder}/{DETACHED}")
         for part in sorted(incident.disks[name] | disk.absent):
-            self._write_part(name, str(part), part)
+            self.write_part(name, str(part), part)
         for folder, part in incident.detached[name].items():
-            self._write_part(name, f"{DETACHED}/{folder}", part)
+            self.write_part(name, f"{DETACHED}/{folder}", part)
 
-    def _write_part(self, replica: str, folder: str, part: PartName) -> None:
+    def write_part(self, replica: str, folder: str, part: PartName) -> None:
         files = self.incident.blocks.image(part).files.files
         self.world.images[replica].write_folder(f"{self.folder}/{folder}", files, fsync=False)
 
-    async def _wait_for_tables(self) -> None:
+    async def wait_for_tables(self) -> None:
         """Wait until the running replicas are writable, or have had enough time."""
         for name in self.world.running:
             await self.server(name).started.wait()
@@ -175,7 +173,7 @@ class Stage(SimulatedCluster):
         before = None
         while self.world.now() - changed < PATIENCE_SECONDS:
             if self.world.now() - started > _LONGEST_RUN_SECONDS:
-                self.doubts.append("The table was still changing after a simulated day.")
+                self.is_restless = True
                 break
             await asyncio.sleep(5)
             now, is_idle = await self._progress()
@@ -207,101 +205,15 @@ class Stage(SimulatedCluster):
         except NoNode:
             return []
 
-    async def execute(self, step: Step) -> None:
-        """Raises ClickHouseError and CoordinationError if the step fails, and NotRehearsed."""
-        name, is_running = step.replica, step.replica in self.world.running
-        match step.action:
-            case Action.SQL:
-                await self._run_sql(name, step.value)
-            case Action.START if not is_running:
-                self._restarted(name)
-                self.start(name)
-                await self._wait_for_tables()
-            case Action.STOP if is_running:
-                await self.world.stop(name)
-                session = next(each.session for each in self.incident.table.replicas if each.name == name)
-                if holder := self._lock_holders.pop(session, None):
-                    await holder.close()
-            case Action.SET_ZNODE:
-                await self._set(step.target, step.value.encode())
-            case Action.DELETE_ZNODE:
-                await self._delete(step.target)
-            case Action.REMOVE_PART:
-                self.world.images[name].remove(f"{self.folder}/{decode_part(step.target)}")
-            case Action.REPAIR:
-                self.assumptions.append(f"This step removes the cause: {step.value}")
-                self._failures.lift(lambda each: each.replica == name and each.kind == step.target)
-            case Action.WAIT:
-                await self.settle()
-
-    async def _run_sql(self, replica: str, sql: str) -> None:
-        if replica not in self.world.running:
-            raise NotRehearsed(f"{replica} is not running")
-        client = SimulatedClient("operator", self.world.network, PATIENCE_SECONDS, self.habits, self._recording)
-        link = PlaceholderLink(self, client, replica, self._identifiers, self.incident, self._before)
-        await link.rehearse(sql, self._sql_session)
-
-    def _before(self, replica: str, command: commands.Command) -> None:
-        match command:
-            case commands.RestartReplica() | commands.DetachTable() | commands.DropTable():
-                self._restarted(replica)
-            case commands.CreateTable():
-                self.assumptions.append("CREATE TABLE has the table's columns, keys, path and replica name.")
-            case commands.AttachPartition():
-                self._prepare_attach(replica, command.part)
-            case commands.KillMutation(mutation_id=killed):
-                self._kill(killed)
-            case commands.SwitchAction(action=commands.Action.REPLICATED_SENDS, stop=False):
-                if self._failures.lift(lambda each: each.kind == "source-unreachable"):
-                    self.doubts.append("The snapshot does not show whether stopped sends cause the failed fetches.")
-
-    def remaining_failures(self) -> list[str]:
-        """Return the assumptions about work that still fails."""
-        places = {(each.kind, each.replica) for each in self._failures.in_force}
-        return [f"The steps do not remove the cause of {kind} on {replica}." for kind, replica in sorted(places)]
-
-    def _restarted(self, replica: str) -> None:
-        known = next((each for each in self.incident.table.replicas if each.name == replica), None)
-        if known and not (known.server and known.server.parts is not None):
-            self.assumptions.append(f"The disk of {replica} has the parts that it has registered, and no others.")
-        for each in self._failures.lift(lambda each: each.may_end_with_restart_of(replica)):
-            self.doubts.append(f"The snapshot does not show whether a restart of {replica} ends {each.kind}.")
-
-    def _kill(self, mutation: str) -> None:
-        is_alter = any(
-            each.id == mutation and each.entry.alter_version >= 0 for each in self.incident.table.mutations
-        )
-        for each in self._failures.lift(lambda each: mutation in each.mutations):
-            if is_alter:
-                self.doubts.append(f"Killing mutation {mutation} keeps its ALTER, which may still be unable to run.")
-            elif len(each.mutations) > 1:
-                self.doubts.append(f"The snapshot does not show which of {', '.join(each.mutations)} fails.")
-
-    def _prepare_attach(self, replica: str, name: str) -> None:
-        if part := PartName.try_parse(name):
-            if not self.world.images[replica].exists(f"{self.folder}/{DETACHED}/{name}"):
-                self.assumptions.append(f"{name} is in detached/ on {replica}, with the rows of its block numbers.")
-                self._write_part(replica, f"{DETACHED}/{name}", part)
-        elif not any(
-            each.name == replica and each.server and each.server.detached is not None
-            for each in self.incident.table.replicas
-        ):
-            self.assumptions.append(
-                f"detached/ on {replica} has no older part of the partition. The snapshot does not list it, and "
-                "ATTACH PARTITION would add such a part too."
-            )
-
-    async def _set(self, path: str, value: bytes) -> None:
-        if not f"{path}/".startswith(f"{self.incident.table.path}/"):
-            raise NotRehearsed("it changes a znode outside the table")
+    async def set_znode(self, path: str, value: bytes) -> None:
         if await self.session.exists(path):
             await self.session.set(path, value)
             return
         if not await self.session.exists(parent_of(path)):
-            await self._set(parent_of(path), b"")
+            await self.set_znode(parent_of(path), b"")
         await self.session.create(path, value)
 
-    async def _delete(self, path: str) -> None:
+    async def delete_znode(self, path: str) -> None:
         for name in await self.session.children(path):
-            await self._delete(child_of(path, name))
+            await self.delete_znode(child_of(path, name))
         await self.session.delete(path)

@@ -160,6 +160,23 @@ def test_an_alter_and_its_mutation_run_when_the_replica_returns(rehearse):
     assert (report["without_intervention"]["mutations_finish"], report["verdict"]) == (False, "cured")
 
 
+def test_attaching_again_is_no_cure_for_a_mutation(rehearse):
+    tree = Tree(replicas=("r1",)).mutation()
+    tree.queue("r1", mutate("all_0_0_0", "all_0_0_0_5"), postpone_reason="merges and mutations are cancelled now")
+    report = rehearse(tree, "--sql", "ALTER TABLE t DETACH PARTITION ID 'all'; ALTER TABLE t ATTACH PARTITION ALL")
+    assert report["with_intervention"]["mutations_finish"]
+    assert report["reasons"] == ["The attached rows skip mutation 0000000000 (DELETE WHERE k)."]
+    assert report["verdict"] == "no-verdict"
+
+
+def test_evading_a_failing_merge_is_no_cure(rehearse):
+    tree = Tree(replicas=("r1",)).parts("r1", *(f"all_{n}_{n}_0" for n in range(1, 8)))
+    sources = (f"all_{n}_{n}_0" for n in range(8))
+    tree.queue("r1", merge(*sources, "all_0_7_1"), last_exception="Memory limit exceeded", **FAILED)
+    sql = "ALTER TABLE t DETACH PARTITION ID 'all'; ALTER TABLE t ATTACH PARTITION ID 'all'"
+    assert rehearse(tree, "--sql", sql)["verdict"] == "no-verdict"
+
+
 def test_a_lock_is_held_until_its_server_stops(rehearse):
     tree = Tree().put("block_numbers/all/block-0000000001", "/tables/01/t/temp/x", ephemeral_owner=2).mutation()
     assert rehearse(tree, "--sql", "SYSTEM RESTART REPLICA t", "--replica", "r2")["verdict"] == "not-cured"

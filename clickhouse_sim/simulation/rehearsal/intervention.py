@@ -1,0 +1,140 @@
+"""Execute the steps of a remedy on a stage, and note what their result depends on."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.wording import mutation_label
+from clickhouse_sim.inspector.model.entries import decode_part
+from clickhouse_sim.inspector.sources.discovery import is_below
+from clickhouse_sim.simulation.rehearsal.outcome import Outcome
+from clickhouse_sim.simulation.rehearsal.stage import Stage
+from clickhouse_sim.simulation.rehearsal.statements import Identifiers, NotRehearsed, PlaceholderLink
+from clickhouse_sim.sql.session import Session
+from replica.api import commands
+from replica.protocol.part_name import PartName
+from replica.storage.file_names import DETACHED, MERGE_PREFIX
+
+
+class Intervention:
+    """`assumptions` are facts that the result depends on and the snapshot does not show. `doubts` rule out a cure."""
+
+    def __init__(self, stage: Stage) -> None:
+        self.assumptions: list[str] = []
+        self.doubts: list[str] = []
+        self._stage = stage
+        self._world, self._incident, self._failures = stage.world, stage.incident, stage.failures
+        self._killed: set[str] = set()
+        self._identifiers = Identifiers()
+        self._sql_session = Session()
+        self._sql_session.context = replace(self._sql_session.context, database=stage.incident.name[0])
+
+    async def execute(self, step: Step) -> None:
+        """Raises ClickHouseError and CoordinationError if the step fails, and NotRehearsed."""
+        name, is_running = step.replica, step.replica in self._world.running
+        match step.action:
+            case Action.SET_ZNODE | Action.DELETE_ZNODE if not is_below(step.target, self._incident.table.path):
+                raise NotRehearsed("it changes a znode outside the table")
+            case Action.SQL:
+                await self._run_sql(name, step.value)
+            case Action.START if not is_running:
+                self._restarted(name)
+                self._stage.start(name)
+                await self._stage.wait_for_tables()
+            case Action.STOP if is_running:
+                await self._world.stop(name)
+                session = next(each.session for each in self._incident.table.replicas if each.name == name)
+                if holder := self._stage.lock_holders.pop(session, None):
+                    await holder.close()
+            case Action.SET_ZNODE:
+                await self._stage.set_znode(step.target, step.value.encode())
+            case Action.DELETE_ZNODE:
+                await self._stage.delete_znode(step.target)
+            case Action.REMOVE_PART:
+                self._world.images[name].remove(f"{self._stage.folder}/{decode_part(step.target)}")
+            case Action.REPAIR:
+                self.assumptions.append(f"This step removes the cause: {step.value}")
+                self._failures.lift(lambda each: each.replica == name and each.kind == step.target)
+            case Action.WAIT:
+                await self._stage.settle()
+
+    async def _run_sql(self, replica: str, sql: str) -> None:
+        if replica not in self._world.running:
+            raise NotRehearsed(f"{replica} is not running")
+        client = self._stage.client("operator")
+        link = PlaceholderLink(self._stage, client, replica, self._identifiers, self._incident, self._before)
+        await link.rehearse(sql, self._sql_session)
+
+    def _before(self, replica: str, command: commands.Command) -> None:
+        match command:
+            case commands.RestartReplica() | commands.DetachTable() | commands.DropTable():
+                self._restarted(replica)
+            case commands.CreateTable():
+                self.assumptions.append("CREATE TABLE has the table's columns, keys, path and replica name.")
+            case commands.AttachPartition():
+                self._prepare_attach(replica, command.part)
+                self._check_mutations(replica, command)
+            case commands.KillMutation(mutation_id=killed):
+                self._kill(killed)
+            case commands.SwitchAction(action=commands.Action.REPLICATED_SENDS, stop=False):
+                if self._failures.lift(lambda each: each.kind == "source-unreachable"):
+                    self.doubts.append("The snapshot does not show whether stopped sends cause the failed fetches.")
+
+    def review(self, outcome: Outcome, model: Diagnosis) -> None:
+        """Add the assumptions and doubts that only the final state shows."""
+        if not outcome.is_cured:
+            places = sorted({(each.kind, each.replica) for each in self._failures.in_force})
+            self.assumptions += (f"The steps do not remove the cause of {kind} on {name}." for kind, name in places)
+        merges = [each for each in self._failures.in_force if each.work == (MERGE_PREFIX,)]
+        parts = self._stage.active_rows() if merges and outcome.is_cured else {}
+        for each in (each for each in merges if each.replica in parts):
+            if not any(map(frozenset(each.rows or ()).issubset, parts[each.replica])):
+                self.doubts.append(f"The merge that fails on {each.replica} may be assigned again.")
+        if outcome.added:
+            self.doubts.append("The added rows may already be in the table under other block numbers, or deleted.")
+        unfinished = {each.id for progress in self._incident.waits.mutations.values() for each in progress.unfinished}
+        if (dropped := sorted(unfinished - self._killed)) and not any(each.mutations for each in model.tables):
+            self.doubts.append(f"Mutation {dropped[0]} is discarded, and may not have finished.")
+
+    def _restarted(self, replica: str) -> None:
+        known = next((each for each in self._incident.table.replicas if each.name == replica), None)
+        if known and not (known.server and known.server.parts is not None):
+            self.assumptions.append(f"The disk of {replica} has the parts that it has registered, and no others.")
+        for each in self._failures.lift(lambda each: each.may_end_with_restart_of(replica)):
+            self.doubts.append(f"The snapshot does not show whether a restart of {replica} ends {each.kind}.")
+
+    def _kill(self, mutation: str) -> None:
+        self._killed.add(mutation)
+        is_alter = any(
+            each.id == mutation and each.entry.alter_version >= 0 for each in self._incident.table.mutations
+        )
+        for each in self._failures.lift(lambda each: mutation in each.mutations):
+            if is_alter:
+                self.doubts.append(f"Killing mutation {mutation} keeps its ALTER, which may still be unable to run.")
+            elif len(each.mutations) > 1:
+                self.doubts.append(f"The snapshot does not show which of {', '.join(each.mutations)} fails.")
+
+    def _prepare_attach(self, replica: str, name: str) -> None:
+        if part := PartName.try_parse(name):
+            if not self._world.images[replica].exists(f"{self._stage.folder}/{DETACHED}/{name}"):
+                self.assumptions.append(f"{name} is in detached/ on {replica}, with the rows of its block numbers.")
+                self._stage.write_part(replica, f"{DETACHED}/{name}", part)
+        elif not any(
+            each.name == replica and each.server and each.server.detached is not None
+            for each in self._incident.table.replicas
+        ):
+            self.assumptions.append(
+                f"detached/ on {replica} has no older part of the partition. The snapshot does not list it, and "
+                "ATTACH PARTITION would add such a part too."
+            )
+
+    def _check_mutations(self, replica: str, command: commands.AttachPartition) -> None:
+        """An attached part gets a new block number, so earlier mutations count it as done."""
+        names = self._world.images[replica].names(f"{self._stage.folder}/{DETACHED}")
+        for part in filter(None, map(PartName.try_parse, [command.part] if command.part else names)):
+            for each in self._incident.table.mutations if command.partition_id in ("", part.partition_id) else ():
+                is_pending = part.data_version < each.entry.block_numbers.get(part.partition_id, 0)
+                if is_pending and each.id not in self._killed:
+                    self.doubts.append(f"The attached rows skip mutation {mutation_label(each)}.")
