@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
@@ -96,6 +97,24 @@ def replica_cause(replica: Replica) -> Cause | None:
         )
         return Cause("replica-inactive", Verdict.STUCK, name, f"{name} is not active: {reason}.")
     return None
+
+
+def shared_addresses(table: Table) -> dict[Replica, Cause]:
+    """Return the cause for active replicas that announce one address, and so fetch from themselves.
+
+    One server can hold two replicas, but only under different table names.
+    """
+    groups = defaultdict(list)
+    for replica in table.replicas:
+        if replica.is_active and (host := table.host(replica)):
+            groups[host.host, host.port, host.database, host.table].append(replica)
+    causes: dict[Replica, Cause] = {}
+    for (name, port, *_), replicas in groups.items():
+        if len(replicas) > 1:
+            names = [each.name for each in replicas]
+            root = f"{listed(names)} announce the same address, {name}:{port}, so a fetch reaches the wrong server."
+            causes |= dict.fromkeys(replicas, Cause("replica-address-shared", Verdict.STUCK, "", root))
+    return causes
 
 
 def reported_reason(server: ServerState) -> str:

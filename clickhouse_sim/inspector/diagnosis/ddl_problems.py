@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from clickhouse_sim.inspector.diagnosis.advice import Advice, advice
 from clickhouse_sim.inspector.diagnosis.causes import Verdict
-from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question
+from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question, explain
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
+from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.ddl import DdlLog, Task
 from replica.protocol.quoting import abbreviated
@@ -46,6 +47,18 @@ class Problem:
 
     def _advice(self) -> Advice:
         return advice(self.kind, None, self.path, self.host, task=self.tasks[0].name if self.tasks else None)
+
+
+def with_stalled_table(problem: Problem, tables: list[Waits]) -> Problem:
+    """Add why the table of a running statement is stalled. Such a statement waits for the table's replicas."""
+    if not (problem.severity and problem.tasks and problem.host in problem.tasks[0].active):
+        return problem
+    for waits in tables:
+        for each in explain(waits) if waits.table.name == problem.tasks[0].changed_table else ():
+            if each.verdict is Verdict.STUCK and (each.entries or each.mutations):
+                stall = f"Its table is stalled by {each.cause} in {each.zookeeper_path}: {each.explanation}"
+                return replace(problem, evidence=f"{problem.evidence} {stall}")
+    return problem
 
 
 def task_label(task: Task) -> str:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from clickhouse_sim.inspector.diagnosis import disk_checks, part_checks, replica_checks, table_checks
+from clickhouse_sim.inspector.diagnosis import disk_checks, part_checks, replica_checks, table_checks, topology_checks
 from clickhouse_sim.inspector.diagnosis.advice import advice
 from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS, reported_reason
 from clickhouse_sim.inspector.diagnosis.coverage import unchecked
 from clickhouse_sim.inspector.diagnosis.database_checks import database_problems
 from clickhouse_sim.inspector.diagnosis.ddl_checks import queue_problems
+from clickhouse_sim.inspector.diagnosis.ddl_problems import with_stalled_table
 from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question, explain
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.waits import Waits
@@ -26,6 +27,7 @@ _CHECKS = (
     table_checks.structure,
     replica_checks.availability,
     part_checks.only_on_inactive,
+    topology_checks.addresses,
     replica_checks.queues,
     replica_checks.mutations,
     replica_checks.log_gaps,
@@ -55,10 +57,11 @@ class Diagnosis:
         self.databases = decode_databases(snapshot)
         explain_absences(snapshot, self.tables, [*self.ddl_queues, *self.databases])
         self.waits = [Waits(table, stuck_after) for table in self.tables]
-        self.ddl_problems = [
+        problems = [
             *(each for queue in self.ddl_queues for each in queue_problems(queue, snapshot, stuck_after)),
             *(each for database in self.databases for each in database_problems(database, snapshot, stuck_after)),
         ]
+        self.ddl_problems = [with_stalled_table(each, self.waits) for each in problems]
 
     @property
     def has_ddl(self) -> bool:
@@ -80,6 +83,7 @@ class Diagnosis:
             for each in check(waits)
         ]
         found += filter(None, (each.finding() for each in self.ddl_problems))
+        found += topology_checks.split_shards(self.snapshot, self.tables)
         found += unregistered(self.snapshot, self.tables)
         found += disk_checks.non_replicated(self.snapshot)
         found += (each for each in source_findings(self.snapshot) if each.kind != "no-tables" or not self.has_ddl)

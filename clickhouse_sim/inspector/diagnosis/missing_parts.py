@@ -88,6 +88,15 @@ def from_sources(table: Table, disks: dict[Replica, Disk], part: PartName, lost:
     return Cause("merged-part-conflict", Verdict.STUCK, candidates[0].name, root)
 
 
+def reattaching(table: Table, disks: dict[Replica, Disk], lost: PartName) -> str:
+    """Name a replica that can detach and attach the partition with all its remaining rows, or return ""."""
+    for replica in sorted(table.replicas, key=_is_follower):
+        has_rows = any(each.partition_id == lost.partition_id for each in replica.parts)
+        if has_rows and not _obstacle(table, replica, disks[replica], lost):
+            return replica.name
+    return ""
+
+
 def _is_follower(replica: Replica) -> bool:
     return bool(replica.server and not replica.server.status["is_leader"])
 

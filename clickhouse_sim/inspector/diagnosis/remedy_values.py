@@ -141,6 +141,7 @@ TABLE_VALUES: dict[str, Callable[[Table, str], object]] = {
     "replicas": lambda table, _: [each.name for each in table.replicas],
     "others": lambda table, name: [each.name for each in table.replicas if each.name != name] if name else None,
     "active": lambda table, _: _peers(table, "") or None,
+    "any": lambda table, name: next(iter(_peers(table, "")), name),  # for a statement that acts on all replicas
     "inactive": lambda table, _: [each.name for each in table.replicas if each.is_active is False],
     "peers": lambda table, name: _peers(table, name) or None,
     "other": lambda table, name: next(iter(_peers(table, name)), None),

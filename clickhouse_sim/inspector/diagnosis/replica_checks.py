@@ -18,6 +18,7 @@ from replica.protocol.log_entry import INSERT_TYPES
 _REPORTED_ELSEWHERE = (
     "unreadable",
     "stale-lock",
+    "replica-address-shared",
     "replica-inactive",
     "replica-lost",
     "table-detached",

@@ -12,7 +12,7 @@ from datetime import datetime
 from clickhouse_sim.inspector.diagnosis.causes import MERGE_PATIENCE, Cause, Verdict, stuck_if
 from clickhouse_sim.inspector.diagnosis.wording import duration
 from clickhouse_sim.inspector.model.entries import DecodedEntry
-from clickhouse_sim.inspector.model.table import Table
+from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.snapshot import Row
 from replica.protocol.log_entry import MERGE_TYPES
 from replica.protocol.plurals import counted
@@ -42,7 +42,7 @@ _FAILING = {
     "sends-stopped": "Transferring part to replica was cancelled",
     "source-unreachable": (
         "[Cc]onnection refused|Connection reset|Host not found|DNS_ERROR|NETWORK_ERROR|No route to host"
-        "|connect timed out"
+        "|connect timed out|No interserver IO endpoint|Interserver schemes are different"
         "|Bytes read: 0. Bytes expected: 8|HTTP Basic authenti"
     ),
 }
@@ -88,6 +88,19 @@ def reported_cause(replica: str, entry_type: str, row: Row, is_overdue: bool) ->
     if "greater than the current maximum" in text:
         kind = "mutation-too-large" if entry_type == "MUTATE_PART" else "merge-too-large"
     return Cause(kind, stuck_if(is_overdue), replica, f"{replica} reports: {shown}.")
+
+
+def ttl_pool_cause(table: Table, replica: Replica, cause: Cause) -> Cause:
+    """Refine an overdue wait for a slot that nothing will free. The counter is server-wide (MergeList.h)."""
+    if cause.root.endswith("maximum 0."):
+        return replace(cause, kind="ttl-merges-disabled", verdict=Verdict.STUCK)
+    reports = (each for each in table.snapshot.servers if replica.server and each.name == replica.server.server)
+    merges = next((each.rows.get("merges") for each in reports), None)
+    # A row without a type, as in older snapshots, may be a TTL merge.
+    if merges is None or any(not row["is_mutation"] and row["merge_type"].lower() != "regular" for row in merges):
+        return cause
+    root = f"{cause.root} Its system.merges has no TTL merge, so the server's counter of them is wrong."
+    return Cause("ttl-slots-leaked", Verdict.STUCK, cause.replica, root)
 
 
 def running_cause(

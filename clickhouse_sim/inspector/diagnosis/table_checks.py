@@ -13,6 +13,7 @@ from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import duration, listed
 from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.capture import ID_DIRECTORIES
+from replica.protocol.part_name import PartName
 
 # Well above what cleanup leaves with the default settings of any release.
 _MOST_CHILDREN = {"log": 20_000, "mutations": 1000, **dict.fromkeys(ID_DIRECTORIES, 100_000)}
@@ -78,6 +79,14 @@ def quorums(waits: Waits) -> Iterator[Finding]:
     table = waits.table
     for quorum in table.quorums:
         part, required = quorum.status.part, quorum.status.required
+        if waits.is_overdue(quorum.time) and _is_gone(waits, part):
+            znode = f"{table.path}/quorum/{'status' if quorum.is_sequential else f'parallel/{part}'}"
+            evidence = [
+                f"{znode} waits for part {part}, which no replica has or will fetch, as after a DROP PARTITION.",
+                *["Every insert with insert_quorum_parallel = 0 is rejected."] * quorum.is_sequential,
+            ]
+            yield finding(Severity.ERROR, "quorum-part-gone", table, "", " ".join(evidence), znode=znode)
+            continue
         blocked = [
             sentence(replica, entry, cause)
             for replica, queue in waits.queues.items()
@@ -94,6 +103,13 @@ def quorums(waits: Waits) -> Iterator[Finding]:
                 *["Other inserts with insert_quorum_parallel = 0 are rejected."] * quorum.is_sequential,
             ]
             yield finding(Severity.ERROR, "quorum-pending", table, "", " ".join(evidence))
+
+
+def _is_gone(waits: Waits, part: PartName) -> bool:
+    """A replica that fails to fetch the part would mark the quorum as failed."""
+    table = waits.table
+    is_awaited = any(part in queue.producers for queue in waits.queues.values())
+    return table.is_complete and not table.node("log").gap and not table.holders(part) and not is_awaited
 
 
 def unknown_ages(waits: Waits) -> Iterator[Finding]:

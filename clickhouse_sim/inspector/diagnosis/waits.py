@@ -9,16 +9,23 @@ from clickhouse_sim.inspector.diagnosis.causes import (
     MERGE_PATIENCE,
     Cause,
     Verdict,
+    shared_addresses,
     stuck_if,
     unavailable,
     worst,
 )
 from clickhouse_sim.inspector.diagnosis.disks import Disk, absent_cause, unregistered_cause
-from clickhouse_sim.inspector.diagnosis.missing_parts import dropped_cause, from_sources
+from clickhouse_sim.inspector.diagnosis.missing_parts import dropped_cause, from_sources, reattaching
 from clickhouse_sim.inspector.diagnosis.mutations import MutationProgress, with_mutations
 from clickhouse_sim.inspector.diagnosis.read_only import why_unavailable
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue
-from clickhouse_sim.inspector.diagnosis.server_reasons import NO_SOURCE, STUCK_TRIES, reported_cause, running_cause
+from clickhouse_sim.inspector.diagnosis.server_reasons import (
+    NO_SOURCE,
+    STUCK_TRIES,
+    reported_cause,
+    running_cause,
+    ttl_pool_cause,
+)
 from clickhouse_sim.inspector.diagnosis.wording import duration, label, listed
 from clickhouse_sim.inspector.diagnosis.zero_copy import ZeroCopyLocks
 from clickhouse_sim.inspector.model.entries import DecodedEntry
@@ -27,6 +34,9 @@ from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType, Log
 from replica.protocol.part_name import PartName
 
 _MAX_DEPTH = 60
+_LOG_BATCH = 100  # `pullLogsToQueue` copies up to so many entries, or none if one fails
+_OLD_FORMAT_VERSION = 4
+_FORMAT_VERSION = re.compile(r"format version: ([0-9]{1,9})\n")
 _REJECTED_ENTRY = re.compile("Cannot read the log entry|LogEntry format version|Cannot parse")
 _AWAITED_ALTER = re.compile(r"another alter ([0-9]+) must be executed|version ([0-9]+) because metadata still not")
 _DATA_IS_MISSING = (
@@ -47,6 +57,8 @@ class Waits:
         self.unavailable = {replica: why_unavailable(table, replica, queue) for replica, queue in self.queues.items()}
         self.failed_quorums = frozenset(table.node("quorum/failed_parts").children)
         self.zero_copy = ZeroCopyLocks(table, stuck_after)
+        self.shared_addresses = shared_addresses(table)
+        self._reattaching: dict[tuple[str, int], str] = {}
         self._causes: dict[tuple[Replica, str], Cause] = {}
         self._following: set[tuple[Replica, str]] = set()
         self._stopped_fetches = {replica: self._why_no_fetches(replica) for replica in table.replicas}
@@ -111,6 +123,10 @@ class Waits:
             return derived
         if locked := self.zero_copy.wait(replica, entry, reported, self.cause):
             return locked
+        if reported and reported.kind == "source-unreachable" and (shared := self._misdirected(entry.entry)):
+            return shared
+        if reported and reported.kind == "ttl-pool-full" and entry.type in MERGE_TYPES and self._is_late(entry):
+            return ttl_pool_cause(self.table, replica, reported)
         if reported and entry.type in MERGE_TYPES and NO_SOURCE in reported.root:
             return self._left_to_others(replica, entry) or reported
         if reported and (refined := self._fetchable(replica, entry.entry, reported)):
@@ -125,6 +141,10 @@ class Waits:
             work = replica.server.running.get(entry.new_part)
             return running_cause(self.table, entry, row, work, reported, self.stuck_after)
         return reported or self._unexplained(replica, entry, entry.entry)
+
+    def _misdirected(self, entry: LogEntry) -> Cause | None:
+        holders = self.table.holders(entry.new_part) if entry.new_part else ()
+        return next(filter(None, map(self.shared_addresses.get, holders)), None)
 
     def _already_on_disk(
         self, replica: Replica, decoded: DecodedEntry, entry: LogEntry, reported: Cause | None
@@ -208,6 +228,8 @@ class Waits:
             root += f" Its last error: {error.splitlines()[0].rstrip('.')}."
         elif is_damaged:
             root += f" {first.znode} cannot be decoded: {first.problem}."
+        elif too_new := self._too_new(replica):
+            return Cause("log-entry-rejected", stuck_if(is_late), replica.name, f"{root} {too_new}")
         # The server's error may be an old one, and the server may know a format that the inspector does not.
         is_rejected = bool(_REJECTED_ENTRY.search(error)) and (is_damaged or is_late or first.znode in error)
         if is_rejected or is_damaged:
@@ -215,6 +237,20 @@ class Waits:
             return Cause("log-entry-rejected", verdict, replica.name, root)
         verdict = Verdict.UNKNOWN if self.table.snapshot.is_time_estimated and not is_late else stuck_if(is_late)
         return Cause("log-not-copied", verdict, replica.name, root)
+
+    def _too_new(self, replica: Replica) -> str:
+        """Name an entry that a release without metadata_version cannot parse. Such a server only logs the error."""
+        if replica.metadata_version is not None or not replica.is_complete:
+            return ""
+        for each in replica.uncopied[:_LOG_BATCH]:
+            found = _FORMAT_VERSION.match(self.table.node(f"log/{each.znode}").text)
+            if found and int(found[1]) > _OLD_FORMAT_VERSION:
+                return (
+                    f"{each.znode} has format version {found[1]}, and its release reads only {_OLD_FORMAT_VERSION}."
+                )
+            if each.type in (EntryType.ALTER_METADATA, EntryType.SYNC_PINNED_PART_UUIDS):
+                return f"{each.znode} has the type {each.type}, which its release does not know."
+        return ""
 
     def _behind(self, replica: Replica, other: DecodedEntry) -> Cause:
         return self.cause(replica, other).through(f"waits for {label(other)}")
@@ -303,6 +339,10 @@ class Waits:
         cause = unavailable(self.table, part)
         if cause.kind == "part-lost" and (part.level or part.mutation):
             cause = from_sources(self.table, self.disks, part, cause)
+        if cause.kind == "part-lost":
+            if (key := (part.partition_id, part.mutation)) not in self._reattaching:
+                self._reattaching[key] = reattaching(self.table, self.disks, part)
+            cause = replace(cause, values={**cause.values, "reattaching": self._reattaching[key]})
         return cause.through(f"needs part {part}")
 
     def _delegated(self, entry: LogEntry, reported: Cause) -> Cause:

@@ -16,8 +16,6 @@ from clickhouse_sim.inspector.model.servers import without_definition
 from clickhouse_sim.inspector.model.table import Absence, Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
-from replica.api.errors import ClickHouseError
-from replica.protocol.znodes import Host
 
 _DROP_DELAY = 480  # the default of database_atomic_delay_before_drop_table_sec
 _Endpoint = tuple[str, int]
@@ -61,10 +59,8 @@ def explain_absences(snapshot: Snapshot, tables: list[Table], logs: list[DdlLog]
 
 
 def _endpoint(table: Table, replica: Replica) -> _Endpoint | None:
-    with suppress(ClickHouseError):
-        host = Host.parse(table.node(f"replicas/{replica.name}/host").text)
-        return host.host, host.port
-    return None
+    host = table.host(replica)
+    return (host.host, host.port) if host else None
 
 
 def _servers(snapshot: Snapshot, placed: list[tuple[Table, Replica, _Endpoint | None]]) -> dict[_Endpoint, str]:

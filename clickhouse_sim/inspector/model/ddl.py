@@ -20,6 +20,7 @@ _OBJECT = re.compile(
     rf"(CREATE|DROP) (TABLE|DATABASE|DICTIONARY|(?:MATERIALIZED )?VIEW|USER|ROLE|FUNCTION) (?:IF (?:NOT )?EXISTS )?"
     rf"({_NAME}(?:\.{_NAME})?)"
 )
+_CHANGED_TABLE = re.compile(rf"(?:(?:ALTER|OPTIMIZE|TRUNCATE) TABLE|DELETE FROM) (?:IF EXISTS )?({_NAME}\.{_NAME})")
 _FORCED_RECOVERY = "42"  # the digest with which a replica marks itself as lost
 
 
@@ -63,6 +64,12 @@ class Task:
         """The verb, the kind of object and its name, for CREATE and DROP."""
         found = _OBJECT.match(self.query)
         return (found[1], found[2], found[3].replace("`", "")) if found else None
+
+    @property
+    def changed_table(self) -> str:
+        """The db.name of a statement that can wait for the table's replicas, or ""."""
+        found = _CHANGED_TABLE.match(self.query)
+        return found[1].replace("`", "") if found else ""
 
 
 @dataclass(slots=True)

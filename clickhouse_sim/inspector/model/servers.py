@@ -21,7 +21,7 @@ def server_states(report: ServerReport) -> Iterator[ServerState]:
         each.detached = [] if "detached_parts" in report.rows else None
     for table, rows in report.rows.items():
         for row in rows:
-            if (state := states.get((row["database"], row["table"]))) is None:
+            if (state := states.get((row.get("database"), row.get("table")))) is None:
                 continue
             match table:
                 case "replication_queue":

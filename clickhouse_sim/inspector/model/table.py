@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from bisect import bisect_left
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import Node, Row, Snapshot
+from replica.api.errors import ClickHouseError
 from replica.protocol.mutation_entry import MutationEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
+from replica.protocol.znodes import Host
 from replica.quorum.status import QuorumStatus
 
 
@@ -165,6 +168,11 @@ class Table:
         paths, root = self.snapshot.changed or [], replica.path
         near = paths[bisect_left(paths, root) : bisect_left(paths, f"{root}0")]  # "0" follows "/"
         return [path[len(root) + 1 :] for path in near if f"{path}/".startswith(f"{root}/")]
+
+    def host(self, replica: Replica) -> Host | None:
+        with suppress(ClickHouseError):
+            return Host.parse(self.node(f"replicas/{replica.name}/host").text)
+        return None
 
     def is_chsim(self, replica: Replica) -> bool:
         """A ClickHouse replica on the same ZooKeeper can have the name of a local member."""

@@ -30,7 +30,10 @@ def only_selected(snapshot: Snapshot, names: Container[object]) -> Snapshot:
 
 def _reduced(server: ServerReport, names: Container[object]) -> ServerReport:
     kept = {
-        table: [row for row in rows if (row["database"], row["table"]) in names]
+        table: [row for row in rows if "table" not in row or (row["database"], row["table"]) in names]
         for table, rows in server.rows.items()
     }
+    if "merges" in kept:  # TTL merges of all tables share the server's slots
+        others = (row for row in server.rows["merges"] if (row["database"], row["table"]) not in names)
+        kept["merges"] += [row | dict.fromkeys(("database", "table", "result_part_name"), "") for row in others]
     return replace(server, rows=kept)

@@ -28,13 +28,17 @@ COLUMNS: dict[str, dict[str, type]] = {
         **dict.fromkeys(("is_currently_executing", "num_tries", "num_postponed"), int),
     },
     "mutations": {**_NAME, "mutation_id": str, "is_done": int, "latest_fail_reason": str, "parts_to_do_names": list},
-    "merges": _RUNNING,
+    "merges": {**_RUNNING, "merge_type": str, "is_mutation": int},
     "replicated_fetches": _RUNNING,
     "parts": {**_NAME, "name": str, "active": int, "rows": int},
     "detached_parts": {**_NAME, "name": str, "partition_id": str, "reason": str},
     "detached_tables": dict[str, type](_NAME),
 }
-CLICKHOUSE_COLUMNS = COLUMNS | {"dropped_tables": dict[str, type](_NAME)}  # the model drops tables at once
+CLICKHOUSE_COLUMNS: dict[str, dict[str, type]] = {
+    **COLUMNS,
+    "dropped_tables": dict(_NAME),  # the model drops tables at once
+    "clusters": {"cluster": str, "shard_num": int, "host_name": str, "port": int, "is_local": int},
+}
 REQUIRED = ("replicas", "replication_queue")
 
 _DEFAULTS = {"is_leader": 1}  # a snapshot without the column must not look leaderless

@@ -30,6 +30,7 @@ ROWS_AT_RISK = frozenset(
         "part-unregistered",
         "parts-differ",
         "parts-intersect",
+        "replicas-on-different-paths",
         "rows-detached",
     }
 )

@@ -15,6 +15,7 @@ pytestmark = pytest.mark.slow
 LOSE_ROWS = {
     "log-gap:trimmed_log_with_a_drop:alternative",
     "log-pointer-ahead:pointer_ahead_of_a_drop:alternative",
+    "part-lost:middle_source_lost:alternative",
     "part-missing:skipped_drop:alternative",
     "part-on-inactive-replica:only_copy_offline:alternative",
     "part-on-no-disk:registered_everywhere:alternative",
