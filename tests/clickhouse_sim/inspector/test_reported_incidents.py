@@ -99,6 +99,7 @@ TOGETHER, APART = [(1, "a"), (1, "b")], [(1, "a"), (2, "b")]
         ({}, False),
         ({"c": APART}, False),
         ({"c": APART, "everyone": TOGETHER}, False),
+        ({"all": TOGETHER, "c": APART}, False),
         ({"all-replicated": TOGETHER}, False),
         ({"default": [(1, "localhost")]}, False),
         ({"own": [(1, "own")]}, False),
