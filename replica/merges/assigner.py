@@ -128,7 +128,14 @@ class MergeAssigner:
         queued = sum(each.entry.type is EntryType.MUTATE_PART for each in state.queue)
         if queued >= state.structure.settings.max_replicated_mutations_in_queue:
             return Assignment.LIMITED
-        candidates = {source.name for source, _, _ in parts_to_mutate(state, self._local_predicate())}
+        # No part gets ahead of an unfinished ALTER (`getDesiredMutationVersion`): entries that wait for it would fill
+        # the queue, and its remaining parts would never be assigned.
+        alters = [each for each in state.mutations.unfinished() if each.entry.alter_version >= 0]
+        candidates = {
+            source.name
+            for source, _, _ in parts_to_mutate(state, self._local_predicate())
+            if not any(0 < each.number_in(source.name.partition_id) <= source.name.data_version for each in alters)
+        }
         if not candidates:
             return Assignment.NOTHING
         waiting = await sequential_quorum_part(self._session, state.znodes.table)

@@ -43,6 +43,8 @@ async def finalise_mutations(state: TableState, session: ServerSession, puller: 
         for mutation in finished:
             state.mutations.finish(mutation, state.now())
             state.queue_changed.set()  # the next ALTER may have waited for it
+            if mutation.entry.alter_version >= 0:
+                state.parts_changed.set()  # and so may the assignment of later mutations
         if finished:
             seconds = _SHORTEST_SECONDS
         else:

@@ -9,12 +9,13 @@ from __future__ import annotations
 from functools import partial
 
 from coordinator.api import Check, NoNode, Set
-from replica.api.errors import CannotParseText
+from replica.api.errors import CannotParseText, ReplicaStatusChanged
 from replica.keeper.column_ids import read_column_ids
+from replica.keeper.entry_znode import read_entry
 from replica.keeper.session import ServerSession
 from replica.metadata.shared_metadata import SharedMetadata
 from replica.protocol.log_entry import EntryType, LogEntry
-from replica.protocol.znodes import ReplicaZnodes
+from replica.protocol.znodes import ReplicaZnodes, sequence_number
 from replica.state.replicated import TableState
 
 
@@ -26,7 +27,11 @@ async def alter_metadata(state: TableState, session: ServerSession, entry: LogEn
 
 
 async def clone_metadata(state: TableState, session: ServerSession, source: ReplicaZnodes) -> None:
-    """Catch up with the ALTERs that another replica has executed. Call it after reading that replica's queue."""
+    """Catch up with the ALTERs that another replica has executed. Call it after reading that replica's queue.
+
+    Unlike ClickHouse, it does not take over a stale version, under which renamed columns would lose their values.
+    Raises ReplicaStatusChanged until the source is repaired, unless a pending ALTER shows the right version.
+    """
     while True:
         try:
             version, stat = await session.get(source.metadata_version)
@@ -37,12 +42,32 @@ async def clone_metadata(state: TableState, session: ServerSession, source: Repl
             ):
                 raise  # the source was dropped, and its ALTERs must come from another replica
             return  # replicas of old releases have no such znode
-        if not int(version):
-            return
+        if not (int(version) or stat.version or state.definition.metadata_version):
+            return  # neither replica was ever altered
+        latest = (await session.get(state.znodes.table.metadata))[1].version
+        known = max(int(version), state.definition.metadata_version)
+        pending = await _pending_alters(state, session, source) if known < latest else []
         (columns, _), (metadata, _) = await session.get(source.columns), await session.get(source.metadata)
         if (await session.get(source.metadata_version))[1].version == stat.version:
-            await _advance(state, session, SharedMetadata(int(version), columns.decode(), metadata.decode()))
-            return
+            break
+    if known < latest and not pending:
+        raise ReplicaStatusChanged(
+            f"Cannot clone {source.name}: {source.metadata_version} holds {int(version)}, but the table has version "
+            f"{latest} and no ALTER is pending there. Repair {source.name} first; see `chsim check`"
+        )
+    if number := max(int(version), min(pending, default=0) - 1):
+        await _advance(state, session, SharedMetadata(number, columns.decode(), metadata.decode()))
+
+
+async def _pending_alters(state: TableState, session: ServerSession, replica: ReplicaZnodes) -> list[int]:
+    """Return the versions that a replica has yet to execute. The log is read first, as entries move to the queue."""
+    table, pointer = replica.table, int((await session.get(replica.log_pointer))[0] or b"0")
+    paths = [table.log_entry(name) for name in await session.children(table.log) if sequence_number(name) >= pointer]
+    found = await session.get_many(paths)
+    queued = [replica.queue_entry(name) for name in await session.children(replica.queue)]
+    answers = zip(paths + queued, [*found, *await session.get_many(queued)], strict=True)
+    entries = [read_entry(path, *answer, state.structure.settings) for path, answer in answers if answer]
+    return [each.alter_version for each in entries if each.type is EntryType.ALTER_METADATA]
 
 
 async def load_metadata_version(state: TableState, session: ServerSession) -> None:
