@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.simulation.faults.at_disk_operations import AtDiskOperations
@@ -28,6 +28,7 @@ from clickhouse_sim.simulation.model.standard_table import FOLDER, REPLICAS, TAB
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.equal_parts import check_equal_parts
 from clickhouse_sim.simulation.properties.followed import FollowedProperties
+from clickhouse_sim.simulation.properties.metadata_versions import CORRECTED, REFUSED, MetadataVersions
 from clickhouse_sim.simulation.properties.mutations.from_disk import DiskFeed
 from clickhouse_sim.simulation.properties.mutations.from_log import LogFeed
 from clickhouse_sim.simulation.properties.mutations.merging_model import MergingModel
@@ -35,19 +36,20 @@ from clickhouse_sim.simulation.properties.mutations.row_model import FINISHES, R
 from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run, run_checked
 from clickhouse_sim.simulation.properties.nothing_goes_on import check_stops
 from clickhouse_sim.simulation.properties.queue_adds_up import check_queue
-from clickhouse_sim.simulation.properties.schema_model import check_values
+from clickhouse_sim.simulation.properties.schema_model import ONE_SCHEMA, check_values
 from clickhouse_sim.simulation.workloads.alters import AlterWorkload
 from clickhouse_sim.simulation.workloads.inserts import ALL_QUORUMS, NO_QUORUM, insert_blocks
 from clickhouse_sim.simulation.workloads.mutations import MutationWorkload
 from clickhouse_sim.simulation.workloads.operator import intervene_now_and_again, let_everything_go
 from clickhouse_sim.simulation.workloads.partitions import SOURCE_TABLE, fill_source
+from clickhouse_sim.simulation.workloads.stale_versions import StaleVersionWorkload
 from clickhouse_sim.simulation.workloads.table_statements import RENAMED, TableStatementWorkload
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import Session
 from coordinator.core.processor import Transaction
 from replica.api.commands import Engine
-from replica.api.errors import ChecksumDoesntMatch, CorruptedData
+from replica.api.errors import ChecksumDoesntMatch, ClickHouseError, CorruptedData
 from replica.service.server import DEFAULT_DATABASE
 from replica.storage.file_names import table_folder
 
@@ -111,7 +113,9 @@ class _Run:
         self._faults = Faults(self._scene, plan.longest_down_seconds, plan.always, quorums=plan.quorums)
         self._disk_faults: AtDiskOperations | None = None
         self._workload = MutationWorkload(plan, cluster.client("mutations"), tape, names, model, self._feed.active)
-        self._alters = AlterWorkload(cluster.client("alters"), tape, names, self._columns_on)
+        self._alters = AlterWorkload(cluster.client("alters"), tape, names, self._columns_on, model.sometimes)
+        self._versions = MetadataVersions(self._version_on, self._alters.model.sent, model.sometimes)
+        self._stale = StaleVersionWorkload(cluster, cluster.client("versions"), tape, self._versions)
         if recording is not None:
             recording.course = lambda: self._faults.course(model.sometimes)
 
@@ -143,7 +147,8 @@ class _Run:
         self._followed.follow(transaction)
         if isinstance(self._feed, LogFeed) and self._followed.broken is None:
             with _failing_the_run():
-                self._feed.follow(TableTransaction.of(TABLE, transaction))
+                self._feed.follow(seen := TableTransaction.of(TABLE, transaction))
+                self._versions.follow(seen)
 
     def _moved(self, name: str, source: str, target: str) -> None:
         self._followed.moved(name, source, target)
@@ -190,6 +195,9 @@ class _Run:
             group.create_task(self._workload.mutate())
             if plan.alters:
                 group.create_task(self._alters.alter(plan.alters, pause))
+            if plan.alters and plan.replicated:
+                self._model.sometimes |= {REFUSED: 0, CORRECTED: 0}
+                group.create_task(self._stale.set_back(2 * pause))
             if plan.table_statements:
                 tables = TableStatementWorkload(self._cluster.client("tables"), tape, names, self._model.sometimes)
                 group.create_task(tables.run(plan.table_statements, pause))
@@ -203,20 +211,21 @@ class _Run:
         while not working.done():
             if self._world.now() > deadline:
                 raise DidNotConverge(f"clients are still waiting {_LONGEST_WORK_SECONDS} s after healing")
-            await self._force_start(session)
+            await self._apply_remedies(session)
             await asyncio.wait([working], timeout=30)
         await asyncio.sleep(LONGEST_WAY_SECONDS)  # for statements that were not answered
 
-    async def _force_start(self, session: Session) -> None:
+    async def _apply_remedies(self, session: Session) -> None:
         if self._plan.replicated:
             await force_starts(self._cluster, session)
+            await self._stale.remedy(session)
 
     async def _converge(self, session: Session) -> None:
         deadline = self._world.now() + CONVERGENCE_SECONDS
         busy = unfinished = None
         while self._world.now() < deadline:
             await asyncio.sleep(2)
-            await self._force_start(session)
+            await self._apply_remedies(session)
             before = await self._position(session)
             busy = await self._cluster.why_not_quiet(session) if self._plan.replicated else None
             if busy or (unfinished := self._unfinished()):
@@ -249,12 +258,22 @@ class _Run:
             return []
         return [each.name for each in self._cluster.server(name).table(DEFAULT_DATABASE, "t").definition.columns]
 
+    def _version_on(self, name: str) -> int | None:
+        if name in self._world.running:
+            with suppress(ClickHouseError):
+                return self._cluster.server(name).table(DEFAULT_DATABASE, "t").state.definition.metadata_version
+        return None
+
     async def _check_schema(self) -> None:
         servers = {name: self._cluster.server(name) for name in self._names}
         definitions = {name: each.table(DEFAULT_DATABASE, "t").definition for name, each in servers.items()}
         columns = self._alters.model.check_definitions(definitions)
         for name, server in servers.items():
             check_values(name, await server.scan(DEFAULT_DATABASE, "t"), columns)
+            if self._plan.replicated:
+                wrong = server.replicated_table(DEFAULT_DATABASE, "t").state.wrong_metadata_version
+                if wrong is not None:
+                    raise PropertyBroken(ONE_SCHEMA, f"{name} still refuses ALTERs for its metadata_version {wrong}")
 
     async def _check(self, session: Session) -> None:
         if self._plan.alters:

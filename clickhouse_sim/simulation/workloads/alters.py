@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 
 import pyarrow as pa
 
 from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.model.alter_statements import EXPLICIT_VALUES, FIRST_ALTER, AlterStatement, draw_alter
+from clickhouse_sim.simulation.model.names import Name
+from clickhouse_sim.simulation.properties.metadata_versions import REFUSED
 from clickhouse_sim.simulation.properties.schema_model import SchemaModel
 from replica.api.commands import AlterTable, InsertOptions
 from replica.api.errors import ClickHouseError
@@ -24,6 +25,7 @@ class AlterWorkload:
     chance: Chance
     replicas: Sequence[str]
     columns_on: Callable[[str], Sequence[str]]
+    sometimes: dict[Name, int]
     model: SchemaModel = field(default_factory=SchemaModel)
 
     async def prepare(self) -> None:
@@ -42,9 +44,12 @@ class AlterWorkload:
 
     async def _alter(self, number: int) -> None:
         replica = self.chance.choose("replica of an alter", self.replicas)
-        with suppress(ClickHouseError):
+        try:
             statement = draw_alter(self.chance, number, self.columns_on(replica))
             await self._send(replica, statement, self.chance.choose("alter_sync", (0, 1, 2)))
+        except ClickHouseError as error:
+            if "its metadata_version znode" in error.message:
+                self.sometimes[REFUSED] += 1
 
     async def _send(self, replica: str, statement: AlterStatement, sync: int) -> None:
         self.model.sent[statement.marker] = statement
