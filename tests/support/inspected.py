@@ -3,6 +3,7 @@
 import json
 import lzma
 from functools import cache
+from hashlib import md5
 
 from click.testing import CliRunner
 
@@ -64,7 +65,7 @@ def alter(version):
 
 
 def header(content=b"a", compression=b"a"):
-    return PartHeader(bytes(16), 1, 1, compression * 16, bytes(16), content * 16).to_bytes()
+    return PartHeader(bytes(16), 1, 1, compression * 16, bytes(16), (content * 16)[:16]).to_bytes()
 
 
 class Tree:
@@ -109,7 +110,8 @@ class Tree:
 
     def parts(self, replica, *names):
         for name in names:
-            self.put(f"replicas/{replica}/parts/{name}", header())
+            content = b"a" if name == "all_0_0_0" else md5(name.encode()).digest()
+            self.put(f"replicas/{replica}/parts/{name}", header(content))
         return self
 
     def queue(self, replica, text, **reported):

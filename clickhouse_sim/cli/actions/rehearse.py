@@ -8,7 +8,6 @@ from pathlib import Path
 
 import click
 
-from clickhouse_sim.cli.actions.diagnose import require_replica
 from clickhouse_sim.cli.actions.origin import Origin
 from clickhouse_sim.cli.output.messages import narrate, told_if_slow
 from clickhouse_sim.cli.output.rehearsals import headline, print_rehearsal, summary
@@ -93,7 +92,10 @@ def _read(origin: Origin, table: str | None, detail: Detail, stuck_after: float)
 def _steps(rehearsal: Rehearsal, request: Request, statements: list[str]) -> list[Step]:
     table = rehearsal.waits.table
     for name in (request.replica, *request.start):
-        require_replica(name, [table])
+        if name is not None and name not in (known := [each.name for each in table.replicas]):
+            raise click.UsageError(
+                f"The znodes have no replica {name}, so it cannot be simulated. The replicas are {listed(known, 10)}."
+            )
     running = [each.name for each in table.replicas if each.is_running]
     if wrong := [name for name in request.start if name in running]:
         raise click.UsageError(f"--start: {wrong[0]} is already running. To restart it, use SYSTEM RESTART REPLICA.")

@@ -28,7 +28,8 @@ def summary(report: Report) -> str:
     if report.verdict is Verdict.NONE or report.with_steps is None:
         return " ".join(report.reasons)
     if report.verdict is Verdict.CURED:
-        return f"Nothing is lost or duplicated with {counted(report.seeds, 'seed')}."
+        condition = ", if what is assumed above is true" * bool(report.with_steps.assumptions)
+        return f"Nothing is lost or duplicated with {counted(report.seeds, 'seed')}{condition}."
     outcome = report.with_steps.outcome
     if report.verdict is Verdict.NOT_CURED:
         return f"The table still has {listed(outcome.problems) or 'pending work or replicas that differ'}."

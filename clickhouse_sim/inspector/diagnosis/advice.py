@@ -161,7 +161,9 @@ def _expand(template: Mapping[str, str], case: Values, names: Mapping[str, Table
 
 
 def step_text(step: Step) -> str:
-    return next(_sentences([step])).removesuffix(";")
+    """A repair need not name its replica, so the name is added."""
+    text = next(_sentences([step])).removesuffix(";")
+    return f"for {step.replica}: {text}" if step.action is Action.REPAIR and step.replica not in text else text
 
 
 def _sentences(steps: Sequence[Step | str]) -> Iterator[str]:

@@ -122,6 +122,8 @@ def _obstacle(table: Table, replica: Replica, disk: Disk, part: PartName) -> str
     numbers = [part.mutation, *(each.entry.block_numbers.get(partition, 0) for each in table.mutations)]
     if max(numbers) > oldest:
         return "has parts that would skip a mutation"
+    if pair := next((pair for pair in table.identical_parts() if pair[0].partition_id == partition), None):
+        return f"would deduplicate one of the identical parts {listed(pair)}"
     rows = (replica.server.detached if replica.server else None) or ()
     if names := [row["name"] for row in rows if row["partition_id"] == partition and not row["reason"]]:
         return f"would also attach {listed(names)} from detached/"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import combinations
@@ -12,14 +11,13 @@ from clickhouse_sim.inspector.diagnosis.remedy_values import has_log_gap, missin
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.table import Replica, Table
-from clickhouse_sim.inspector.sources.snapshot import Node, name_of
+from clickhouse_sim.inspector.sources.snapshot import name_of
 from replica.api.errors import ChecksumDoesntMatch, ClickHouseError
 from replica.protocol.part_name import PartName
 from replica.protocol.plurals import counted
 from replica.storage.checksums import PartHeader, compare
 
 _PARTS_TO_DELAY_INSERT = 1000
-_OLD_CHECKSUMS = b"checksums format version: 5\n"
 
 
 def only_on_inactive(waits: Waits) -> Iterator[Finding]:
@@ -78,7 +76,7 @@ def checksums(waits: Waits) -> Iterator[Finding]:
     headers: dict[PartName, dict[bytes, str]] = defaultdict(dict)
     for replica in table.replicas:
         for part in replica.parts:
-            if header := _header(table, replica.registered[part]):
+            if header := table.part_header(replica.registered[part]):
                 headers[part].setdefault(header, replica.name)
     different, undecodable = [], []
     sides: dict[str, object] = {}
@@ -104,20 +102,8 @@ def _sides(table: Table, part: PartName) -> dict[str, object]:
     """Return the part's directory, the replicas with its first copy, and those with another."""
     paths = {each.name: each.registered[part] for each in table.replicas if part in each.registered}
     first = next(iter(paths.values()))
-    same = [name for name, path in paths.items() if _header(table, path) == _header(table, first)]
+    same = [name for name, path in paths.items() if table.part_header(path) == table.part_header(first)]
     return {"part": name_of(first), "one": same, "rest": [name for name in paths if name not in same]}
-
-
-def _header(table: Table, path: str) -> bytes | None:
-    """Without use_minimalistic_part_header_in_zookeeper, the same fields are in two child znodes."""
-    nodes = table.snapshot.nodes
-    if nodes[path].data:
-        return nodes[path].data
-    columns, sums = (nodes.get(f"{path}/{name}", Node()).data for name in ("columns", "checksums"))
-    if not (columns and sums):
-        return None
-    digest = hashlib.blake2b(columns, digest_size=16).digest()
-    return b"part header format version: 1\n" + digest + sums.removeprefix(_OLD_CHECKSUMS)
 
 
 def part_counts(waits: Waits) -> Iterator[Finding]:

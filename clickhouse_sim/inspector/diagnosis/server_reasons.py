@@ -65,6 +65,13 @@ def latest_reason(row: Row) -> tuple[str, bool]:
     return exception, bool(exception)
 
 
+def own_failure(row: Row) -> str:
+    """Return the entry's exception, unless it only reflects SYSTEM STOP, a limit or a missing source."""
+    text, is_exception = latest_reason(row)
+    is_wait = _kind(_STOPPED | _THROTTLED, text) or _kind(_FAILING, text) == "sends-stopped" or NO_SOURCE in text
+    return text if is_exception and not is_wait else ""
+
+
 def reported_cause(replica: str, entry_type: str, row: Row, is_overdue: bool) -> Cause | None:
     """Return the cause according to the server, or None if it gives none."""
     text, is_exception = latest_reason(row)

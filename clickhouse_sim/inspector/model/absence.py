@@ -15,7 +15,7 @@ from clickhouse_sim.inspector.model.ddl import DdlLog
 from clickhouse_sim.inspector.model.servers import without_definition
 from clickhouse_sim.inspector.model.table import Absence, Replica, Table
 from clickhouse_sim.inspector.sources.discovery import TableName
-from clickhouse_sim.inspector.sources.snapshot import Snapshot
+from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 
 _DROP_DELAY = 480  # the default of database_atomic_delay_before_drop_table_sec
 _Endpoint = tuple[str, int]
@@ -73,7 +73,20 @@ def _servers(snapshot: Snapshot, placed: list[tuple[Table, Replica, _Endpoint | 
             same = [at for at in endpoints if at[0] == host and host not in ("localhost", "127.0.0.1", "::1")]
             if len(same) == 1 and not report.error and report.name not in found.values():
                 found.setdefault(same[0], report.name)
+    # The other tables may be outside the selection. A server normally uses one replica name for all of them.
+    unknown = [each for each in snapshot.servers if each.name not in found.values()]
+    for _, replica, at in placed:
+        if at and at not in found:
+            namesakes = [each for each in unknown if _lacks_only_table(each, replica)]
+            if len(namesakes) == 1 and all(other == at for _, each, other in placed if each.name == replica.name):
+                found[at] = namesakes[0].name
     return found
+
+
+def _lacks_only_table(report: ServerReport, replica: Replica) -> bool:
+    rows = report.rows.get("replicas", ())
+    has_table = any((row["database"], row["table"]) == replica.table_name for row in rows)
+    return not has_table and any(row["replica_name"] == replica.name for row in rows)
 
 
 def _dropped_on(snapshot: Snapshot, replica: Replica) -> set[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from bisect import bisect_left
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -16,6 +17,8 @@ from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.protocol.znodes import Host
 from replica.quorum.status import QuorumStatus
+
+_OLD_CHECKSUMS = b"checksums format version: 5\n"
 
 
 @dataclass(slots=True)
@@ -177,6 +180,28 @@ class Table:
     def is_chsim(self, replica: Replica) -> bool:
         """A ClickHouse replica on the same ZooKeeper can have the name of a local member."""
         return "scheme: http" not in self.node(f"replicas/{replica.name}/host").text
+
+    def part_header(self, path: str) -> bytes | None:
+        """Without use_minimalistic_part_header_in_zookeeper, the same fields are in two child znodes."""
+        nodes = self.snapshot.nodes
+        if nodes[path].data:
+            return nodes[path].data
+        columns, sums = (nodes.get(f"{path}/{name}", Node()).data for name in ("columns", "checksums"))
+        if not (columns and sums):
+            return None
+        digest = hashlib.blake2b(columns, digest_size=16).digest()
+        return b"part header format version: 1\n" + digest + sums.removeprefix(_OLD_CHECKSUMS)
+
+    def identical_parts(self) -> list[tuple[PartName, PartName]]:
+        """Return pairs of parts of one partition with equal checksums. ATTACH deduplicates the second of each."""
+        first: dict[tuple[str, bytes], PartName] = {}
+        pairs = set()
+        for replica in self.replicas:
+            for part in replica.parts:
+                header = self.part_header(replica.registered[part])
+                if header and (other := first.setdefault((part.partition_id, header), part)).is_disjoint(part):
+                    pairs.add((other, part))
+        return sorted(pairs)
 
     def holders(self, part: PartName) -> list[Replica]:
         return [replica for replica in self.replicas if replica.has(part)]

@@ -6,12 +6,11 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict
-from clickhouse_sim.inspector.diagnosis.explanations import explain
 from clickhouse_sim.inspector.diagnosis.mutations import lock_cause
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import with_full_range
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_part
-from clickhouse_sim.inspector.model.table import Replica
+from clickhouse_sim.inspector.model.table import Replica, Table
 from clickhouse_sim.inspector.sources.capture import ID_DIRECTORIES
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import child_of, name_of, parent_of
@@ -22,7 +21,7 @@ from coordinator.api import Create
 from coordinator.core.tree import Node, Tree
 from replica.api.commands import CreateTable
 from replica.metadata.table_structure import TableStructure
-from replica.protocol.log_entry import AlterMetadata, LogEntry, MergeType
+from replica.protocol.log_entry import MERGE_TYPES, AlterMetadata, LogEntry, MergeType
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.protocol.znodes import Host, ReplicaContents, TableZnodes, table_creation
@@ -49,7 +48,8 @@ class Incident:
         self.table = table = waits.table
         self.paths = TableZnodes(table.path)
         self.name: TableName = table.table_name or (DEFAULT_DATABASE, name_of(table.path))
-        self.explanations = explain(waits)
+        self._followers = _followers(table)
+        self._late = {each.name: _late_inserts(each) for each in table.replicas}
         # A file may lack the stat fields.
         alters = (version for queue in waits.queues.values() for version in queue.alters)
         versions = (each.metadata_version or 0 for each in table.replicas if not table.node("metadata").stat.mzxid)
@@ -57,7 +57,10 @@ class Incident:
         self.versions = {each.name: self._version(each) for each in table.replicas}
         self._structure = TableStructure.from_definition(self._definition(min(self.versions.values(), default=0)))
         self.unregistered = {each.name: _unregistered(waits, each) for each in table.replicas}
-        self.disks = {each.name: _disk(waits, each) | self.unregistered[each.name] for each in table.replicas}
+        self.disks = {
+            each.name: _disk(waits, each) | self.unregistered[each.name] | self._late[each.name]
+            for each in table.replicas
+        }
         self.detached = {each.name: dict(_detached(each)) for each in table.replicas}
         self.locks = [
             each for each in table.locks if lock_cause(table, each, waits.stuck_after).verdict is Verdict.STUCK
@@ -72,13 +75,16 @@ class Incident:
         self.stored = self._rows(part for disk in self.disks.values() for part in disk)
         self.expected = self._expected()
         self.znodes = dict(self._znodes())
+        for name, part in ((name, part) for name, parts in self._late.items() for part in parts):
+            header = self.blocks.image(part).header.to_bytes()
+            self.znodes[self.paths.replica(name).part(str(part))] = _EMPTY._replace(data=header)
         self._add_optional_znodes()
 
     def definition(self, replica: str) -> CreateTable:
         """A replica that is not in the snapshot gets the shared metadata version."""
         # Retrying a long queue is most of the cost of a run.
         settings = {f"max_postpone_time_for_failed_replicated_{each}_ms": "120000" for each in ("fetches", "merges")}
-        if any(each.cause == "no-leader" for each in self.explanations):
+        if replica in self._followers:
             settings["replicated_can_become_leader"] = "0"
         settings["max_bytes_to_merge_at_max_space_in_pool"] = "0"  # placeholders are tiny, so all would be merged
         return replace(self._definition(self.versions.get(replica, self._shared_version)), settings=settings)
@@ -226,6 +232,25 @@ def _is_sequential(name: str) -> bool:
     return len(name) >= 10 and name[-10:].isascii() and name[-10:].isdigit()
 
 
+def _followers(table: Table) -> set[str]:
+    """Return the replicas that may not lead. Old releases elect one leader, and the others forward statements."""
+    election = table.node("leader_election")
+    if election.gap or any(table.node(f"leader_election/{name}").stat.ephemeral_owner for name in election.children):
+        return set()
+    return {
+        each.name
+        for each in table.replicas
+        if each.is_working and each.server and not each.server.status["is_leader"]
+    }
+
+
+def _late_inserts(replica: Replica) -> set[PartName]:
+    """Return the parts that the replica committed after its parts were listed, and before the log was read."""
+    own = (each for each in _decoded(replica.uncopied) if each.source_replica == replica.name)
+    added = (part for each in own if each.type not in MERGE_TYPES for part in _made(each))
+    return {part for part in added if not replica.has(part)} if replica.is_working else set()
+
+
 def _disk(waits: Waits, replica: Replica) -> set[PartName]:
     """Without the server's rows, a replica has the parts that it has registered."""
     if replica.server and replica.server.parts is not None and not replica.is_working:
@@ -243,5 +268,7 @@ def _unregistered(waits: Waits, replica: Replica) -> set[PartName]:
 
 def _detached(replica: Replica) -> Iterator[tuple[str, PartName]]:
     for row in (replica.server and replica.server.detached) or ():
-        if "/" not in row["name"] and (part := DetachedName.parse(row["name"]).part or decode_part(row["name"])):
+        if part := decode_part(row["name"]):
+            yield str(part), part  # without the month syntax
+        elif "/" not in row["name"] and (part := DetachedName.parse(row["name"]).part):
             yield row["name"], part

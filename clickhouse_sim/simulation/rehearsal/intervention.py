@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
@@ -17,6 +18,8 @@ from replica.api import commands
 from replica.protocol.part_name import PartName
 from replica.storage.file_names import DETACHED, MERGE_PREFIX
 
+_PART_ZNODE = re.compile(r"(.*/replicas/[^/]+/parts)/([^/]+)(?:/columns|/checksums)?")
+
 
 class Intervention:
     """`assumptions` are facts that the result depends on and the snapshot does not show. `doubts` rule out a cure."""
@@ -27,6 +30,7 @@ class Intervention:
         self._stage = stage
         self._world, self._incident, self._failures = stage.world, stage.incident, stage.failures
         self._killed: set[str] = set()
+        self._attached: set[str] = set()
         self._identifiers = Identifiers()
         self._sql_session = Session()
         self._sql_session.context = replace(self._sql_session.context, database=stage.incident.name[0])
@@ -40,6 +44,7 @@ class Intervention:
             case Action.SQL:
                 await self._run_sql(name, step.value)
             case Action.START if not is_running:
+                self.assumptions.append(f"{name} is stopped, and has not detached or dropped the table.")
                 self._restarted(name)
                 self._stage.start(name)
                 await self._stage.wait_for_tables()
@@ -48,6 +53,9 @@ class Intervention:
                 session = next(each.session for each in self._incident.table.replicas if each.name == name)
                 if holder := self._stage.lock_holders.pop(session, None):
                     await holder.close()
+            case Action.SET_ZNODE if found := _PART_ZNODE.fullmatch(step.target):
+                # Old releases need children of the znode, and may use the month syntax. The model takes neither.
+                await self._stage.set_znode(f"{found[1]}/{decode_part(found[2])}", b"")
             case Action.SET_ZNODE:
                 await self._stage.set_znode(step.target, step.value.encode())
             case Action.DELETE_ZNODE:
@@ -76,6 +84,7 @@ class Intervention:
             case commands.AttachPartition():
                 self._prepare_attach(replica, command.part)
                 self._check_mutations(replica, command)
+                self._check_identical(command)
             case commands.KillMutation(mutation_id=killed):
                 self._kill(killed)
             case commands.SwitchAction(action=commands.Action.REPLICATED_SENDS, stop=False):
@@ -129,6 +138,16 @@ class Intervention:
                 f"detached/ on {replica} has no older part of the partition. The snapshot does not list it, and "
                 "ATTACH PARTITION would add such a part too."
             )
+
+    def _check_identical(self, command: commands.AttachPartition) -> None:
+        """Real parts with equal content have different placeholders, so the model does not deduplicate them."""
+        self._attached.add(command.part or command.partition_id)
+        for pair in self._incident.table.identical_parts():
+            if all(self._attached & {"", part.partition_id, str(part)} for part in pair):
+                self.doubts.append(
+                    f"Parts {pair[0]} and {pair[1]} are identical, so ATTACH can deduplicate one of them."
+                )
+                return
 
     def _check_mutations(self, replica: str, command: commands.AttachPartition) -> None:
         """An attached part gets a new block number, so earlier mutations count it as done."""

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict
-from clickhouse_sim.inspector.diagnosis.server_reasons import NO_SOURCE, latest_reason
+from clickhouse_sim.inspector.diagnosis.server_reasons import own_failure
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.model.table import Replica
 from clickhouse_sim.inspector.sources.snapshot import name_of
@@ -24,6 +24,7 @@ _STOPS = {
 }
 ON_DISK = ("part-already-on-disk", "part-unregistered")
 """The kinds of entries that fail because of a part on the disk, which the model can have too."""
+_NO_HOLDER = ("part-on-inactive-replica", "part-lost")
 _WORK = {
     EntryType.GET_PART: FETCH_PREFIX,
     EntryType.ATTACH_PART: FETCH_PREFIX,
@@ -76,14 +77,15 @@ def _failures(waits: Waits, replica: Replica, blocks: Blocks) -> Iterator[tuple[
         row, entry = replica.reported(each), each.entry
         if not (row and entry and entry.new_part and entry.type in _WORK):
             continue
-        text, is_exception = latest_reason(row)
-        own, cause = waits.reported(replica, each), waits.cause(replica, each)
-        is_hanging = row["is_currently_executing"] and not cause.chain
-        is_failing = is_exception and NO_SOURCE not in text and own and own.kind not in (*_STOPS, "sends-stopped")
-        if cause.verdict is Verdict.WAITING or cause.kind in ON_DISK or not (is_failing or is_hanging):
+        own, cause, text = waits.reported(replica, each), waits.cause(replica, each), own_failure(row)
+        if row["is_currently_executing"] and not cause.chain and cause.verdict is not Verdict.WAITING:
+            text = text or "It makes no progress"
+        # The last attempt to reach a replica that has since gone offline has also failed.
+        is_outdated = own and own.kind == "source-unreachable" and cause.kind in _NO_HOLDER
+        if is_outdated or cause.kind in ON_DISK or not text:
             continue
-        text = text if is_exception else "It makes no progress"
         kind = own.kind if own and cause.chain else cause.kind
+        kind = "entry-failing" if kind == "executing" else kind
         if own and own.kind in _ENVIRONMENTAL:
             yield Failure(replica.name, own.kind, _ENVIRONMENTAL[own.kind], None), text
         else:

@@ -18,6 +18,7 @@ from clickhouse_sim.inspector.diagnosis.causes import replica_cause
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.explanations import explain
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
+from clickhouse_sim.inspector.diagnosis.rebuilt_queue import with_full_range
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
@@ -255,7 +256,8 @@ def _problems(findings: list[Finding], path: str) -> list[Finding]:
 
 def _subject(entry: DecodedEntry) -> str:
     """An entry gets another name when it is copied from the log, and a merge can become a fetch."""
-    return entry.new_part or entry.detail or entry.znode
+    part = entry.entry and with_full_range(entry.entry).new_part
+    return str(part or entry.type or entry.znode)
 
 
 def _unique(texts: list[str]) -> list[str]:

@@ -10,6 +10,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.simulation.rehearsal.incident import Incident
 from clickhouse_sim.simulation.scenarios.sql import Link
 from clickhouse_sim.sql.ddl.create import DerivedCreate
@@ -116,6 +117,8 @@ class PlaceholderLink(Link):
         values: dict[str, Any] = {"database": incident.name[0], "table": incident.name[1]} if name[1] else {}
         if value := getattr(command, "partition", ""):
             values |= {"partition": "", "partition_id": self._partition_key().id_of(value)}
+        if part := decode_part(getattr(command, "part", "")):
+            values["part"] = str(part)  # without the month syntax
         return replace(command, **values)
 
     def _partition_key(self) -> PartitionKey:

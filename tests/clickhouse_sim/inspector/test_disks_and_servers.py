@@ -10,7 +10,7 @@ from clickhouse_sim.inspector.sources.readers import SnapshotReader
 from clickhouse_sim.inspector.sources.recheck import changed_znodes
 from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from replica.protocol.znodes import Host
-from tests.support.inspected import HEAD, NOW, Tree, alter, get, merge, mutate
+from tests.support.inspected import HEAD, NOW, Tree, alter, get, header, merge, mutate
 from tests.support.paths import ROOT
 
 MERGE = merge("all_0_0_0", "all_1_1_0", "all_0_1_1")
@@ -248,6 +248,11 @@ CAUSES = {
         "r1 lacks all_2_2_0 and r2 lacks all_3_3_0",
     ),
     "detached earlier": (in_detached(awaiting(), "all_7_7_0"), "stuck merged-part-conflict", "also attach all_7_7_0"),
+    "identical sources": (
+        Tree(replicas=("r2",)).put("replicas/r2/parts/all_1_1_0", header()).queue("r2", get("all_0_1_1")),
+        "stuck merged-part-conflict",
+        "identical parts all_0_0_0 and all_1_1_0",
+    ),
     "detached elsewhere": (in_detached(awaiting(), "5_7_7_0"), "stuck merged-part-missing", ""),
     "detached as broken": (in_detached(awaiting(), "broken_all_7_7_0", "broken"), "stuck merged-part-missing", ""),
     "sources on no disk": (disk(disk(awaiting(), "r1"), "r2"), "stuck merged-part-conflict", "disk that differs"),

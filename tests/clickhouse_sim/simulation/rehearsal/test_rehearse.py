@@ -5,7 +5,7 @@ import json
 import pytest
 
 from clickhouse_sim.inspector.sources.snapshot_file import save
-from tests.support.inspected import HEAD, Tree, alter, chsim, get, merge, mutate
+from tests.support.inspected import HEAD, Tree, alter, chsim, get, header, merge, mutate
 from tests.support.paths import ROOT
 
 CASES = ROOT / "tests/data/inspector"
@@ -174,7 +174,67 @@ def test_evading_a_failing_merge_is_no_cure(rehearse):
     sources = (f"all_{n}_{n}_0" for n in range(8))
     tree.queue("r1", merge(*sources, "all_0_7_1"), last_exception="Memory limit exceeded", **FAILED)
     sql = "ALTER TABLE t DETACH PARTITION ID 'all'; ALTER TABLE t ATTACH PARTITION ID 'all'"
-    assert rehearse(tree, "--sql", sql)["verdict"] == "no-verdict"
+    report = rehearse(tree, "--sql", sql)
+    assert (report["verdict"], report["reasons"]) == (
+        "no-verdict",
+        ["The merge that fails on r1 may be assigned again."],
+    )
+
+
+def test_attach_would_deduplicate_identical_parts(rehearse):
+    tree = Tree(replicas=("r1",)).put("replicas/r1/parts/all_1_1_0", header()).queue("r1", get("all_0_1_1"))
+    report = rehearse(
+        tree, "--sql", "ALTER TABLE t DETACH PARTITION ID 'all'; ALTER TABLE t ATTACH PARTITION ID 'all'"
+    )
+    assert (report["verdict"], "are identical" in report["reasons"][0]) == ("no-verdict", True)
+
+
+def test_an_insert_between_the_reads_of_parts_and_log_is_not_lost(rehearse):
+    tree = Tree().behind(**FETCHES_STOPPED)
+    tree.age = 0
+    assert rehearse(tree.put("log/log-0000000000", get("all_2_2_0")))["verdict"] == "cured"
+
+
+def test_a_replica_that_may_not_lead_refuses_partition_commands(rehearse):
+    tree = Tree().behind(**FETCHES_STOPPED)
+    tree.servers["r2"]["replicas"][0]["is_leader"] = 0
+    report = rehearse(tree, "--sql", "ALTER TABLE t DETACH PARTITION ID 'all'")
+    assert "not a leader" in report["with_intervention"]["failed_step"]
+
+
+def test_a_running_server_without_the_table_is_known_by_its_other_tables(rehearse):
+    tree = Tree().stop("r2").report("r2", "mutations")
+    tree.servers["r2"] = {
+        "replicas": [{"database": "db", "table": "u", "zookeeper_path": "/u", "replica_name": "r2"}]
+    }
+    report = rehearse(tree, "db.t")
+    assert (report["steps"][0]["value"], report["verdict"]) == ("ATTACH TABLE db.t", "cured")
+
+
+def test_the_exception_of_a_source_that_went_offline_is_not_imposed(rehearse):
+    tree = Tree().behind(last_exception="Connection refused", **FAILED).stop("r1")
+    assert rehearse(tree)["verdict"] == "cured"
+
+
+def test_a_fetch_that_a_stop_has_cancelled_is_not_a_failure(rehearse):
+    tree = Tree().behind(**FETCHES_STOPPED).parts("r1", "all_2_2_0")
+    tree.age = 0
+    tree.queue("r2", get("all_2_2_0"), last_exception="Fetching of part was cancelled", is_currently_executing=1)
+    assert rehearse(tree)["verdict"] == "cured"
+
+
+def test_a_mutation_that_has_just_begun_to_fail_keeps_failing(rehearse):
+    tree = Tree(age=0).behind(**FETCHES_STOPPED).mutation()
+    tree.queue("r1", mutate("all_0_0_0", "all_0_0_0_5"), last_exception="Value passed to throwIf", num_tries=2)
+    assert rehearse(tree, "--sql", "SYSTEM START FETCHES", "--replica", "r2")["verdict"] == "not-cured"
+
+
+def test_steps_and_entries_of_old_releases_are_translated(rehearse):
+    assert rehearse(CASES / "reported/truncate-offline.jsonl.gz")["verdict"] == "cured"
+    tree = Tree().put("replicas/r1/parts/all_1_1_0").put("block_numbers/all", cversion=4)
+    tree.put("replicas/r1/parts/all_1_1_0/columns", "c").put("replicas/r1/parts/all_1_1_0/checksums", "s")
+    report = rehearse(tree)
+    assert (report["steps"][1]["target"][-9:], report["verdict"]) == ("checksums", "cured")
 
 
 def test_a_lock_is_held_until_its_server_stops(rehearse):
