@@ -38,7 +38,7 @@ async def check_up_parts(state: TableState, session: ServerSession, *, forced: b
     """
     registered = await _registered(state, session)
     dropped = await _dropped_by_queue(state, session)
-    unregistered = _unexpected(state, registered)
+    unregistered = _unexpected(state, set(registered))
     half_dropped = [part for part in unregistered if any(each.contains(part.name) for each in dropped)]
     unexpected = [part for part in unregistered if part not in half_dropped]
     flag = state.znodes.force_restore_data
