@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from statistics import median
 
 from benchmarks.processes import NotMeasured
 from benchmarks.report import Row, compared
@@ -20,7 +21,8 @@ _NOW = 1_800_000_000
 
 def rehearsal() -> list[Row]:
     _seconds(10)  # loads the modules
-    small, large = _seconds(_SMALL), _seconds(_LARGE)
+    rounds = [(_seconds(_SMALL), _seconds(_LARGE)) for _ in range(3)]
+    small, large = map(median, zip(*rounds, strict=True))
     return [compared(f"chsim rehearse, {_LARGE:,} parts", large, f"{_SMALL} parts", small, "{:,.1f} s", False, 12)]
 
 

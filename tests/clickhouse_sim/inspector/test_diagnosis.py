@@ -235,7 +235,7 @@ def test_a_mutation_waits_only_for_earlier_parts(block, cause):
 
 
 def test_the_manual_lists_every_kind():
-    manual = (ROOT / "docs/guides/inspector.md").read_text()
+    manual = (ROOT / "docs/reference/findings.md").read_text()
     assert [kind for kind in KINDS if f"`{kind}`" not in manual] == []
 
 
