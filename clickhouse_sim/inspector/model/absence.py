@@ -1,4 +1,4 @@
-"""Tell a replica whose table was dropped or detached from one whose server is down.
+"""Distinguish a replica whose table was dropped or detached from one whose server is down.
 
 In an Atomic database, DROP TABLE without SYNC ends the replica's session at once but leaves its znodes for
 database_atomic_delay_before_drop_table_sec. Nothing in them says so. ClickHouse: DatabaseCatalog.cpp.

@@ -94,7 +94,7 @@ def too_many(children: int) -> str:
 
 
 async def _has_only(reader: Reader, path: str, child: str, names: frozenset[str] | set[str]) -> bool:
-    """Tell a structure from a directory of tables that happen to have the names of its znodes."""
+    """Distinguish a structure from a directory of tables that happen to have the names of its znodes."""
     with suppress(RequestRefused):
         return names.issuperset(await reader.children(child_of(path, child)))
     return False
