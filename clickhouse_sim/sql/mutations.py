@@ -13,8 +13,9 @@ from clickhouse_sim.sql.select import Answer, Query, query_of
 from clickhouse_sim.sql.servers import Replica
 from replica.api.commands import KillMutation, Mutate
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled
-from replica.mutations.commands import ROW_EXISTS, SESSION_TIME_ZONE, VALIDATION_SETTINGS, statement_of
+from replica.mutations.commands import SESSION_TIME_ZONE, VALIDATION_SETTINGS, statement_of
 from replica.sql_engine.syntax import Node, children, parse, parse_expressions, string_node, to_sql, walk
+from replica.storage.row_mask import ROW_EXISTS
 
 KILL_COLUMNS = ("kill_status", "database", "table", "mutation_id", "command")
 
@@ -45,7 +46,8 @@ def parse_kill(tree: Node, context: Context) -> KillMutations:
 def parse_mutation(actions: Sequence[Node], name: tuple[str, str], context: Context) -> Mutate:
     """Return one mutation for the actions. ClickHouse counts CLEAR as an ALTER, which `alter_sync` waits for."""
     clears = any(action["command_type"].startswith("DROP_") for action in actions)
-    sync = max(_sync(context, "mutations_sync", 0), alter_sync(context) if clears else 0)
+    asked = (_sync(context, "mutations_sync", 0), alter_sync(context) if clears else 0)
+    sync = 2 if 2 in asked else max(asked)  # all replicas are more than the active ones
     return _mutation(actions, name, context, sync)
 
 

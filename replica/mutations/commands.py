@@ -14,9 +14,6 @@ from replica.protocol.quoting import abbreviated
 from replica.sql_engine.guard import check_access
 from replica.sql_engine.syntax import Node, children, name_parts, parse, string_of, to_sql, walk
 
-ROW_EXISTS = "_row_exists"
-"""A lightweight DELETE is an UPDATE that sets this column to 0."""
-
 VALIDATION_SETTINGS = ("allow_nondeterministic_mutations", "validate_mutation_query", "number_of_mutations_to_throw")
 SESSION_TIME_ZONE = "session_timezone"
 

@@ -19,9 +19,10 @@ from replica.protocol.part_name import PartName
 from replica.runtime.environment import OtherTables
 from replica.state.mutations import Failure, Mutation
 from replica.state.stored_table import ServerShare, StoredTable
-from replica.storage.current_rows import read_as_current
+from replica.storage.current_rows import read_with_mask
 from replica.storage.expiry import changes_expiry, part_with_ttl
 from replica.storage.part_files import PartImage, build_part, part_schema
+from replica.storage.row_mask import schema_of
 from replica.storage.ttl_file import stored_ttl
 
 
@@ -81,7 +82,7 @@ async def _rewrite(table: StoredTable, source: PartName, mutations: Sequence[Mut
 
     def job() -> PartImage:
         schema, written = structure.schema, part_schema(files)
-        rows = read_as_current(files, schema, environment.codec)
+        rows = read_with_mask(files, schema, environment.codec)
         held = set(map(written.column_id, written.names))
         absent = {name for name in rows.column_names if schema.column_id(name) not in held}
         recalculates = False
@@ -89,6 +90,7 @@ async def _rewrite(table: StoredTable, source: PartName, mutations: Sequence[Mut
             partitions = command.partition_ids(structure.partition_key)
             if rows.num_rows and (not partitions or source.partition_id in partitions):
                 before, rows = rows, mutator.apply(command, rows)
+                schema = schema_of(rows, structure.schema)
                 absent -= _columns_written(command, before, rows)
                 if absent and rows is not before:  # their defaults may read a changed column
                     rows = converted(rows.drop_columns(list(absent)), schema, schema, rows.column_names)
@@ -98,6 +100,7 @@ async def _rewrite(table: StoredTable, source: PartName, mutations: Sequence[Mut
         if recalculates:
             ttl_time = None if structure.settings.materialize_ttl_recalculate_only else time
             return part_with_ttl(rows, structure, environment.codec, ttl_time)
+        schema = schema_of(rows, structure.schema)
         kept = tuple(each for each in schema.stored.columns if each.name not in absent)
         schema = replace(schema, columns=kept or schema.stored.columns)
         return build_part(
@@ -111,6 +114,6 @@ def _columns_written(command: MutationCommand, before: pa.Table, after: pa.Table
     """Any other column that the part lacks stays absent, and keeps following its default."""
     if command.kind == "MATERIALIZE_COLUMN":
         return {command.column}
-    if command.kind == "REWRITE_PARTS" or (command.kind == "DELETE" and len(after) < len(before)):
+    if command.kind == "REWRITE_PARTS" or len(after) < len(before):
         return set(after.column_names)
     return set() if after is before else set(dict(command.assignments))

@@ -11,14 +11,14 @@ import pyarrow as pa
 from replica.api.errors import ClickHouseError, NotImplementedInModel
 from replica.expression.compile import compile_expression
 from replica.expression.defaults import complete, with_columns
-from replica.mutations.commands import ROW_EXISTS, MutationCommand
+from replica.mutations.commands import MutationCommand
 from replica.protocol.part_name import PartName
 from replica.runtime.environment import OtherTables, QueryEngine
 from replica.schema import Column, DataType, TableSchema, conform, parse_type
 from replica.schema.virtual_columns import VIRTUAL_COLUMNS
 from replica.state.scan import virtual_values
+from replica.storage.row_mask import MASK, ROW_EXISTS, existing, has_mask, schema_of
 
-_EXISTS = Column(ROW_EXISTS, parse_type("UInt8"), "1")
 _CONDITION = parse_type("Nullable(Bool)")
 _SOURCE = ("default", "__mutated")
 _RESULT = "__result"
@@ -34,21 +34,30 @@ class RowMutator:
     others: OtherTables
 
     def apply(self, command: MutationCommand, rows: pa.Table) -> pa.Table:
-        """Return the new rows, in the same order. Raises the errors of the expressions."""
+        """Return the new rows, in the same order. Raises the errors of the expressions.
+
+        `rows` and the result may have a mask. A command whose WHERE matches only masked rows changes nothing
+        (`isStorageTouchedByMutations`). Otherwise UPDATE also changes masked rows, and DELETE removes them.
+        """
         match command.kind:
             case "DELETE":
-                return rows.filter(~self._matches(command, self._inputs(command, rows)))
+                kept = ~self._matches(command, self._existing_inputs(command, rows))
+                return rows if kept.all() else existing(rows, self.schema).filter(kept)
+            case "APPLY_DELETED_MASK" | "REWRITE_PARTS":
+                return existing(rows, self.schema)
             case "UPDATE":
                 return self._update(command, rows)
             case "CLEAR_COLUMN":
                 cleared = [name for name in rows.column_names if command.column in (name, name.partition(".")[0])]
                 return self._clear(rows, cleared)
             case "MATERIALIZE_COLUMN" if self.schema.column(command.column).default_kind == "MATERIALIZED":
-                return complete(rows.drop_columns([command.column]), self.schema)
+                return self._complete(rows.drop_columns([command.column]))
         # Indices and projections are not stored, and reading a part has converted it to the current columns.
         return rows
 
     def _update(self, command: MutationCommand, rows: pa.Table) -> pa.Table:
+        if has_mask(rows, self.schema) and not self._matches(command, self._existing_inputs(command, rows)).any():
+            return rows
         inputs = self._inputs(command, rows)
         matches = self._matches(command, inputs)
         if rows.num_rows and not matches.any():
@@ -61,17 +70,17 @@ class RowMutator:
             data_type = self._readable.column(name).type
             values = self._evaluate(command, expression, data_type, matching)
             columns[name] = pa.chunked_array([*inputs[name].chunks, *values.chunks], data_type.arrow).take(positions)
-        updated = pa.table(columns)
-        if ROW_EXISTS in columns:
-            updated = updated.filter(columns[ROW_EXISTS].to_numpy() != 0)
-        rows = self._with_dependents(updated, dict(command.assignments))
+        rows = self._with_dependents(pa.table(columns), dict(command.assignments))
         for names in self.schema.nested_siblings:
             if any(name in names for name, _ in command.assignments):
                 conform(rows.select([name for name in names if name in columns]), self.schema)  # checks array sizes
         return rows
 
     def _clear(self, rows: pa.Table, names: list[str]) -> pa.Table:
-        return self._with_dependents(complete(rows.drop_columns(names), self.schema), names)
+        return self._with_dependents(self._complete(rows.drop_columns(names)), names)
+
+    def _complete(self, rows: pa.Table) -> pa.Table:
+        return complete(rows, schema_of(rows, self.schema))
 
     def _with_dependents(self, rows: pa.Table, changed: Iterable[str]) -> pa.Table:
         """Recompute the MATERIALIZED columns that read a changed column, unless they need an EPHEMERAL one."""
@@ -84,11 +93,11 @@ class RowMutator:
         }
         while more := {name for name, read in reads.items() if read & stale and not read & ephemeral} - stale:
             stale |= more
-        return complete(rows.drop_columns([n for n in rows.column_names if n in stale and n in reads]), schema)
+        return self._complete(rows.drop_columns([n for n in rows.column_names if n in stale and n in reads]))
 
     @property
     def _readable(self) -> TableSchema:
-        virtual = (each for each in (*VIRTUAL_COLUMNS, _EXISTS) if each.name not in self.schema)
+        virtual = (each for each in (*VIRTUAL_COLUMNS, MASK) if each.name not in self.schema)
         return TableSchema((*self.schema.columns, *virtual))
 
     def _inputs(self, command: MutationCommand, rows: pa.Table) -> pa.Table:
@@ -97,6 +106,10 @@ class RowMutator:
                 rows = rows.append_column(column.name, virtual_values(column, self.part, rows.num_rows))
         readable = self._readable
         return with_columns(rows, readable, (ROW_EXISTS, *sorted(command.identifiers & set(readable.names))))
+
+    def _existing_inputs(self, command: MutationCommand, rows: pa.Table) -> pa.Table:
+        inputs = self._inputs(command, rows)
+        return inputs.filter(rows[ROW_EXISTS].to_numpy() != 0) if has_mask(rows, self.schema) else inputs
 
     def _matches(self, command: MutationCommand, inputs: pa.Table) -> np.ndarray:
         return np.asarray(self._evaluate(command, command.predicate, _CONDITION, inputs).fill_null(False).to_numpy())

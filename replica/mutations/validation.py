@@ -13,7 +13,6 @@ from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDis
 from replica.expression.engine_evaluator import non_deterministic_functions
 from replica.metadata.shadow_table import normalised
 from replica.mutations.commands import (
-    ROW_EXISTS,
     SESSION_TIME_ZONE,
     VALIDATION_SETTINGS,
     MutationCommand,
@@ -28,6 +27,7 @@ from replica.protocol.part_name import PartName
 from replica.schema import TableSchema
 from replica.sql_engine.syntax import Node, children, parse_expressions, to_sql, walk
 from replica.state.stored_table import ServerShare, StoredTable
+from replica.storage.row_mask import ROW_EXISTS
 
 ANY_PART = PartName.inserted("all", 0)
 

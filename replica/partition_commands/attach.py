@@ -23,9 +23,10 @@ from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.runtime.cancellation import to_the_end
 from replica.state.stored_table import StoredTable
-from replica.storage.current_rows import read_as_current
+from replica.storage.current_rows import is_masked, read_as_current
 from replica.storage.part_files import COLUMNS_FILE, PartImage, part_columns_text, part_schema, verified_part
 from replica.storage.part_store import TemporaryPart
+from replica.storage.row_mask import with_mask
 
 
 async def attach_partition(table: StoredTable, command: AttachPartition) -> None:
@@ -98,6 +99,8 @@ async def _check_columns(table: StoredTable, name: PartName, image: PartImage) -
     """
     structure, environment = table.structure, table.environment
     schema, columns = structure.schema, dict(image.files.files)[COLUMNS_FILE].decode()
+    if is_masked(image.files, schema):
+        schema = with_mask(schema)
     if image.metadata_version > schema.version:
         raise IncompatibleColumns(
             f"Part {name} has metadata version {image.metadata_version}, but {table.full_name} has {schema.version}: "

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from replica.api.errors import IncompatibleColumns
 from replica.state.stored_table import StoredTable
-from replica.storage.current_rows import read_as_current
+from replica.storage.current_rows import read_with_mask
 from replica.storage.expiry import part_with_ttl
 from replica.storage.file_names import CLONE_PREFIX
+from replica.storage.part_files import PartImage
 from replica.storage.part_store import StoredPart, TemporaryPart
+from replica.storage.row_mask import schema_of
 
 
 def check_same_columns(table: StoredTable, source: StoredTable) -> None:
@@ -20,18 +22,19 @@ def check_same_columns(table: StoredTable, source: StoredTable) -> None:
 async def adopted_copy(table: StoredTable, source: StoredTable, part: StoredPart) -> TemporaryPart:
     """Link the part's files, or rewrite it if either table was ever altered or the order of columns differs.
 
-    A rewrite changes the checksum. Raises IncompatibleColumns, NoSuchDataPart, OSError, and as `read_as_current`.
+    A rewrite changes the checksum. Raises IncompatibleColumns, NoSuchDataPart, OSError, and as `read_with_mask`.
     """
     structure = table.structure
     ours, theirs, codec = structure.schema, source.structure.schema, table.environment.codec
-    names = ours.stored.names
-    if names == theirs.stored.names and not (ours.version or theirs.version or part.metadata_version):
+    if ours.stored.names == theirs.stored.names and not (ours.version or theirs.version or part.metadata_version):
         return await table.store.copy(source.store, part)
     check_same_columns(table, source)
+
+    def rewritten() -> PartImage:
+        rows = read_with_mask(files, theirs, codec)
+        return part_with_ttl(rows.select(schema_of(rows, ours).stored.names), structure, codec)
+
     with source.reading(part.name):
         files = await source.store.files(part.name)
-        image = await table.environment.workers.run(
-            "convert part",
-            lambda: part_with_ttl(read_as_current(files, theirs, codec).select(names), structure, codec),
-        )
+        image = await table.environment.workers.run("convert part", rewritten)
     return await table.store.write_temporary(CLONE_PREFIX, image)

@@ -13,9 +13,10 @@ from replica.runtime.environment import PartFiles
 from replica.schema import Column, TableSchema
 from replica.schema.virtual_columns import VIRTUAL_COLUMNS
 from replica.state.stored_table import StoredTable
-from replica.storage.current_rows import batches_as_current
+from replica.storage.current_rows import batches_as_current, is_masked
 from replica.storage.part_files import BATCH_ROWS
 from replica.storage.part_store import StoredPart
+from replica.storage.row_mask import MASK, ROW_EXISTS, existing
 
 T = TypeVar("T")
 
@@ -32,30 +33,37 @@ async def scan_parts(
 ) -> pa.Table:
     """Return the rows of the active parts in order of part name; by default, of all stored columns.
 
-    `columns` may name `VIRTUAL_COLUMNS`. `readable` chooses among the active parts. Raises what it raises,
-    NoSuchColumnInTable, CorruptedData, ChecksumDoesntMatch and NoSuchDataPart.
+    `columns` may name `VIRTUAL_COLUMNS` and `_row_exists`. Only with the latter are masked rows returned.
+    `readable` chooses among the active parts. Raises what it raises, NoSuchColumnInTable, CorruptedData,
+    ChecksumDoesntMatch and NoSuchDataPart.
 
-    Reading stops at the end of a batch once there are `enough_rows`. Without columns, no part is read.
+    Reading stops at the end of a batch once there are `enough_rows`. Without columns, parts are read only if one has a mask.
     """
     if columns == []:
+        if any(part.has_mask for part in table.store.active_parts()):
+            return (await scan_parts(table, ["_part_offset"], readable, enough_rows)).select([])
         return pa.table({"": pa.nulls(sum(part.rows for part in _chosen(table, readable, None)))}).select([])
     current = table.structure.schema
     stored = current.stored
-    virtual = [each for each in VIRTUAL_COLUMNS if each.name in (columns or ()) and each.name not in stored]
-    schema = TableSchema((*stored.columns, *virtual)) if virtual else stored
+    added = [each for each in (*VIRTUAL_COLUMNS, MASK) if each.name in (columns or ()) and each.name not in stored]
+    virtual = [each for each in added if each is not MASK]
+    schema = TableSchema((*stored.columns, *added)) if added else stored
     names = list(schema.names) if columns is None else [schema.column(name).name for name in columns]
     empty = schema.arrow_schema.empty_table().select(names)
     read = [name for name in stored.names if name in names]
     parts, files = await _files_of_active_parts(table, readable, enough_rows)
 
     def rows_of(part: PartName, content: PartFiles) -> pa.Table:
-        batches = batches_as_current(content, current, table.environment.codec, read or stored.names[:1], BATCH_ROWS)
-        rows = pa.concat_tables(_until(enough_rows, batches, len))
+        # Masked rows are removed last, because they count in `_part_offset`.
+        hides = is_masked(content, current) and MASK not in added
+        wanted = [*read, ROW_EXISTS] if hides or MASK in added else read or stored.names[:1]
+        batches = batches_as_current(content, current, table.environment.codec, wanted, BATCH_ROWS)
+        rows = pa.concat_tables(_until(None if hides else enough_rows, batches, len))
         for column in virtual:
             rows = rows.append_column(
                 schema.arrow_schema.field(column.name), virtual_values(column, part, rows.num_rows)
             )
-        return rows.select(names)
+        return (existing(rows, current) if hides else rows).select(names)
 
     with table.reading(*parts):
         tables = await table.environment.workers.run("scan", lambda: list(map(rows_of, parts, files)))
@@ -79,7 +87,9 @@ def _until(enough_rows: int | None, items: Iterable[T], rows_of: Callable[[T], i
 
 def _chosen(table: StoredTable, readable: Readable, enough_rows: int | None) -> Iterator[StoredPart]:
     active = {part.name: part for part in table.store.active_parts()}
-    return _until(enough_rows, [active[name] for name in readable(list(active))], lambda part: part.rows)
+    return _until(
+        enough_rows, [active[name] for name in readable(list(active))], lambda part: 0 if part.has_mask else part.rows
+    )
 
 
 async def _files_of_active_parts(

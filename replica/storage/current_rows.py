@@ -1,4 +1,7 @@
-"""Read a part under the table's current schema, whichever ALTERs lie between the two."""
+"""Read a part under the table's current schema, whichever ALTERs lie between the two.
+
+Rows that a lightweight DELETE has masked are left out, unless `_row_exists` is among the requested columns.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,8 @@ from replica.api.errors import Aborted
 from replica.expression.conversion import converted
 from replica.runtime.environment import PartCodec, PartFiles
 from replica.schema import TableSchema
-from replica.storage.part_files import part_schema, read_batches, read_part
+from replica.storage.part_files import BATCH_ROWS, claimed_rows, part_schema, read_batches, read_part
+from replica.storage.row_mask import ROW_EXISTS, existing, with_mask
 
 
 def read_as_current(
@@ -21,12 +25,15 @@ def read_as_current(
     Raises as `read_part` and `converted`. Without `names`, raises Aborted if the part is newer than the schema,
     because a rewrite would lose its new columns.
     """
-    rows, written = read_part(part, codec), part_schema(part)
+    rows = read_part(part, codec)
     if names is None:
         check_rewritable(part, schema)
-    if written.layout == schema.layout:
-        return rows if names is None else rows.select(names)
-    return converted(rows, written, schema, schema.stored.names if names is None else names)
+    return _as_current(rows, part_schema(part), schema, schema.stored.names if names is None else names)
+
+
+def read_with_mask(part: PartFiles, schema: TableSchema, codec: PartCodec) -> pa.Table:
+    """As `read_as_current` for a rewrite that keeps the masked rows, and the mask if the part has one."""
+    return read_as_current(part, with_mask(schema) if is_masked(part, schema) else schema, codec)
 
 
 def batches_as_current(
@@ -34,11 +41,22 @@ def batches_as_current(
 ) -> Iterator[pa.Table]:
     """Yield the named columns in batches. Raises as `read_batches` and `converted`."""
     written = part_schema(part)
-    if written.layout == schema.layout:
-        yield from read_batches(part, codec, names, max_rows)
-    else:  # a default may depend on any column
-        for rows in read_batches(part, codec, written.names, max_rows):
-            yield converted(rows, written, schema, names)
+    read: Sequence[str] = written.names  # a default may depend on any column
+    if written.layout in (schema.layout, with_mask(schema).layout):
+        read = [name for name in read if name in names or (name == ROW_EXISTS and name not in schema)] or read[:1]
+    for rows in read_batches(part, codec, read, max_rows):
+        yield _as_current(rows, written, schema, names)
+
+
+def is_masked(part: PartFiles, schema: TableSchema) -> bool:
+    return ROW_EXISTS not in schema and ROW_EXISTS in part_schema(part)
+
+
+def existing_rows(part: PartFiles, schema: TableSchema, codec: PartCodec) -> int:
+    """Return the number of rows that are not masked. Raises as `read_batches`."""
+    if not is_masked(part, schema):
+        return claimed_rows(part)
+    return sum(existing(mask, schema).num_rows for mask in read_batches(part, codec, [ROW_EXISTS], BATCH_ROWS))
 
 
 def check_rewritable(part: PartFiles, schema: TableSchema) -> None:
@@ -49,3 +67,10 @@ def check_rewritable(part: PartFiles, schema: TableSchema) -> None:
             f"A part has metadata version {written.version}, but this replica is still at {schema.version}. "
             "Try again when it has executed ALTER_METADATA"
         )
+
+
+def _as_current(rows: pa.Table, written: TableSchema, schema: TableSchema, names: Sequence[str]) -> pa.Table:
+    if ROW_EXISTS in names:
+        schema = with_mask(schema)
+    rows = existing(rows, schema)
+    return rows.select(names) if written.layout == schema.layout else converted(rows, written, schema, names)

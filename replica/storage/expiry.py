@@ -17,6 +17,7 @@ from replica.schema import Column, TableSchema, parse_type
 from replica.sql_engine.engine import connect
 from replica.sql_engine.rows import column_list, create_table, insert_rows, select_rows
 from replica.storage.part_files import PartImage, build_part
+from replica.storage.row_mask import existing, schema_of
 from replica.storage.ttl_file import TtlRange
 
 _POSITION, _RUN = "__position", "__run"
@@ -33,7 +34,7 @@ def part_with_ttl(rows: pa.Table, structure: TableStructure, codec: PartCodec, t
         pending = times[times != 0 if time is None else times > time]
         if pending.size:
             ranges.append(TtlRange(rule.kind, rule.name, int(pending.min()), int(pending.max())))
-    return build_part(rows, structure.schema, codec, tuple(ranges))
+    return build_part(rows, schema_of(rows, structure.schema), codec, tuple(ranges))
 
 
 def changes_expiry(structure: TableStructure, before: pa.Table, after: pa.Table) -> bool:
@@ -51,10 +52,12 @@ def _apply(rule: TtlRule, rows: pa.Table, structure: TableStructure, time: int) 
     if not expired.any():
         return rows
     if rule.kind is TtlKind.COLUMN:
-        cleared = complete(rows.filter(expired).drop_columns([rule.name]), structure.schema)
+        cleared = complete(rows.filter(expired).drop_columns([rule.name]), schema_of(rows, structure.schema))
         positions = np.where(expired, len(rows) + np.cumsum(expired) - 1, np.arange(len(rows)))
         return pa.concat_tables([rows, cleared]).take(positions)
     if rule.kind is TtlKind.GROUP_BY:
+        if (kept := existing(rows, structure.schema)) is not rows:  # a deleted row must not enter an aggregate
+            return _apply(rule, kept, structure, time)
         return sort_block(_aggregated(rule, rows, expired, structure.schema.stored), structure.sorting_key)
     return rows.filter(~expired)
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from replica.metadata.table_structure import TableStructure
 from replica.protocol.part_name import PartName
 from replica.runtime.environment import PartCodec, PartFiles
-from replica.storage.current_rows import batches_as_current, check_rewritable, read_as_current
+from replica.storage.current_rows import batches_as_current, check_rewritable, existing_rows, read_as_current
 from replica.storage.engine_merge import combined_rows
 from replica.storage.expiry import part_with_ttl
 from replica.storage.merge_batches import NotSorted, merge_batches, regrouped
@@ -54,4 +54,5 @@ def _merged_in_batches(structure: TableStructure, codec: PartCodec, files: Seque
     rows = BATCH_ROWS // min(len(files), _MAX_SHARES)
     sources = [batches_as_current(each, schema, codec, stored.names, rows) for each in files]
     merged = merge_batches(sources, stored.arrow_schema, structure.sorting_key, rows)
-    return build_large_part(regrouped(merged, BATCH_ROWS // 2), sum(map(claimed_rows, files)), schema, codec)
+    count = sum(existing_rows(each, schema, codec) for each in files)
+    return build_large_part(regrouped(merged, BATCH_ROWS // 2), count, schema, codec)

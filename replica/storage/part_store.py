@@ -25,7 +25,16 @@ from replica.runtime.environment import Disk, PartCodec, PartFiles
 from replica.storage.checksums import PartHeader
 from replica.storage.detached import DetachedParts
 from replica.storage.file_names import CLONE_PREFIX, DELETE_PREFIX, make_durable_folder
-from replica.storage.part_files import CHECKSUMS_FILE, PartImage, load_part, read_part, verified_part, write_part
+from replica.storage.part_files import (
+    CHECKSUMS_FILE,
+    PartImage,
+    load_part,
+    part_schema,
+    read_part,
+    verified_part,
+    write_part,
+)
+from replica.storage.row_mask import ROW_EXISTS
 from replica.storage.ttl_file import TtlRange, stored_ttl
 
 log = logging.getLogger(__name__)
@@ -58,6 +67,7 @@ class StoredPart:
     dropped: bool = False
     metadata_version: int = 0
     ttl: tuple[TtlRange, ...] = ()
+    has_mask: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -349,6 +359,7 @@ def _stored(name: PartName, image: PartImage, now: float) -> StoredPart:
         now,
         metadata_version=image.metadata_version,
         ttl=stored_ttl(image.files),
+        has_mask=ROW_EXISTS in part_schema(image.files),
     )
 
 

@@ -16,6 +16,7 @@ from replica.sql_engine.engine import connect
 from replica.sql_engine.rows import column_list, create_table, insert_rows
 from replica.state.scan import scan_parts
 from replica.state.stored_table import StoredTable
+from replica.storage.row_mask import ROW_EXISTS
 
 
 async def load_partition_values(table: StoredTable) -> None:
@@ -35,7 +36,7 @@ async def load_partition_values(table: StoredTable) -> None:
 
 async def _key_columns(table: StoredTable, part: PartName) -> pa.Table:
     columns = sorted({name for each in table.structure.partition_key.key.expressions for name in each.columns})
-    return await scan_parts(table, columns, lambda active: [part] if part in active else [])
+    return await scan_parts(table, [*columns, ROW_EXISTS], lambda active: [part] if part in active else [])
 
 
 def _as_text(key: Key, rows: pa.Table) -> list[str]:

@@ -144,6 +144,7 @@ def _row(table: StoredTable, part: StoredPart) -> Row:
         "visible": active,
         "creation_tid": _NO_TRANSACTION,
         "creation_csn": 1,
+        "has_lightweight_delete": int(part.has_mask),
         "bytes": part.bytes_on_disk,
         "part_name": str(name),
         **_ttl_columns(part),
