@@ -37,7 +37,7 @@ async def scan_parts(
     `readable` chooses among the active parts. Raises what it raises, NoSuchColumnInTable, CorruptedData,
     ChecksumDoesntMatch and NoSuchDataPart.
 
-    Reading stops at the end of a batch once there are `enough_rows`. Without columns, parts are read only if one has a mask.
+    Reading stops at the end of a batch once there are `enough_rows`. Counting reads parts only if one has a mask.
     """
     if columns == []:
         if any(part.has_mask for part in table.store.active_parts()):

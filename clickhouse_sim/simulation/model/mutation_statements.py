@@ -16,6 +16,7 @@ MUTATED_TABLE = replace(
     DEFINITION, columns=(*DEFINITION.columns, ColumnDefinition("m", "Nullable(Int64)", "x + 1", "MATERIALIZED"))
 )
 PARTITIONS = ("0", "1")
+APPLY_MASK = "(APPLY DELETED MASK"
 
 
 class Row(NamedTuple):
@@ -33,12 +34,16 @@ def model_rows(table: pa.Table) -> list[Row]:
 
 @dataclass(frozen=True, slots=True)
 class MutationStatement:
-    """`sql` is the text of the entry. `apply` returns None for a deleted row. One that `fails` must be killed."""
+    """`sql` is the text of the entry. `apply` returns None for a deleted row. One that `fails` must be killed.
+
+    One that `keeps_count` leaves as many rows in the part as it had, because it at most masks them.
+    """
 
     sql: str
     apply: Callable[[Row], Row | None]
     partitions: tuple[str, ...] = PARTITIONS
     fails: bool = False
+    keeps_count: bool = False
 
 
 def draw_mutation(chance: Chance, number: int) -> MutationStatement:
@@ -56,12 +61,14 @@ def draw_mutation(chance: Chance, number: int) -> MutationStatement:
         return None if row.x is not None and row.x % 5 == rest else row
 
     statements = (
-        *[MutationStatement(update_sql, update)] * 4,
+        *[MutationStatement(update_sql, update, keeps_count=True)] * 4,
         MutationStatement(f"(DELETE{delete_sql}", delete),
-        MutationStatement(f"(UPDATE _row_exists = 0{delete_sql}", delete),
+        MutationStatement(f"(UPDATE _row_exists = 0{delete_sql}", delete, keeps_count=True),
         MutationStatement(f"{update_sql}, (DELETE{delete_sql}", lambda row: delete(update(row))),
-        MutationStatement(f"(CLEAR COLUMN x{scope})", lambda row: row.with_x(None)),
-        MutationStatement(f"(MATERIALIZE COLUMN m{scope})", lambda row: row),
+        MutationStatement(f"(CLEAR COLUMN x{scope})", lambda row: row.with_x(None), keeps_count=True),
+        MutationStatement(f"{APPLY_MASK}{scope})", lambda row: row)
+        if rest % 2
+        else MutationStatement(f"(MATERIALIZE COLUMN m{scope})", lambda row: row, keeps_count=True),
         MutationStatement(f"(UPDATE x = k % (k - k){scope} WHERE 1)", lambda row: row, fails=True),
     )
     return replace(statements[chance.choose("mutation", range(len(statements)))], partitions=partitions)

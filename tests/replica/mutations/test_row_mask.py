@@ -1,5 +1,7 @@
 """A lightweight DELETE masks rows. The expected values are those of chdb with a non-replicated table."""
 
+import asyncio
+
 import pytest
 
 from replica.storage import merged_part
@@ -9,8 +11,8 @@ PARTS = "SELECT rows, has_lightweight_delete FROM system.parts WHERE table = '{}
 MASKED = [(0, 0, 0), (1, 1, 0), (2, 2, 1), (3, 3, 1)]
 
 
-async def masked_table(cluster, engine="ReplicatedMergeTree ORDER BY k", replicas=("r1",)):
-    await cluster.start(*replicas)
+async def masked_table(cluster, engine="ReplicatedMergeTree ORDER BY k"):
+    await cluster.start("r1")
     await cluster.sql(f"CREATE TABLE t (k UInt8, v Int32) ENGINE = {engine}")
     await cluster.sql("INSERT INTO t VALUES (0, 0), (1, 1), (2, 2), (3, 3); DELETE FROM t WHERE k < 2", "r1")
 
@@ -65,9 +67,10 @@ async def test_a_later_mutation(cluster, command, rows):
 
 
 async def test_a_masked_part_is_fetched_attached_and_copied_with_its_mask(cluster):
-    await masked_table(cluster)
+    engine = "ReplicatedMergeTree('/t', '{replica}') ORDER BY k"
+    await masked_table(cluster, engine)
     await cluster.start("r2")
-    await cluster.sql("CREATE TABLE t (k UInt8, v Int32) ENGINE = ReplicatedMergeTree ORDER BY k", "r2")
+    await cluster.sql(f"CREATE TABLE t (k UInt8, v Int32) ENGINE = {engine}", "r2")
     await cluster.sql("ALTER TABLE t DETACH PARTITION ALL; ALTER TABLE t ATTACH PARTITION tuple()", "r1")
     await cluster.settled()
     assert await scanned(cluster, replica="r2") == MASKED
@@ -82,14 +85,14 @@ async def test_a_fully_masked_part_stays_until_a_merge_empties_it(cluster, monke
     await cluster.sql("DELETE FROM t WHERE 1; INSERT INTO t VALUES (9, 9)")
     await cluster.kill("r1")
     await cluster.start("r1")
-    await cluster.let_run(600)
+    await asyncio.sleep(600)
     assert await cluster.sql("SELECT partition, rows FROM system.parts WHERE active ORDER BY 1") == [
         ("0", 4),
         ("1", 1),
     ]
     assert await scanned(cluster, ["k"], enough_rows=1) == [(9,)]
     await cluster.sql("OPTIMIZE TABLE t FINAL")
-    await cluster.let_run(600)
+    await asyncio.sleep(600)
     assert await cluster.sql(PARTS.format("t")) == [(1, 0)]
 
 

@@ -41,11 +41,13 @@ class DiskFeed:
         elif match := _ENTRY.fullmatch(source):
             model.remove(match[1])
         elif part := PartName.try_parse(target.removeprefix(f"{FOLDER}/")):
+            rows, masked = rows_on_disk(image, target)
             if sources := PartSet(each for each in self._parts() if each != part and part.contains(each)):
                 model.derive(part, sources)
-                model.check_part(replica, part, rows_on_disk(image, target))
+                model.check_part(replica, part, rows)
             else:
-                model.add_block(part, rows_on_disk(image, target))
+                model.add_block(part, rows)
+            model.check_mask(replica, part, len(rows) + masked, masked)
 
     def _retire(self, name: str) -> None:
         """After a restart, the number of a removed mutation can be used again."""

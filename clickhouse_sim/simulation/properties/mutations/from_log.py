@@ -34,10 +34,12 @@ class LogFeed:
         part = PartName.try_parse(target.removeprefix(f"{FOLDER}/"))
         if part is None or EMPTY_PREFIX in source:  # whether a lost part may be empty shows at the end
             return
+        rows, masked = rows_on_disk(image, target)
         if part in self._model.parts:
-            self._model.check_part(replica, part, rows_on_disk(image, target))
+            self._model.check_part(replica, part, rows)
         else:
-            self._uncommitted[part] = rows_on_disk(image, target)
+            self._uncommitted[part] = rows
+        self._model.check_mask(replica, part, len(rows) + masked, masked)
 
     def follow(self, transaction: TableTransaction) -> None:
         for change in transaction.changes:

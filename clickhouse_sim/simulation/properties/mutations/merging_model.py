@@ -47,12 +47,7 @@ class MergingModel(RowModel):
 
     def _mutated(self, rows: list[Row], source: PartName, part: PartName) -> tuple[list[Row], bool]:
         """Return the rows, and whether one of the mutations applies TTL."""
-        statements = [
-            mutation.statement
-            for number, mutation in self.parts[source][0].mutations
-            if source.data_version < number <= part.data_version
-            and part.partition_id in mutation.statement.partitions
-        ]
+        statements = self._statements_between(source, part)
         for statement in statements:
             rows = list(filter(None, map(statement.apply, rows)))
         return rows, any(statement.sql == MATERIALIZE_TTL for statement in statements)

@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Set
 from dataclasses import dataclass, field
+from itertools import compress
 from math import inf
 
-from clickhouse_sim.simulation.model.mutation_statements import MutationStatement, Row, model_rows
+from clickhouse_sim.simulation.model.mutation_statements import APPLY_MASK, MutationStatement, Row, model_rows
 from clickhouse_sim.simulation.model.names import Name, named
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.world.disk_image import DiskImage
@@ -19,14 +20,17 @@ from replica.protocol.part_name import PartName
 from replica.runtime.environment import PartFiles
 from replica.storage.part_codec import ArrowCodec
 from replica.storage.part_files import read_part
+from replica.storage.row_mask import ROW_EXISTS
 
 APPLIES_ONCE = INVARIANTS.add("a mutation applies once, to the rows before it")
 AS_MODELLED = INVARIANTS.add("rows equal the reference model")
 RECORDED_ONCE = INVARIANTS.add("an acknowledged mutation is recorded once")
 DONE_IS_TRUE = INVARIANTS.add("a finished mutation has no parts left")
 FINISHES = INVARIANTS.add("every mutation finishes")
+MASKS = INVARIANTS.add("masked rows stay in a part until it is rewritten")
 
 PART_MUTATED = named("a part was mutated")
+PART_MASKED = named("a part had masked rows")
 LATE_BLOCK = named("a block was committed after a mutation that covers it")
 KILLED = named("a failing mutation was killed")
 CLEANED_UP = named("a finished mutation was cleaned up")
@@ -67,8 +71,10 @@ class RowModel:
         self.recorded: dict[str, Recorded] = {}
         self.destroyed_keys: Set[int] = frozenset()
         self.is_destroyed: Callable[[PartName], bool] = lambda block: False
-        self.sometimes = dict.fromkeys((PART_MUTATED, KILLED, CLEANED_UP, UNKNOWN_STATUS), 0)
+        self.sometimes = dict.fromkeys((PART_MUTATED, PART_MASKED, KILLED, CLEANED_UP, UNKNOWN_STATUS), 0)
         self.acknowledged: Counter[str] = Counter()
+        self._sources: dict[PartName, list[PartName]] = {}
+        self._counts: dict[PartName, set[int]] = {}  # several if the part was lost or its name reused
         self._sent: Counter[str] = Counter()
         self._statements: dict[str, tuple[MutationStatement, list[Block]]] = {}
 
@@ -80,10 +86,12 @@ class RowModel:
     def add_block(self, part: PartName, rows: list[Row]) -> Block:
         self.blocks.append(block := Block(part, rows))
         self.parts[part] = [block]
+        self._sources.pop(part, None)
         return block
 
     def derive(self, part: PartName, sources: Iterable[PartName]) -> None:
-        self.parts[part] = [block for source in sources for block in self.parts[source]]
+        self._sources[part] = list(sources)
+        self.parts[part] = [block for source in self._sources[part] for block in self.parts[source]]
 
     def assign(self, part: PartName, entry: LogEntry) -> None:
         """A merge or mutation was logged."""
@@ -122,6 +130,30 @@ class RowModel:
         }
         self._compare(APPLIES_ONCE, f"part {part} on {replica}", rows, expected, deleted)
 
+    def check_mask(self, replica: str, part: PartName, stored: int, masked: int) -> None:
+        """A merge or APPLY DELETED MASK leaves no masked row, and a lightweight DELETE removes none."""
+        self._counts.setdefault(part, set()).add(stored)
+        self.sometimes[PART_MASKED] += bool(masked)
+        if part not in self._sources or part not in self.parts:
+            return
+        source = self._sources[part][0]
+        is_merged = part.level > source.level
+        statements = [] if is_merged else self._statements_between(source, part)
+        if masked and (is_merged or (statements and statements[-1].sql.startswith(APPLY_MASK))):
+            raise PropertyBroken(MASKS, f"part {part} on {replica} still has {masked} masked rows")
+        is_lost = not stored and any(self.is_destroyed(block.part) for block in self.parts[part])
+        keeps_count = not is_merged and all(each.keeps_count for each in statements)
+        if keeps_count and stored not in (counts := self._counts.get(source, {stored})) and not is_lost:
+            raise PropertyBroken(MASKS, f"part {part} on {replica} has {stored} rows, but {source} had {max(counts)}")
+
+    def _statements_between(self, source: PartName, part: PartName) -> list[MutationStatement]:
+        return [
+            mutation.statement
+            for number, mutation in self.parts[source][0].mutations
+            if source.data_version < number <= part.data_version
+            and part.partition_id in mutation.statement.partitions
+        ]
+
     def check_table(self, replica: str, parts: Iterable[PartName], rows: list[Row]) -> None:
         """After quiescence: the replica shows the blocks of these parts, with all their mutations."""
         expected = [row for part in parts for block in self.parts[part] for row in block.rows_at(inf)]
@@ -149,5 +181,10 @@ class RowModel:
             )
 
 
-def rows_on_disk(image: DiskImage, path: str) -> list[Row]:
-    return model_rows(read_part(PartFiles(tuple(image.read_folder(path).items())), ArrowCodec()))
+def rows_on_disk(image: DiskImage, path: str) -> tuple[list[Row], int]:
+    """Return the rows of a part that are not masked, and the number of the others."""
+    stored = read_part(PartFiles(tuple(image.read_folder(path).items())), ArrowCodec())
+    rows = model_rows(stored)
+    if ROW_EXISTS in stored.column_names:
+        rows = list(compress(rows, stored[ROW_EXISTS].to_pylist()))
+    return rows, len(stored) - len(rows)
