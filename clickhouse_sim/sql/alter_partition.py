@@ -51,8 +51,8 @@ def parse_partition_action(action: Node, name: tuple[str, str], context: Context
 
 def alter_sync(context: Context) -> int:
     text = context.settings.get("alter_sync", "1")
-    if text not in ("0", "1", "2"):
-        raise BadArguments(f"setting alter_sync must be 0, 1 or 2, not {text!r}")
+    if text not in ("0", "1", "2", "3"):
+        raise BadArguments(f"setting alter_sync must be 0, 1, 2 or 3, not {text!r}")
     return int(text)
 
 

@@ -19,7 +19,7 @@ from replica.sql_engine.syntax import parse, walk
 _QUOTED = r"""'(?:[^'\\]++|\\.|'')*+'|`(?:[^`\\]++|\\.|``)*+`|"(?:[^"\\]++|\\.|"")*+\""""
 _TOKEN = re.compile(
     r"(?P<comment>(?:--|//|#[ !])[^\n]*|\ufeff)"
-    r"|(?P<parameter>\{\s*\w+\s*:\s*[A-Za-z](?:[^{}']|'(?:[^'\\]|\\.)*+')*+\})"
+    r"|(?P<parameter>\{\s*[\w$]+\s*:\s*[A-Za-z](?:[^{}']|'(?:[^'\\]|\\.)*+')*+\})"
     rf"|{_QUOTED}|\$(?P<tag>\w*)\$.*?\$(?P=tag)\$|(?P<open>/\*|['`\"])|[\w$]+|\S",
     re.DOTALL,
 )
@@ -88,6 +88,8 @@ def next_statement(text: str, position: int = 0) -> tuple[str, int, str]:
         if names_format or (takes_data and is_keyword and word == "VALUES" and not in_select):
             skipped = _BEFORE_DATA.match(text, end)
             return text[start:end], skipped.end() if skipped else end, word
+        if is_keyword and first == "WITH" and (previous, word) == ("INSERT", "INTO"):
+            first, takes_data, in_select = "INSERT", True, False
         if is_keyword and word in ("SELECT", "WITH") and not in_select:
             takes_data, in_select = False, True
         takes_data = takes_data or (first == "INSERT" and (previous, word) == ("INPUT", "("))

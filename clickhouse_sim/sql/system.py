@@ -23,6 +23,7 @@ from replica.sql_engine.syntax import Node
 # There are no caches, dictionaries or other disks, and logs and inserts through Distributed tables are not buffered.
 _NOTHING_TO_DO = re.compile(
     r"FLUSH (LOGS|DISTRIBUTED)|(CLEAR|DROP) [A-Z ]*CACHES?|RELOAD DICTIONARIES|(STOP|START) MOVES"
+    r"|(STOP|START) DISTRIBUTED SENDS"
 )
 _SUPPORTED = "STOP, START, or SYNC, RESTART, RESTORE or DROP REPLICA, or FLUSH ASYNC INSERT QUEUE"
 

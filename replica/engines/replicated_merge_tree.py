@@ -149,9 +149,10 @@ class ReplicatedTable(TableWithParts[TableState]):
             await self.state.puller().pull()  # what the queue does not know from here on was dropped
         if alter_sync:
             await self._wait_for([each.new_part for each in assigned if each.new_part is not None])
-        if alter_sync == 2:
+        if alter_sync > 1:
             with self._as_keeper_exception("OPTIMIZE"):
-                await wait_until_done(self.state, [Logged(*each.log_entry) for each in assigned if each.log_entry], 2)
+                entries = [Logged(*each.log_entry) for each in assigned if each.log_entry]
+                await wait_until_done(self.state, entries, alter_sync)
         return [each.to_row() for each in assigned]
 
     async def sync(self, mode: SyncMode, timeout: float = 0) -> None:

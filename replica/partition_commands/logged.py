@@ -35,24 +35,27 @@ class Logged:
 
 def check_alter_sync(alter_sync: int) -> None:
     """Raises BadArguments."""
-    if alter_sync not in (0, 1, 2):
-        raise BadArguments(f"setting alter_sync must be 0, 1 or 2, not {alter_sync}")
+    if alter_sync not in range(4):
+        raise BadArguments(f"setting alter_sync must be 0, 1, 2 or 3, not {alter_sync}")
 
 
 async def wait_until_done(state: TableState, entries: Sequence[Logged], alter_sync: int) -> None:
-    """Return when this replica (1) or every replica (2) has carried the entries out; at once for 0.
+    """Wait until no replica (0), this one (1), all (2) or all active ones (3) have executed the entries.
 
     Raises Unfinished, with the names, when replicas are inactive for `replication_wait_for_inactive_replica_timeout`
     seconds, and TimeoutExceeded; what is in the log happens nevertheless.
     """
     table = state.znodes.table
     names = [state.znodes.name] if alter_sync else []
-    if alter_sync == 2:
+    if alter_sync > 1:
         session = await state.server.sessions.live()
         names += [name for name in await session.children(table.replicas) if name != state.znodes.name]
     patience = state.server.settings.replication_wait_for_inactive_replica_timeout
-    done = await asyncio.gather(*(_all_done(state, table.replica(name), entries, patience) for name in names))
-    inactive = [name for name, is_done in zip(names, done, strict=True) if not is_done]
+    optional = names[1:] if alter_sync == 3 else []
+    done = await asyncio.gather(
+        *(_all_done(state, table.replica(name), entries, 0 if name in optional else patience) for name in names)
+    )
+    inactive = [name for name, is_done in zip(names, done, strict=True) if not is_done and name not in optional]
     if inactive:
         raise Unfinished(
             f"The entry is in the log, but {', '.join(inactive)} is not active and has not executed it within "

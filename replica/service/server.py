@@ -21,6 +21,7 @@ from replica.api.commands import (
     CheckTable,
     Command,
     CreateDatabase,
+    CreateDistributed,
     DatabaseCommand,
     Definition,
     Dependent,
@@ -308,6 +309,10 @@ class Server:
         match command:
             case DropPartition(partition="", partition_id="", detach=False) if memory is not None:
                 memory.truncate()
+            case DropPartition(partition="", partition_id="", detach=False) if isinstance(
+                self.views.get((command.database, command.table)), CreateDistributed
+            ):
+                pass  # TRUNCATE clears only the send queue, which is always empty
             case FetchPartition(database, table, path):
                 path = expanded(path, {**self._config.macros, "database": database, "table": table})
                 await self.table(database, table).alter_partition(replace(command, path=path))

@@ -120,6 +120,8 @@ def _dependent(definition: Dependent, columns: Sequence[ColumnDefinition]) -> Ro
     row = dict(_common(definition, create_dependent_query(definition, columns)))
     if isinstance(definition, CreateView | CreatePlainView):
         row["as_select"] = definition.select
+    if engine_name(definition) == "Distributed":
+        row["has_own_data"] = 1  # the folder of its send queue
     if isinstance(definition, CreateView):
         row.update(target_database=definition.target_database, target_table=definition.target_table)
     return row

@@ -10,8 +10,8 @@ class DropPartition:
     """ALTER TABLE … DROP or DETACH PARTITION, or TRUNCATE TABLE. Returns no rows.
 
     `partition` is a value as text and `partition_id` an id; if both are empty, it applies to every partition. In all
-    partition commands, `alter_sync` 0 returns once the entry is in the log, 1 when this replica has executed it, and
-    2 when all replicas have.
+    partition commands, `alter_sync` 0 returns once the entry is in the log, 1 when this replica has executed it,
+    2 when all replicas have, 3 when all active ones have.
     """
 
     database: str

@@ -282,7 +282,7 @@ class OptimizeTable:
     deduplicate: bool = False
     deduplicate_by: tuple[str, ...] = ()
     cleanup: bool = False
-    alter_sync: int = 1  # 0 does not wait, and 2 waits for all replicas
+    alter_sync: int = 1  # 0 does not wait, 2 waits for all replicas, and 3 for the active ones
 
 
 @dataclass(frozen=True, slots=True)

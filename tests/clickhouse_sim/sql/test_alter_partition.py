@@ -67,7 +67,7 @@ def test_statements(text: str, command: PartitionCommand) -> None:
         ("ALTER TABLE t DROP PARTITION ID ''", BadArguments),
         ("ALTER TABLE t DROP PART ''", BadArguments),
         ("ALTER TABLE t DROP PART all_1_1_0", SqlSyntaxError),
-        ("ALTER TABLE t DROP PARTITION 1 SETTINGS alter_sync = 3", BadArguments),
+        ("ALTER TABLE t DROP PARTITION 1 SETTINGS alter_sync = 4", BadArguments),
         ("ALTER TABLE t DROP PARTITION 1 SETTINGS alter_sinc = 3", UnknownSetting),
         ("ALTER TABLE t REPLACE PARTITION 1", SqlSyntaxError),
         ("ALTER TABLE t REPLACE PARTITION ALL FROM s", SupportIsDisabled),

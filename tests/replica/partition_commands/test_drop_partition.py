@@ -166,7 +166,7 @@ async def test_a_merged_part_takes_the_ids_of_all_its_blocks(cluster: Cluster) -
         (DropPart("default", "t", "0_9_9_0"), NoSuchDataPart),
         (DropPartition("default", "t", partition_id="a_b"), InvalidPartitionValue),
         (DropPartition("default", "t", partition="1, 2"), BadArguments),
-        (DropPartition("default", "t", partition="1", alter_sync=3), BadArguments),
+        (DropPartition("default", "t", partition="1", alter_sync=4), BadArguments),
     ],
 )
 async def test_what_cannot_be_dropped_is_refused(
