@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 from replica.api.errors import QueryWasCancelled
-from replica.sql_engine.engine import connect
+from replica.sql_engine.connection import ChildConnection
+from replica.sql_engine.engine import ENGINE
 from replica.sql_engine.port import Connection
+from replica.sql_engine.process import EngineProcess
 
 
 class Cancellation:
@@ -27,9 +29,9 @@ class Cancellation:
             raise QueryWasCancelled("Query was cancelled")
 
     @contextmanager
-    def connect(self) -> Iterator[Connection]:
-        """Open a connection to the engine that `cancel` interrupts."""
-        with connect() as connection:
+    def connect(self, engine: EngineProcess | None = None, preamble: str = "") -> Iterator[Connection]:
+        """Open a connection that `cancel` interrupts. See `ChildConnection`."""
+        with closing(ChildConnection(engine or ENGINE.start(), preamble)) as connection:
             self._connections.append(connection)
             try:
                 self.check()

@@ -2,16 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
-
-import pyarrow as pa
-
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource
-from clickhouse_sim.sql.references import TableName
-from clickhouse_sim.sql.servers import Member, OneServer, Replica
+from clickhouse_sim.sql.query.sources import ClusterSource
+from clickhouse_sim.sql.servers import OneServer, Replica
 from replica.api.commands import ColumnDefinition
 from replica.protocol.quoting import backquote
 from replica.schema import TableSchema
@@ -19,20 +13,9 @@ from replica.sql_engine.engine import connect
 from replica.sql_engine.rows import describe
 
 
-@dataclass(frozen=True)
-class _WithoutRows(ClusterSource):
-    def scan(self, name: TableName, columns: TableSchema, paths: Sequence[str], member: Member | None) -> pa.Table:
-        if name.database == SYSTEM:  # macros and znode paths are computed from these
-            return super().scan(name, columns, paths, member)
-        return columns.arrow_schema.empty_table()
-
-    def count(self, name: TableName) -> int:
-        return 0
-
-
 def select_columns(select: str, context: Context, server: Replica) -> list[ColumnDefinition]:
     """Return the names and types of a query's result, without reading its tables."""
-    with QueryResult(select, context, _WithoutRows(OneServer(server))).staged() as (connection, sql):
+    with QueryResult(select, context, ClusterSource(OneServer(server), has_rows=False)).staged() as (connection, sql):
         return [ColumnDefinition(*each) for each in describe(connection, sql)]
 
 

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import re
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from replica.api.errors import BadArguments
-from replica.sql_engine.guard import CLUSTER_FUNCTIONS
-from replica.sql_engine.syntax import Node, children, name_parts, string_of, subtrees, walk
+from replica.api.errors import BadArguments, NotImplementedInModel
+from replica.sql_engine.guard import CLUSTER_FUNCTIONS, is_view_call
+from replica.sql_engine.syntax import Node, children, name_parts, string_node, string_of, subtrees, walk
 
-_IN = frozenset(("in", "notIn", "globalIn", "globalNotIn", "nullIn", "notNullIn"))
+_IN = re.compile(r"(global)?(not)?(null)?in(IgnoreSet)?", re.IGNORECASE)
+_LOOKUP = re.compile(r"dict(Get\w*|Has|IsIn|ionary)|joinGet(OrNull)?|hasColumnInTable", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -25,8 +27,8 @@ class TableName:
 class Reference:
     """A place in `select` that names a table.
 
-    `node` is a table identifier or cluster function within `table_expression`. After IN there is no table
-    expression, and `node` is an identifier that may also be a column.
+    `node` is a table identifier, a cluster function or a call of a parameterized view within `table_expression`.
+    After IN there is no table expression, and `node` is an identifier that may also be a column.
     """
 
     name: TableName
@@ -37,6 +39,19 @@ class Reference:
     @property
     def all_replicas(self) -> bool:
         return self.node["type"] == "Function" and bool(self.node["name"].lower() == "clusterallreplicas")
+
+    @property
+    def is_view_call(self) -> bool:
+        return self.node["type"] == "Function" and not self.is_remote
+
+    @property
+    def is_remote(self) -> bool:
+        return self.node["type"] == "Function" and self.node["name"].lower() in CLUSTER_FUNCTIONS
+
+    def move_to(self, place: TableName) -> None:
+        """Read a table of the same name in the same or another database. A cluster function becomes that name."""
+        if place != self.name or self.is_remote:
+            self.replace(identifier(place.database, place.table))
 
     def replace(self, source: Node, alias: str = "") -> None:
         """Read from another identifier or from a subquery. `alias` applies unless the query has its own."""
@@ -76,22 +91,58 @@ def references(tree: Node, database: str) -> Iterator[Reference]:
             case "WithElement" if not select.get("recursive_with"):
                 common -= {node["name"]}
             case "TableExpression" if table := node.get("database_and_table_name"):
+                if not table["name"]:
+                    raise NotImplementedInModel("A parameter cannot name a table of a view: create one view for each")
                 if table["name"] not in common:
                     yield Reference(_name(name_parts(table), database), table, node, select)
             case "TableExpression" if node.get("table_function", {}).get("name", "").lower() in CLUSTER_FUNCTIONS:
                 call = node["table_function"]
                 yield Reference(_name(_cluster_table(call, database), database), call, node, select)
-            case "Function" if node["name"] in _IN and len(arguments := children(node, "arguments")) == 2:
+            case "TableExpression" if is_view_call(call := node.get("table_function", {})):
+                parts = call["name"].split(".", 1) if call.get("is_compound_name") else [call["name"]]
+                yield Reference(_name(parts, database), call, node, select)
+            case "Function" if _IN.fullmatch(node["name"]) and len(arguments := children(node, "arguments")) == 2:
                 right = arguments[1]
                 if right["type"] == "Identifier" and name_parts(right)[0] not in common | aliases:
                     yield Reference(_name(name_parts(right), database), right, None, select)
         waiting += [(each, common, select) for each in reversed(below)]
 
 
+def possible_tables(tree: Node, database: str) -> Iterator[TableName]:
+    """Yield every name that stands where a table could, even if it seems to be an alias or a WITH clause."""
+    for node in walk(tree):
+        after_in = (
+            children(node, "arguments")[1:] if node["type"] == "Function" and _IN.fullmatch(node["name"]) else []
+        )
+        for each in [node] if node["type"] == "TableIdentifier" else after_in:
+            if each["type"].endswith("Identifier") and each["name"]:
+                yield _name(name_parts(each), database)
+
+
+def lookups(tree: Node, database: str, evaluate: Callable[[Node], str | None]) -> Iterator[tuple[str, TableName]]:
+    """Yield each function such as dictGet, with the dictionary or table that it names.
+
+    `evaluate` returns the value of a constant argument, or None to skip the call.
+    """
+    aliased = {node["alias"]: node for node in walk(tree) if "alias" in node}
+    for call in _lookup_calls(tree):
+        arguments = children(call, "arguments")[: 2 if call["name"].lower() == "hascolumnintable" else 1]
+        values = [aliased.get(each["name"], each) if each["type"] == "Identifier" else each for each in arguments]
+        texts = [each["name"] if each["type"] == "Identifier" else evaluate(each) for each in values]
+        if all(texts):
+            parts = [each for each in texts if each]
+            yield call["name"], _name(parts if parts[1:] else parts[0].split(".", 1), database)
+
+
+def _lookup_calls(tree: Node) -> list[Node]:
+    calls = (node for node in walk(tree) if node["type"] == "Function" and _LOOKUP.fullmatch(node["name"]))
+    return [call for call in calls if children(call, "arguments")]
+
+
 def table_references(tree: Node, database: str) -> list[TableName]:
-    """Return the tables in FROM and JOIN clauses, and those after IN that are named with their database."""
+    """Return the tables in FROM and JOIN, those after IN that are named with a database, and those of `lookups`."""
     found = (each for each in references(tree, database) if each.table_expression or len(name_parts(each.node)) > 1)
-    return list(dict.fromkeys(each.name for each in found))
+    return list(dict.fromkeys([*(each.name for each in found), *(n for _, n in lookups(tree, database, string_of))]))
 
 
 def qualify(tree: Node, database: str) -> None:
@@ -99,6 +150,16 @@ def qualify(tree: Node, database: str) -> None:
     for each in list(references(tree, database)):
         if each.node["type"] != "Function":
             each.replace(identifier(each.name.database, each.name.table))
+        elif each.is_view_call:
+            each.node.update(name=str(each.name), is_compound_name=True)
+    aliases = {node["alias"] for node in walk(tree) if "alias" in node}
+    for call in _lookup_calls(tree):
+        first = children(call, "arguments")[0]
+        name = first["name"] if first["type"] == "Identifier" else string_of(first)
+        if name and "." not in name and name not in aliases and call["name"].lower() != "hascolumnintable":
+            alias = {"alias": first["alias"]} if "alias" in first else {}
+            first.clear()
+            first.update(string_node(f"{database}.{name}"), **alias)
 
 
 def _common_names(select: Node) -> set[str]:

@@ -8,7 +8,7 @@ import pyarrow as pa
 
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.query.sources import INSERTED_BLOCK, GivenSource
+from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.sql.query_settings import checked_settings, view_settings
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.selected import selected_rows
@@ -35,8 +35,8 @@ class ViewEngine:
             select = _first_branch(select)
         joined = {TableName(*name): Snapshot(*each) for name, each in (others or {}).items()}
         tables = {name: (each.rows, each.schema) for name, each in joined.items()}
-        clauses = {name: {"copy_engine": each.copy_engine} for name, each in joined.items()}
-        tables[TableName(*source)], clauses[TableName(*source)] = (rows, schema), INSERTED_BLOCK
+        clauses = {name: each.clauses or _clauses(each.copy_engine) for name, each in joined.items()}
+        tables[TableName(*source)], clauses[TableName(*source)] = (rows, schema), {"is_inserted": "1"}
         context = Context(source[0], dict(view_settings(checked_settings(dict(settings)))))
         with QueryResult(select, context, GivenSource(tables, None, clauses)).staged() as (connection, sql):
             columns = tuple(
@@ -44,6 +44,10 @@ class ViewEngine:
                 for name, text in describe(connection, sql)
             )
             return selected_rows(connection, sql, TableSchema(columns))
+
+
+def _clauses(copy_engine: str) -> dict[str, str]:
+    return {"mirror_engine": copy_engine} if copy_engine else {}
 
 
 def _first_branch(select: str) -> str:

@@ -4,17 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
+from typing import Any
 
 import pyarrow as pa
 
-from replica.api.commands import CreatePlainView
-from replica.api.errors import TooDeepRecursion
+from replica.api.commands import CreatePlainView, ListParts
+from replica.api.errors import NoSuchDataPart, TooDeepRecursion
 from replica.api.fault_points import Point
-from replica.engines.views import Name, Views
+from replica.engines.replicated_merge_tree import ReplicatedTable
+from replica.engines.views import Name, Table, Views
 from replica.expression.defaults import with_columns
 from replica.runtime.environment import OtherTables, Workers
 from replica.schema import TableSchema, conform
+from replica.state.listed_parts import KEY_PREFIX, listed_parts, scan_listed
 from replica.state.memory import MemoryTable
+from replica.state.scan import everything
 
 
 class Reads:
@@ -32,8 +36,14 @@ class Reads:
         sequential: bool = False,
         enough_rows: int | None = None,
         trail: tuple[Name, ...] = (),
+        keys: Sequence[str] = (),
     ) -> pa.Table:
-        """Return the named columns, or all stored ones, with the types that the name declares."""
+        """Return the named columns, or all stored ones, with the types that the name declares.
+
+        With `keys` from `list_parts`, only those parts are read.
+        """
+        if keys and keys[0].startswith(KEY_PREFIX):
+            return await scan_listed(self._with_parts(name).state, keys, columns, enough_rows)
         last = self._views.chain(name)[-1]
         shown, held = self._views.schema(name), self._views.schema(last)
         names = list(shown.stored.names) if columns is None else columns
@@ -46,6 +56,18 @@ class Reads:
         return await self._workers.run(
             "scan", lambda: _converted(with_columns(rows, held, computed).select(names), converted, shown)
         )
+
+    async def list_parts(self, command: ListParts) -> list[dict[str, Any]]:
+        table = self._with_parts((command.database, command.table))
+        await table.state.reach(Point.BEFORE_READ)
+        if isinstance(table, ReplicatedTable):
+            return listed_parts(table.state, await table.readable(sequential=command.sequential_consistency))
+        return listed_parts(table.state, everything)
+
+    def _with_parts(self, name: Name) -> Table:
+        if not isinstance(table := self._views.storage(name), Table):
+            raise NoSuchDataPart(f"Table {'.'.join(name)} has no parts")
+        return table
 
     async def snapshots(self, names: Sequence[Name], trail: tuple[Name, ...] = ()) -> OtherTables:
         """Return the current rows and the schema of each table."""

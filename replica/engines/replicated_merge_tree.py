@@ -41,7 +41,7 @@ from replica.replication.sync import sync_replica
 from replica.runtime.environment import PartFiles
 from replica.state.optimize import Optimize, asked_by
 from replica.state.replicated import TableState
-from replica.state.scan import scan_parts
+from replica.state.scan import Readable, everything, scan_parts
 from replica.state.stored_table import ServerShare
 from replica.storage.checksums import compare
 from replica.storage.part_files import check_checksums, checked_header
@@ -209,11 +209,16 @@ class ReplicatedTable(TableWithParts[TableState]):
         With `sequential_consistency` only of those that `replica.quorum.settled_parts` calls settled. Raises
         ReplicaIsNotInQuorum and KeeperException then.
         """
-        if not sequential_consistency:
-            return await scan_parts(self.state, columns, enough_rows=enough_rows)
+        return await scan_parts(
+            self.state, columns, await self.readable(sequential=sequential_consistency), enough_rows
+        )
+
+    async def readable(self, *, sequential: bool) -> Readable:
+        """Return the filter for the parts that a SELECT may read. Raises as `scan`."""
+        if not sequential:
+            return everything
         with self._as_keeper_exception("SELECT with select_sequential_consistency"):
-            settled = await settled_parts(self.state)
-        return await scan_parts(self.state, columns, settled, enough_rows)
+            return await settled_parts(self.state)
 
     async def send_part(self, part_name: str) -> PartFiles:
         """A part in any state but temporary, for another replica.

@@ -27,8 +27,10 @@ from replica.api.errors import (
 )
 from replica.engines.merge_tree import PlainTable
 from replica.engines.replicated_merge_tree import ReplicatedTable
+from replica.metadata.clauses import engine_name
 from replica.metadata.create_statement import canonical
 from replica.metadata.merging import Merging
+from replica.metadata.mirrored import mirrored_clauses
 from replica.protocol.quoting import did_you_mean
 from replica.runtime.environment import QueryEngine, Snapshot
 from replica.schema import TableSchema
@@ -146,8 +148,22 @@ class Views:
         """Return a table as a view or mutation reads it, without rows."""
         schema, held = self.schema(name), self.definition(self.chain(name)[-1])
         engine = Merging.of(held).copy_engine if isinstance(held, CreateTable) else ""
-        columns = with_part(schema.stored) if engine else schema.stored
-        return Snapshot(columns.arrow_schema.empty_table(), schema, engine)
+        clauses = {} if isinstance(self.definition(name), Forwarder | CreatePlainView) else self.mirrored(name)
+        columns = with_part(schema.stored) if engine or "mirror_engine" in clauses else schema.stored
+        return Snapshot(columns.arrow_schema.empty_table(), schema, engine, clauses)
+
+    def mirrored(self, name: Name) -> dict[str, str]:
+        """Return what the SQL engine's mirror needs of a definition besides its columns.
+
+        That is `own_engine`, and either a target or `mirrored_clauses`.
+        """
+        found = self.definition(name)
+        row = {"own_engine": engine_name(found)}
+        if isinstance(found, Forwarder):
+            return row | {"target_database": found.target_database, "target_table": found.target_table}
+        if isinstance(found, CreateTable):
+            return row | mirrored_clauses(canonical(found, self._tables[name].state.structure))
+        return row
 
     def storage(self, name: Name) -> Table | MemoryTable:
         """Return the table that holds the rows. Raises as `chain`, and NotImplementedInModel for a plain view."""

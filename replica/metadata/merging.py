@@ -15,7 +15,7 @@ _NUMBERS = {
     MergingMode.REPLACING: 5,
     MergingMode.VERSIONED_COLLAPSING: 7,
 }
-_COPY_SETTINGS = {
+COPY_SETTINGS = {
     "max_bytes_to_merge_at_max_space_in_pool": "0",
     "parts_to_delay_insert": "1000000",
     "parts_to_throw_insert": "1000000",
@@ -45,7 +45,7 @@ class Merging:
         if mode is MergingMode.ORDINARY:
             return Merging()
         allowed = {name: text for name, text in definition.settings.items() if name.startswith("allow_")}
-        engine = engine_full(replace(definition, engine=Engine.MERGE_TREE, ttl="", settings=allowed | _COPY_SETTINGS))
+        engine = engine_full(replace(definition, engine=Engine.MERGE_TREE, ttl="", settings=allowed | COPY_SETTINGS))
         first, second, *_ = (*definition.merging_columns, "", "")
         if mode is MergingMode.SUMMING:
             return Merging(mode, engine, summed=definition.merging_columns)

@@ -154,11 +154,15 @@ class Workers(Protocol):
 
 
 class Snapshot(NamedTuple):
-    """A table's rows. If it supports FINAL, it has a `Merging.copy_engine` and the rows include `_part`."""
+    """A table's rows. If it supports FINAL, it has a `Merging.copy_engine` and the rows include `_part`.
+
+    `clauses` are those of `Views.mirrored`. With `mirror_engine` among them, the rows include `_part` too.
+    """
 
     rows: pa.Table
     schema: TableSchema
     copy_engine: str = ""
+    clauses: Mapping[str, str] | None = None
 
 
 OtherTables = Mapping[tuple[str, str], Snapshot]

@@ -100,10 +100,14 @@ class TableRegistry:
             if found.merging_mode:
                 row["copy_engine"] = Merging.of(found).copy_engine
                 row["columns"] = self.views.schema((found.database, found.table)).stored.to_text()
-        return row | {
-            "engine": engine_name(found),
-            "select": found.select if isinstance(found, CreatePlainView) else "",
-        }
+        return (
+            row
+            | self.views.mirrored((command.database, command.table))
+            | {
+                "engine": engine_name(found),
+                "select": found.select if isinstance(found, CreatePlainView) else "",
+            }
+        )
 
     def create_query(self, command: ShowCreateTable) -> str:
         """Return the CREATE statement on one line."""

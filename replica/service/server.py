@@ -36,6 +36,7 @@ from replica.api.commands import (
     InsertOptions,
     KillMutation,
     ListFaults,
+    ListParts,
     ListTables,
     ModifyQuery,
     Mutate,
@@ -284,6 +285,8 @@ class Server:
                 return [{"kill_status": await kill(self.table(command.database, command.table).state, command)}]
             case ListTables():
                 return self._registry.list_tables()
+            case ListParts():
+                return await self._reads.list_parts(command)
             case CheckTable():
                 return await check_table(self.table(command.database, command.table).state, command)
             case ReplacePartition():
@@ -378,7 +381,7 @@ class Server:
     ) -> pa.Table:
         """The rows of a table at this moment, or of a system table. Raises ClickHouseError.
 
-        `paths` are the znodes whose children system.zookeeper is to list; no other table looks at them.
+        `paths` are the znodes whose children system.zookeeper is to list, or keys from `ListParts`.
         `sequential_consistency` is the setting select_sequential_consistency. Rows after the first `enough_rows` may
         be left out.
         """
@@ -391,7 +394,7 @@ class Server:
             rows = await scan_system_table(table, self._asked(paths))
             return rows if columns is None else rows.select(columns)
         return await self._reads.scan(
-            (database, table), columns, sequential=sequential_consistency, enough_rows=enough_rows
+            (database, table), columns, sequential=sequential_consistency, enough_rows=enough_rows, keys=paths
         )
 
     def _asked(self, paths: Sequence[str]) -> Asked:

@@ -49,7 +49,7 @@ def main(standard_path: list[str], control: int, seconds: int, memory_bytes: int
     connect = partial(_chdb.connect, f"file:data?config-file={configuration.name}")
     first = connect()  # stays open, since the engine stops with its last connection
     # The built-in `default` resolves table names to files.
-    first.query("USE system; DROP DATABASE default; CREATE DATABASE default ENGINE = Memory")
+    first.query("USE system; DROP DATABASE default; CREATE DATABASE default ENGINE = Atomic")
     with socket.socket(fileno=control) as parent:
         while (received := socket.recv_fds(parent, 8, 1))[1]:
             channel = Channel(socket.socket(fileno=received[1][0]))
@@ -158,10 +158,41 @@ def _load(channel: Channel, connection: Any, sql: bytes, format: str, _: dict[st
 
 
 def _count_target(connection: Any, insert: bytes) -> int:
-    table = re.findall(rb"(?is)^INSERT INTO (`(?:[^`\\]|\\.)*`|[\w.]+)", insert)[0]
+    table = re.findall(rb"(?is)^INSERT INTO ((?:`(?:[^`\\]|\\.)*`|[\w.])+)", insert)[0]
     unlimited = b"final = 0, limit = 0, offset = 0, extremes = 0, max_rows_to_read = 0, max_bytes_to_read = 0"
     sql = b"SELECT count() FROM %b SETTINGS %b, max_result_bytes = 0" % (table, unlimited)
     return int.from_bytes(_checked(connection.query(sql, "RowBinary")).bytes(), "little")
+
+
+def _link(channel: Channel, _connection: Any, _sql: bytes, _format: str, parts: dict[str, str]) -> None:
+    found = []
+    try:
+        for copy, original in parts.items():
+            if not os.path.isdir(original):
+                found.append((0, 0))
+                continue
+            shutil.copytree(original, copy, copy_function=_link_or_copy)
+            size = sum(each.stat().st_size for each in Path(copy).rglob("*"))
+            found.append((int(Path(copy, "count.txt").read_text()), size))
+    except OSError as problem:
+        raise RuntimeError(
+            f"Code: 243. DB::Exception: The SQL engine cannot write to its scratch folder: {problem}. "
+            "Check that TMPDIR has free space. (NOT_ENOUGH_SPACE)"
+        ) from None
+    channel.send({"result": found})
+
+
+def _link_or_copy(original: str, copy: str) -> None:
+    try:
+        os.link(original, copy)
+    except OSError:  # the first version of Landlock forbids links between folders
+        shutil.copyfile(original, copy)
+
+
+def _remove(channel: Channel, _connection: Any, _sql: bytes, _format: str, folders: dict[str, str]) -> None:
+    for folder in folders:
+        shutil.rmtree(folder, ignore_errors=True)
+    channel.send({"result": []})
 
 
 def _checked(result: Any) -> Any:
@@ -175,4 +206,4 @@ def _send_output(channel: Channel, result: Any, *, more: bool = False) -> None:
     channel.send({"counts": counts, "more": more}, result.bytes())
 
 
-_CALLS = {"query": _query, "stream": _stream, "load": _load}
+_CALLS = {"query": _query, "stream": _stream, "load": _load, "link": _link, "remove": _remove}

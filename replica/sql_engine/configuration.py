@@ -22,10 +22,10 @@ FILE_SETTINGS = (
 _PRIVILEGES = (
     "SHOW, SELECT, INSERT, ALTER TABLE, ALTER VIEW, CREATE DATABASE, CREATE TABLE, CREATE VIEW, "
     "CREATE ARBITRARY TEMPORARY TABLE, DROP DATABASE, DROP TABLE, DROP VIEW, TRUNCATE, OPTIMIZE, KILL QUERY, "
-    "SYSTEM MERGES, SYSTEM TTL MERGES"
+    "SYSTEM MERGES, SYSTEM TTL MERGES, CREATE DICTIONARY, DROP DICTIONARY, dictGet"
 )
 _MERGING = ("", "Replacing", "Summing", "Aggregating", "Collapsing", "VersionedCollapsing", "Coalescing")
-_ENGINES = ("Memory", "Null", "Atomic", *(f"{mode}MergeTree" for mode in _MERGING))
+_ENGINES = ("Memory", "Null", "Atomic", "Alias", "Merge", "Join", "Set", *(f"{mode}MergeTree" for mode in _MERGING))
 
 
 def write_configuration(folder: Path, limits: Limits) -> Path:
@@ -48,6 +48,7 @@ def write_configuration(folder: Path, limits: Limits) -> Path:
     server = {
         "users_config": users.name,
         "timezone": "UTC",
+        "database_atomic_delay_before_drop_table_sec": 0,
         "max_server_memory_usage": 2 * limits.memory_bytes,
         "access_control_improvements": {"table_engines_require_grant": 1},
     }

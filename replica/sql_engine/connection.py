@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import threading
-from collections.abc import Generator, Iterable, Mapping
+from collections.abc import Generator, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from typing import Any
 
@@ -17,18 +17,21 @@ from replica.api.errors import (
     error_with_code,
 )
 from replica.protocol.quoting import backquote, string_literal
-from replica.sql_engine.port import Output
+from replica.sql_engine.port import PRIVATE_MARK, Output
 from replica.sql_engine.process import EngineProcess
 
 _CODE = re.compile(r"Code: (\d+)\. (?:DB::\w*Exception: )?")
 _NAME = re.compile(r"\.? \(([A-Z][A-Z0-9_]+)\)(?: \(version [^)]*\)+)?")
 _RAW_BYTES = {0xDC00 + byte: f"\\x{byte:02X}" for byte in range(0x80, 0x100)}
+_KEEPS_SESSION = re.compile(r"(SELECT|WITH|DESCRIBE|INSERT|DELETE|ATTACH|DROP|CREATE (?!TEMPORARY)[A-Z]+) ")
+_PRIVATE = re.compile(rf"`(\w+){PRIVATE_MARK}[\d_]*`|{PRIVATE_MARK}[\d_]*")
 _KILL_AGAIN_SECONDS = 0.05
 _KILL_ATTEMPTS = 20
 
 
 def engine_error(text: str) -> ClickHouseError:
     """Convert `Code: N. DB::Exception: message. (NAME)` to the error with that code."""
+    text = _PRIVATE.sub(r"\1", text)
     code, names = _CODE.search(text), list(_NAME.finditer(text))
     if code is None:
         return ClickHouseError(text.strip())
@@ -40,11 +43,15 @@ def engine_error(text: str) -> ClickHouseError:
 
 
 class ChildConnection:
-    """See `port.Connection`. Calls raise Aborted if the engine dies."""
+    """See `port.Connection`. Calls raise Aborted if the engine dies.
 
-    def __init__(self, process: EngineProcess) -> None:
-        self._process = process
-        self._channel, self._tag = process.acquire()
+    `preamble` is SET and USE statements. It is run only if no idle session has run the same.
+    """
+
+    def __init__(self, process: EngineProcess, preamble: str = "") -> None:
+        self._process, self._preamble = process, preamble
+        self._channel, self._tag, is_prepared = process.acquire(preamble)
+        self._pending = "" if is_prepared else preamble
         self._lock = threading.Lock()
         self._idle = threading.Event()  # cleared during a call, and left so by one that is abandoned
         self._idle.set()
@@ -71,6 +78,15 @@ class ChildConnection:
         self._idle.set()
         return rows
 
+    def link(self, parts: Mapping[str, str]) -> list[tuple[int, int]]:
+        return [(rows, size) for rows, size in self._on_files("link", parts)]
+
+    def remove(self, folders: Sequence[str]) -> None:
+        self._on_files("remove", dict.fromkeys(folders, ""))
+
+    def _on_files(self, call: str, paths: Mapping[str, str]) -> Any:
+        return self._exchange({"call": call, "format": "", "params": dict(paths)})[0]["result"] if paths else []
+
     def set(self, settings: Mapping[str, str]) -> None:
         if settings:
             self.query("SET " + ", ".join(f"{backquote(n)} = {string_literal(v)}" for n, v in settings.items()))
@@ -88,7 +104,8 @@ class ChildConnection:
         with self._lock:
             self._closed = True
         if self._idle.is_set() and not self._cancelled:
-            self._process.release(self._channel, self._tag, reset=self._changed)
+            state = None if self._changed else "" if self._pending else self._preamble
+            self._process.release(self._channel, self._tag, state)
             return
         self._channel.close()
         if not self._idle.is_set() and self._process.is_running:
@@ -104,8 +121,12 @@ class ChildConnection:
         self, call: str, sql: str, format: str, params: Mapping[str, str] | None
     ) -> tuple[dict[str, Any], bytes]:
         assert self._idle.is_set() or self._cancelled, "an earlier call was abandoned"
+        if self._pending:
+            preamble, self._pending = self._pending, ""
+            self.query(preamble)
+            self._changed = False
         self._idle.clear()
-        self._changed = self._changed or not sql.startswith("SELECT ")
+        self._changed = self._changed or not _KEEPS_SESSION.match(sql)
         escaped = {name: value.translate(_RAW_BYTES) for name, value in (params or {}).items()}
         request = {"call": call, "format": format, "params": escaped}
         return self._exchange(request, sql.encode("utf-8", "surrogateescape"))

@@ -6,9 +6,11 @@ This check gives clear errors. The engine's grants and Landlock enforce the same
 from __future__ import annotations
 
 import re
+from functools import cache
 
-from replica.api.errors import AccessDenied
+from replica.api.errors import AccessDenied, NotImplementedInModel
 from replica.sql_engine.configuration import FILE_SETTINGS
+from replica.sql_engine.engine import connect
 from replica.sql_engine.syntax import Node, children, settings_of, string_of, walk
 
 CLUSTER_FUNCTIONS = ("cluster", "clusterallreplicas")
@@ -16,34 +18,58 @@ _TABLE_FUNCTIONS = frozenset(
     (
         *("numbers", "numbers_mt", "zeros", "zeros_mt", "generate_series", "generateseries", "generaterandom"),
         *("primes", "values", "sqlstandardvalues", "format", "null", "input"),
-        *("view", "viewexplain", "viewifpermitted"),
+        *("view", "viewexplain", "viewifpermitted", "merge", "dictionary"),
         *CLUSTER_FUNCTIONS,
     )
 )
-_FUNCTIONS = re.compile(r"(?i:file|catboostEvaluate|showCertificate|getClientHTTPHeader)|ai[A-Z]\w*")
+_NOT_MODELLED = re.compile(r"mergetree\w+|timeseries\w+|prometheus\w+|fuzz\w+|loop|eval|obfuscate|traceview")
+_FUNCTIONS = re.compile(r"(?i:file|catboostEvaluate|showCertificate|getClientHTTPHeader)|(ai|AI)[A-Z]\w*")
 _HIGHER_ORDER = re.compile(
     r"(array|map)(Map|Apply|Filter|Count|Exists|All|Sum|Avg|Min|Max|Product|First|Last|Fill|Split|Fold|Compact"
     r"|CumSum|Difference|TopK|BottomK|(Partial)?(Reverse)?(Sort|Fill|Split))\w*",
     re.IGNORECASE,
 )
 _ADVICE = "SQL cannot use files or the network. Send data with INSERT … FORMAT or `chsim insert`"
-_KNOWN_SOURCES = ". The supported table functions include numbers, values, format, generateRandom, view and cluster"
+_KNOWN_SOURCES = (
+    ". The supported table functions include numbers, values, format, generateRandom, view, merge and cluster"
+)
 
 
 def check_access(tree: Node) -> None:
     """Raise AccessDenied if a statement or expression names an external resource."""
     for node in walk(tree):
+        if _NOT_MODELLED.fullmatch((name := node.get("table_function", {}).get("name", "")).lower()) and _is_built_in(
+            name
+        ):
+            raise NotImplementedInModel(f"Table function {name} is not supported{_KNOWN_SOURCES}")
         if found := _external(node):
             known = _KNOWN_SOURCES if found.startswith("Table function") else ""
             raise AccessDenied(f"{found} is not allowed: {_ADVICE}{known}")
+
+
+def is_view_call(call: Node) -> bool:
+    """Return whether a call in FROM can only be that of a parameterized view."""
+    return bool(call) and call["name"].lower() not in _TABLE_FUNCTIONS and not _is_built_in(call["name"])
+
+
+def _is_built_in(table_function: str) -> bool:
+    return table_function.lower() in _built_in()
+
+
+@cache
+def _built_in() -> frozenset[str]:
+    with connect() as connection:
+        return frozenset(connection.query("SELECT lower(name) FROM system.table_functions").text.split())
 
 
 def _external(node: Node) -> str:
     if "out_file" in node or "infile" in node:
         return "INTO OUTFILE" if "out_file" in node else "FROM INFILE"
     for key in ("table_function", "as_table_function"):
-        if key in node and node[key]["name"].lower() not in _TABLE_FUNCTIONS:
+        if key in node and node[key]["name"].lower() not in _TABLE_FUNCTIONS and not is_view_call(node[key]):
             return f"Table function {node[key]['name']}"
+    if node["type"] == "Function" and node["name"].lower() == "hascolumnintable" and children(node, "arguments")[3:]:
+        return "hasColumnInTable with a host"
     if node["type"] == "Function" and node["name"].lower() == "viewifpermitted":
         # What follows ELSE is a table function too, but the tree does not mark it as one.
         for fallback in children(node, "arguments")[1:]:

@@ -5,17 +5,24 @@ Every call blocks, so a server makes it from a worker. Text is UTF-8, with other
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Mapping
+from collections.abc import Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
+
+PRIVATE_MARK = "@chsim"
+"""Follows a name that stands in for another in the engine, with an optional number. Errors omit it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Bounds on one query. The engine as a whole may use twice `memory_bytes`."""
+    """Bounds on one query. The engine as a whole may use twice `memory_bytes`.
+
+    `mirror_bytes` bounds the tables that stay in the engine, on disk or in memory, after their queries have ended.
+    """
 
     seconds: int = 600
     memory_bytes: int = 4 * 2**30
+    mirror_bytes: int = 2 * 2**30
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +61,17 @@ class Connection(Protocol):
 
         The table must keep every row: one that combines rows on insert makes this raise IncorrectData.
         """
+        ...
+
+    def link(self, parts: Mapping[str, str]) -> list[tuple[int, int]]:
+        """Make each key a folder of hard links to the part that is its value. Return the parts' rows and bytes.
+
+        Paths are relative to the engine's scratch folder. A part that does not exist has no rows.
+        """
+        ...
+
+    def remove(self, folders: Sequence[str]) -> None:
+        """Remove folders that `link` has made."""
         ...
 
     def set(self, settings: Mapping[str, str]) -> None:

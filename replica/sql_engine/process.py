@@ -21,7 +21,7 @@ _START = (
     "from replica.sql_engine.child import main; main(standard, *map(int, sys.argv[1:4]))"
 )
 _GRACE_SECONDS = 10  # after the time limit, for a query that does not check it
-_IDLE_CHANNELS = 8
+_IDLE_CHANNELS = 12
 
 
 class EngineProcess:
@@ -30,7 +30,7 @@ class EngineProcess:
     def __init__(self, limits: Limits) -> None:
         self.limits = limits
         self._lock = threading.RLock()  # the garbage collector can close a connection at any allocation
-        self._idle: list[tuple[Channel, str]] = []
+        self._idle: list[tuple[Channel, str, str]] = []
         self._numbers = count(1)
         self.scratch = Path(tempfile.mkdtemp(prefix="chsim-engine-"))
         self._control, theirs = socket.socketpair()
@@ -54,26 +54,33 @@ class EngineProcess:
     def is_running(self) -> bool:
         return self._child.poll() is None
 
-    def acquire(self) -> tuple[Channel, str]:
-        """Return a channel to a fresh session, and the `log_comment` of its queries."""
+    def acquire(self, preamble: str = "") -> tuple[Channel, str, bool]:
+        """Return a channel, the `log_comment` of its queries, and whether its session has run the preamble.
+
+        If it has not, the session is fresh.
+        """
         with self._lock:
-            if self._idle:
-                return self._idle.pop()
+            for wanted in (preamble, ""):
+                if found := [each for each in self._idle if each[2] == wanted]:
+                    self._idle.remove(found[-1])
+                    return *found[-1][:2], wanted == preamble
             tag = next(self._numbers).to_bytes(8)
             ours, theirs = socket.socketpair()
             theirs.setblocking(True)
             ours.settimeout(self.limits.seconds + _GRACE_SECONDS)
             with theirs, suppress(OSError):  # if the engine has died, the first call reports it
                 socket.send_fds(self._control, [tag], [theirs.fileno()])
-            return Channel(ours), tag.hex()
+            return Channel(ours), tag.hex(), not preamble
 
-    def release(self, channel: Channel, tag: str, *, reset: bool) -> None:
+    def release(self, channel: Channel, tag: str, preamble: str | None) -> None:
+        """Keep a channel whose session has run only the preamble. None means that it has other changes."""
         with self._lock, suppress(OSError):
-            if len(self._idle) < _IDLE_CHANNELS:
-                if reset:
-                    channel.send({"call": "reset"})
-                self._idle.append((channel, tag))
+            if preamble is None:
+                channel.send({"call": "reset"})
+            self._idle.append((channel, tag, preamble or ""))
+            if len(self._idle) <= _IDLE_CHANNELS:
                 return
+            channel = self._idle.pop(0)[0]
         channel.close()
 
     def stop(self) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -15,7 +15,7 @@ from replica.sql_engine.port import Connection
 from replica.sql_engine.row_binary import row_binary
 
 # A table exists, whatever types the session, or the release in `compatibility`, would allow in a new one.
-_ANY_TYPE = (
+ANY_TYPE = (
     "allow_suspicious_low_cardinality_types = 1, allow_suspicious_variant_types = 1, "
     "allow_suspicious_fixed_string_types = 1, enable_time_time64_type = 1, enable_nullable_tuple_type = 1"
 )
@@ -25,6 +25,10 @@ _INPUT = (
     "input_format_column_name_matching_mode = 'match_case', input_format_arrow_case_insensitive_column_matching = 0, "
     "input_format_binary_read_json_as_string = 0, input_format_null_as_default = 0, max_insert_threads = 1, "
     "input_format_defaults_for_omitted_fields = 0"
+)
+_WHOLE_BLOCKS = (
+    f"min_insert_block_size_rows = 0, min_insert_block_size_bytes = 0, max_insert_block_size = {2**40}, "
+    f"max_block_size = {2**31}, input_format_parallel_parsing = 0"
 )
 _DESCRIBE = (
     "print_pretty_type_names = 0, describe_include_subcolumns = 0, max_result_rows = 0, max_result_bytes = 0, "
@@ -50,22 +54,36 @@ def assignments(settings: Mapping[str, str]) -> str:
 
 def create_table(connection: Connection, table: str, columns: str, engine: str = "Memory") -> None:
     """Create a temporary table. `columns` and `engine` are SQL."""
-    connection.query(f"SET {_ANY_TYPE}; CREATE TEMPORARY TABLE {backquote(table)} ({columns}) ENGINE = {engine}")
+    connection.query(f"SET {ANY_TYPE}; CREATE TEMPORARY TABLE {backquote(table)} ({columns}) ENGINE = {engine}")
 
 
 def insert_rows(connection: Connection, table: str, rows: pa.Table, schema: TableSchema) -> None:
     """Append conformed rows, which may have a subset of the schema's columns, keeping their order."""
-    if not rows.num_rows:
-        return
-    insert = f"INSERT INTO {backquote(table)} ({', '.join(map(backquote, rows.column_names))}) SETTINGS {_INPUT}"
+    if rows.num_rows:
+        _insert(connection, backquote(table), [rows], schema, _INPUT)
+
+
+def insert_blocks(connection: Connection, target: str, blocks: Sequence[pa.Table], schema: TableSchema) -> None:
+    """Insert each table of conformed rows as one block. `target` is SQL."""
+    if blocks := [each.combine_chunks() for each in blocks if each.num_rows]:
+        _insert(connection, target, blocks, schema, f"{_INPUT}, {_WHOLE_BLOCKS}")
+
+
+def _insert(
+    connection: Connection, target: str, tables: Sequence[pa.Table], schema: TableSchema, settings: str
+) -> None:
+    rows = pa.concat_tables(tables)
+    insert = f"INSERT INTO {target} ({', '.join(map(backquote, rows.column_names))}) SETTINGS {settings}"
     types = {name: schema.column(name).type for name in rows.column_names}
     if all(loads_from_arrow(each) and _has_only_calendar_days(rows[name], each) for name, each in types.items()):
         connection.load(insert, "ArrowStream", [arrow_stream(rows)])
-    elif encoded := row_binary(connection, rows, schema):
-        connection.load(insert, "RowBinary", [encoded])
-    else:  # rows of empty tuples take no bytes
-        values = ", ".join(f"defaultValueOfTypeName({string_literal(each.text)})" for each in types.values())
-        connection.query(f"{insert} SELECT {values} FROM numbers({rows.num_rows})")
+        return
+    for rows in tables:
+        if encoded := row_binary(connection, rows, schema):
+            connection.load(insert, "RowBinary", [encoded])
+        else:  # rows of empty tuples take no bytes
+            values = ", ".join(f"defaultValueOfTypeName({string_literal(each.text)})" for each in types.values())
+            connection.query(f"{insert} SELECT {values} FROM numbers({rows.num_rows})")
 
 
 def loads_from_arrow(data_type: DataType) -> bool:

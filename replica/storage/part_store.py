@@ -12,7 +12,7 @@ import contextlib
 import itertools
 import logging
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
 import pyarrow as pa
@@ -68,6 +68,7 @@ class StoredPart:
     metadata_version: int = 0
     ttl: tuple[TtlRange, ...] = ()
     has_mask: bool = False
+    serial: int = field(default_factory=itertools.count().__next__, compare=False, repr=False)  # in this process
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Generator, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Generator
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -12,7 +12,7 @@ from clickhouse_sim.formats.native.binary import Reader
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.sources import Source
-from clickhouse_sim.sql.query.staging import stage
+from clickhouse_sim.sql.query.staging import staged
 from clickhouse_sim.sql.result_values import Answer, fetch_answer
 from replica.sql_engine.port import Connection, Output
 from replica.sql_engine.syntax import Node, copied, parse
@@ -41,11 +41,10 @@ class QueryResult:
         """Return a new syntax tree of the query."""
         return parse(self.select) if isinstance(self.select, str) else copied(self.select)
 
-    @contextmanager
-    def staged(self) -> Iterator[tuple[Connection, str]]:
+    def staged(self) -> AbstractContextManager[tuple[Connection, str]]:
         """Yield a connection that holds the query's tables, and the SQL to run on it."""
-        with self.cancellation.connect() as connection:
-            yield connection, stage(connection, self.tree(), self.context, self.source)
+        tree = parse(self.select) if isinstance(self.select, str) else self.select
+        return staged(tree, self.context, self.source, self.cancellation)
 
     def answer(self) -> Answer:
         with self.staged() as (connection, sql):

@@ -8,9 +8,17 @@ from clickhouse_sim.formats.native.revisions import REVISION
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.sources import SYSTEM, Source
 from clickhouse_sim.sql.references import TableName
-from clickhouse_sim.sql.servers import Member
 from replica.api.errors import NoElementsInConfig
-from replica.sql_engine.syntax import Node, children, parse, string_of, subtrees, to_sql, walk
+from replica.sql_engine.syntax import (
+    Node,
+    children,
+    parse_expressions,
+    string_node,
+    string_of,
+    subtrees,
+    to_sql,
+    walk,
+)
 
 _HOST = ("hostname", "fqdn", "fullhostname", "displayname")
 _OF_CONTEXT: Mapping[str, Callable[[Context], str]] = {
@@ -20,19 +28,19 @@ _OF_CONTEXT: Mapping[str, Callable[[Context], str]] = {
 _MACROS = TableName(SYSTEM, "macros")
 
 
-def server_calls(select: Node) -> list[Node]:
-    """Return the calls that belong to this SELECT and not to its subqueries."""
+def own_calls(select: Node, is_wanted: Callable[[Node], bool]) -> list[Node]:
+    """Return the wanted calls that belong to this SELECT and not to its subqueries."""
     calls, waiting = [], subtrees(select)
     while waiting:
         node = waiting.pop()
-        if _is_server_call(node):
+        if is_wanted(node):
             calls.append(node)
         elif node.get("type") != "SelectQuery":
             waiting += subtrees(node)
     return calls
 
 
-def _is_server_call(node: Node) -> bool:
+def is_server_call(node: Node) -> bool:
     if node.get("type") != "Function":
         return False
     name, arguments = node["name"].lower(), children(node, "arguments")
@@ -41,31 +49,36 @@ def _is_server_call(node: Node) -> bool:
     return not arguments and (name in _HOST or name in _OF_CONTEXT)
 
 
-def replace_revision(tree: Node) -> None:
-    """Drivers choose how to decode Native blocks by revision(), so it must be the server's and not the engine's."""
-    for node in [each for each in walk(tree) if _is_revision(each)]:
-        (constant,) = children(parse(f"SELECT toUInt32({REVISION})"), "list_of_selects")
-        replace_call(node, children(constant, "select")[0])
+def replace_server_calls(tree: Node, context: Context, source: Source) -> None:
+    """Replace the calls with their values. Drivers choose how to decode Native blocks by revision()."""
+    for node in list(walk(tree)):
+        if is_server_call(node):
+            replace_call(node, string_node(_value_of(node, context, source)))
+        elif _is_revision(node):
+            replace_call(node, parse_expressions(f"toUInt32({REVISION})")[0])
 
 
 def _is_revision(node: Node) -> bool:
     return node["type"] == "Function" and node["name"].lower() == "revision" and not children(node, "arguments")
 
 
+def is_shard_call(node: Node) -> bool:
+    return node.get("type") == "Function" and node["name"].lower() in ("shardnum", "shardcount")
+
+
 def keep_column_names(select: Node) -> None:
     """Give an alias to each result column whose name would change when its calls are replaced."""
     for column in children(select, "select"):
-        is_replaced = any(_is_server_call(node) or _is_revision(node) for node in walk(column))
+        is_replaced = any(is_server_call(node) or _is_revision(node) or is_shard_call(node) for node in walk(column))
         if column["type"] == "Function" and "alias" not in column and is_replaced:
             column["alias"] = to_sql(column)
 
 
-def value_of(call: Node, context: Context, source: Source, member: Member | None) -> str:
-    """Evaluate a call for a member, by default the local one."""
+def _value_of(call: Node, context: Context, source: Source) -> str:
     name = call["name"].lower()
     if name in _OF_CONTEXT:
         return _OF_CONTEXT[name](context)
-    member = member or source.servers.local()
+    member = source.servers.local()
     if name in _HOST:
         return member.name
     macro = string_of(children(call, "arguments")[0])

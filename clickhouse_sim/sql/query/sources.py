@@ -2,21 +2,28 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from contextlib import AbstractContextManager
+from dataclasses import dataclass, field, replace
+from functools import lru_cache
+from itertools import accumulate
 from typing import Protocol
 
 import pyarrow as pa
 
+from clickhouse_sim.sql.mirror.objects import Part, Parts
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.servers import Member, Replica, Servers
-from replica.api.commands import ColumnDefinition, DescribeStorage, DescribeTable
+from replica.api.commands import ColumnDefinition, DescribeStorage, DescribeTable, ListParts, ListTables
 from replica.api.errors import NotImplementedInModel, UnknownTable
+from replica.protocol.part_name import PartName
 from replica.schema import TableSchema, conform
+from replica.schema.virtual_columns import PART
+from replica.sql_engine.rows import arrow_stream
+from replica.storage.row_mask import with_mask
 
 SYSTEM = "system"
-INSERTED_BLOCK = {"engine": "Values"}
-"""The clauses of a materialized view's source, which ignores FINAL."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,21 +48,38 @@ class Source(Protocol):
         """Return conformed rows from a member, by default the local one. `paths` are for system.zookeeper."""
         ...
 
+    def parts(self, name: TableName, columns: TableSchema) -> Parts:
+        """Return the active parts of a MergeTree table. The rows of a masked part also have `_row_exists`."""
+        ...
+
 
 def described_schema(replica: Replica, database: str, table: str) -> TableSchema:
-    return TableSchema.from_definitions(
-        ColumnDefinition(
-            row["name"], row["type"], row["default_expression"] or None, row.get("default_type") or "DEFAULT"
+    return _schema_of(
+        tuple(
+            (row["name"], row["type"], row["default_expression"] or None, row.get("default_type") or "DEFAULT")
+            for row in replica.execute(DescribeTable(database, table))
         )
-        for row in replica.execute(DescribeTable(database, table))
     )
+
+
+@lru_cache(maxsize=256)
+def _schema_of(columns: tuple[tuple[str, str, str | None, str], ...]) -> TableSchema:
+    return TableSchema.from_definitions(ColumnDefinition(*each) for each in columns)
+
+
+def table_names(source: Source) -> list[TableName]:
+    with source.servers.connect(source.servers.local()) as replica:
+        return [TableName(row["database"], row["name"]) for row in replica.execute(ListTables())]
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterSource:
+    """With `enough_rows` for a table, later rows may be left out. Without `has_rows`, users' tables are empty."""
+
     servers: Servers
     sequential_consistency: bool = False
     enough_rows: Mapping[TableName, int] = field(default_factory=dict)
+    has_rows: bool = True
 
     def describe(self, name: TableName) -> Storage:
         with self.servers.connect(self.servers.local()) as replica:
@@ -65,6 +89,8 @@ class ClusterSource:
             return Storage(schema, replica.execute(DescribeStorage(name.database, name.table))[0])
 
     def scan(self, name: TableName, columns: TableSchema, paths: Sequence[str], member: Member | None) -> pa.Table:
+        if not self.has_rows and name.database != SYSTEM:  # macros and znode paths are computed from system tables
+            return columns.arrow_schema.empty_table()
         with self.servers.connect(member or self.servers.local()) as replica:
             rows = replica.scan(
                 name.database,
@@ -76,17 +102,74 @@ class ClusterSource:
             )
         return conform(rows, columns)
 
+    def parts(self, name: TableName, columns: TableSchema) -> Parts:
+        local, found = self.servers.local(), []
+        if self.has_rows:
+            with self.servers.connect(local) as replica:
+                found = replica.execute(ListParts(name.database, name.table, self.sequential_consistency))
+        listed = [Part(PartName.parse(r["name"]), r["key"], r["rows"], r["is_masked"]) for r in found if r["rows"]]
+
+        def read(batch: Sequence[Part], enough_rows: int | None = None) -> list[pa.Table]:
+            schema = with_mask(columns) if any(each.is_masked for each in batch) else columns
+            with self.servers.connect(local) as replica:
+                keys = [each.key.partition(" ")[0] for each in batch]
+                rows = replica.scan(name.database, name.table, list(schema.names), keys, enough_rows=enough_rows)
+            return _split(conform(rows, schema), [each.rows for each in batch])
+
+        if not (enough := self.enough_rows.get(name)) or not (first := _first_parts(listed, enough)):
+            return Parts(local.name, listed, read)
+        return Parts(f"{local.name} LIMIT", first, lambda batch: [read([each], each.rows)[0] for each in batch])
+
     def count(self, name: TableName) -> int:
         """Return the number of rows of a MergeTree table, without reading its parts."""
+        if not self.has_rows:
+            return 0
         with self.servers.connect(self.servers.local()) as replica:
             return len(
                 replica.scan(name.database, name.table, [], sequential_consistency=self.sequential_consistency)
             )
 
 
+def _first_parts(parts: Sequence[Part], rows: int) -> list[Part]:
+    """Return the parts that hold the first rows, the last one cut short; none if that saves nothing."""
+    first: list[Part] = []
+    for part in parts:
+        if part.is_masked:
+            first.append(part)
+        elif part.rows > rows:
+            return [*first, replace(part, key=f"{part.key} {rows}", rows=rows)]
+        elif rows := rows - part.rows:
+            first.append(part)
+        else:
+            return [*first, part]
+    return []
+
+
+def _split(rows: pa.Table, sizes: Sequence[int]) -> list[pa.Table]:
+    return [rows.slice(end - size, size) for size, end in zip(sizes, accumulate(sizes), strict=True)]
+
+
+def parts_in(tables: Sequence[pa.Table], columns: TableSchema) -> Parts:
+    """Return the parts in scans that include `PART`. Those of several scans are numbered again, in order."""
+    listed: list[Part] = []
+    rows_of: dict[str, pa.Table] = {}
+    for table in tables:
+        counts = table[PART.name].value_counts().to_pylist()
+        for each, rows in zip(
+            counts, _split(table.select(columns.names), [c["counts"] for c in counts]), strict=True
+        ):
+            name = PartName.parse(each["values"].decode())
+            if len(tables) > 1:
+                name = PartName.parse(f"{name.partition_id}_{len(listed)}_{len(listed)}_{name.level}")
+            key = f"{name} {hashlib.sha256(arrow_stream(rows)).hexdigest()}"
+            listed.append(Part(name, key, rows.num_rows))
+            rows_of[key] = rows
+    return Parts("", listed, lambda batch: [rows_of[each.key] for each in batch])
+
+
 @dataclass(frozen=True, slots=True)
 class GivenSource:
-    """The given tables, and those of `others` if there is one."""
+    """The given tables, and those of `others` if there is one. The rows of a MergeTree table include `PART`."""
 
     tables: Mapping[TableName, tuple[pa.Table, TableSchema]]
     others: Source | None = None
@@ -100,7 +183,7 @@ class GivenSource:
 
     def describe(self, name: TableName) -> Storage:
         if name in self.tables:
-            return Storage(self.tables[name][1], self.clauses.get(name, {}))
+            return Storage(self.tables[name][1], {**self.clauses.get(name, {}), "is_given": "1"})
         if self.others is None:
             raise UnknownTable(f"Table {name} does not exist")
         return self.others.describe(name)
@@ -109,3 +192,35 @@ class GivenSource:
         if name in self.tables or self.others is None:
             return self.tables[name][0].select(columns.names)
         return self.others.scan(name, columns, paths, member)
+
+    def parts(self, name: TableName, columns: TableSchema) -> Parts:
+        if name in self.tables or self.others is None:
+            return parts_in([self.tables[name][0]], columns)
+        return self.others.parts(name, columns)
+
+
+@dataclass(frozen=True, slots=True)
+class _SeenFrom:
+    servers: Servers
+    member: Member
+
+    def local(self) -> Member:
+        return self.member
+
+    def members(self) -> Sequence[Member]:
+        return self.servers.members()
+
+    def connect(self, member: Member) -> AbstractContextManager[Replica]:
+        return self.servers.connect(member)
+
+
+def source_on(member: Member, source: Source) -> Source:
+    """Return the source of a query that another server runs for this one."""
+    while isinstance(source, GivenSource) and source.others is not None:
+        source = source.others
+    servers = _SeenFrom(source.servers, member)
+    return (
+        replace(source, servers=servers, enough_rows={})
+        if isinstance(source, ClusterSource)
+        else ClusterSource(servers)
+    )

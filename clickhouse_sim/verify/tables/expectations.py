@@ -13,7 +13,8 @@ import pyarrow as pa
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, GivenSource, Storage
+from clickhouse_sim.sql.mirror.objects import Parts
+from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, GivenSource, Storage, parts_in
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.servers import Member, Servers
@@ -30,6 +31,7 @@ from replica.api.commands import ListTables
 from replica.api.errors import BadArguments, ClickHouseError, UnknownDatabase, UnknownTable
 from replica.protocol.quoting import abbreviated
 from replica.schema import Column, TableSchema, parse_type
+from replica.schema.virtual_columns import with_part
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,12 +123,18 @@ class _Settled:
     def scan(self, name: TableName, columns: TableSchema, paths: Sequence[str], member: Member | None) -> pa.Table:
         if member or name.database == SYSTEM:
             return ClusterSource(self.servers).scan(name, columns, paths, member)
+        return pa.concat_tables(self._scans(name, columns))
+
+    def parts(self, name: TableName, columns: TableSchema) -> Parts:
+        return parts_in(self._scans(name, with_part(columns)), columns)
+
+    def _scans(self, name: TableName, columns: TableSchema) -> list[pa.Table]:
         rows = []
         for replica, storage in self.holders(name):
-            rows.append(ClusterSource(self.cluster.servers(replica)).scan(name, columns, paths, None))
+            rows.append(ClusterSource(self.cluster.servers(replica)).scan(name, columns, (), None))
             if storage.clauses["engine"].startswith("Replicated"):
                 break
-        return pa.concat_tables(rows)
+        return rows
 
 
 def _read_files(cluster: ThrowawayCluster, options: Options, tables: Tables) -> dict[TableName, Contents]:

@@ -243,7 +243,7 @@ class DescribeStorage:
     """Returns one row about the table that holds the rows: {engine, select, order_by, partition_by, sample_by}.
 
     `select` is empty except for a plain view. An engine that supports FINAL adds {copy_engine, columns}: see
-    `Merging` and `TableSchema.to_text`.
+    `Merging` and `TableSchema.to_text`. The other keys describe the name itself: see `Views.mirrored`.
     """
 
     database: str
@@ -263,7 +263,19 @@ class ListTables:
     """Returns one row per table, including system tables: `{database, name, engine}`."""
 
 
-Question = DescribeTable | DescribeStorage | ShowCreateTable | ListTables
+@dataclass(frozen=True, slots=True)
+class ListParts:
+    """Returns one row per part that a SELECT would read now: `{name, key, rows, is_masked}`.
+
+    A scan whose `paths` are such keys returns the rows of those parts.
+    """
+
+    database: str
+    table: str
+    sequential_consistency: bool = False
+
+
+Question = DescribeTable | DescribeStorage | ShowCreateTable | ListTables | ListParts
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,6 +27,8 @@ INSERT INTO p.numbers VALUES (7)
 USE p
 """
 QUERIES = """
+SELECT w.v, p.w.k FROM p.w JOIN s.w USING k
+SELECT k FROM p.t WHERE EXISTS (SELECT 1 FROM s.t AS x WHERE t.k = 3)
 SELECT * FROM p.t JOIN s.t ON p.t.k = s.t.k
 SELECT * FROM t JOIN s.t USING k
 SELECT s.t.v, p.t.v, b, s.t.k + 1 FROM p.t JOIN s.t USING k
@@ -111,12 +113,3 @@ async def test_names_resolve_as_in_the_engine(sql):
 async def test_an_insert_of_missing_rows_compares_the_two_tables(sql):
     await sql("INSERT INTO p.t SELECT * FROM s.t WHERE NOT EXISTS (SELECT 1 FROM p.t WHERE p.t.k = s.t.k)")
     assert await sql("SELECT v FROM p.t ORDER BY k") == "p1\np2\ns3\n"
-
-
-async def test_a_source_that_would_need_two_names_is_refused(sql):
-    for query in (
-        "SELECT w.v, p.w.k FROM p.w JOIN s.w USING k",
-        "SELECT k FROM p.t WHERE EXISTS (SELECT 1 FROM s.t AS x WHERE t.k = 3)",
-    ):
-        with pytest.raises(ClickHouseError, match="only through an alias"):
-            await sql(query)

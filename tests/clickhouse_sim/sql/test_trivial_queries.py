@@ -21,7 +21,7 @@ CASES = [
     ("SELECT k FROM m LIMIT 1 SETTINGS final = 1", "1", 3),
     ("SELECT k FROM m WHERE k = 4 LIMIT 1", "4", 3),
     ("SELECT k FROM m ORDER BY k DESC LIMIT 1", "4", 3),
-    ("SELECT DISTINCT k FROM m LIMIT 4", "1 2 3 4", 3),
+    ("SELECT DISTINCT k FROM m LIMIT 4 SETTINGS optimize_distinct_in_order = 0", "1 2 3 4", 3),
     ("SELECT * APPLY max FROM m LIMIT 1", "4", 3),
     ("SELECT max(k) FROM m LIMIT 1", "4", 3),
     ("SELECT * FROM largest LIMIT 1", "4", 3),
@@ -45,5 +45,7 @@ async def test_parts_read_by_each_query(cluster: Cluster, monkeypatch) -> None:
     found = []
     for query, _, _ in CASES:
         read.clear()
+        for part in store.active_parts():
+            part.serial += 10**9  # so that the mirror does not know it
         found.append((query, " ".join((await sql(query)).split()), len(read)))
     assert found == CASES

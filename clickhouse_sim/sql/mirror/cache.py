@@ -1,0 +1,245 @@
+"""Make an engine hold what a query needs, and keep it so until the query ends.
+
+An engine has one object under each name. A query leases its names with the versions that it needs, so queries share
+a name only if they need the same version. A query that needs another version waits briefly, and then runs in an
+overflow engine: the lease may belong to a client that is reading slowly, or to the waiting thread itself.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, field
+
+from clickhouse_sim.sql.mirror.objects import ABSENT, Mirrored
+from clickhouse_sim.sql.mirror.part_folders import PartFolder, attach_statement, batches, write_parts
+from clickhouse_sim.sql.references import TableName
+from replica.api.errors import ClickHouseError, TooManySimultaneousQueries
+from replica.protocol.quoting import backquote
+from replica.sql_engine.connection import ChildConnection
+from replica.sql_engine.engine import ENGINE, SqlEngine
+from replica.sql_engine.port import Connection
+from replica.sql_engine.process import EngineProcess
+from replica.sql_engine.rows import ANY_TYPE, insert_blocks
+
+Objects = Mapping[TableName, Mirrored]
+"""In the order of creation. A database has an empty table name."""
+
+MAX_ENGINES = 4
+MAX_NAMES = 256
+IDLE_SECONDS = 600.0
+
+_PATIENCE_SECONDS = 0.5  # about the time that another engine takes to start
+_KEPT_MEMORY_BYTES = 2**24  # of one table that is not on disk
+_LOADING = (
+    f"SET {ANY_TYPE}, max_threads = 1, insert_allow_materialized_columns = 1, optimize_on_insert = 0, "
+    "allow_suspicious_primary_key = 1, check_table_dependencies = 0, max_table_size_to_drop = 0, async_insert = 0, "
+    "materialize_statistics_on_insert = 0, lightweight_deletes_sync = 1"
+)
+
+
+@dataclass
+class _Slot:
+    """One name. `held` is the key of what the engine has, and `leased` the key that the `users` need."""
+
+    held: str = ABSENT.key
+    kind: str = ""
+    leased: str = ""
+    users: list[int] = field(default_factory=list)  # their threads
+    used_at: float = 0
+    memory_bytes: int = 0
+    disk_bytes: int = 0
+    folders: dict[str, dict[tuple[str, str], PartFolder]] = field(default_factory=dict)  # by owner
+    lock: threading.Lock = field(default_factory=threading.Lock)  # never held during a call to a replica
+
+
+class _Mirror:
+    """The objects of one engine process. `slots` are in order of last use, and are guarded by `Mirrors`."""
+
+    def __init__(self, process: EngineProcess) -> None:
+        self.process = process
+        self.slots: dict[TableName, _Slot] = {}
+
+    def blockers(self, keys: Mapping[TableName, str]) -> list[int]:
+        slots = ((self.slots.get(name), key) for name, key in keys.items())
+        return [user for slot, key in slots if slot and slot.leased != key for user in slot.users]
+
+    def lease(self, keys: Mapping[TableName, str]) -> dict[TableName, _Slot]:
+        for name in reversed(list(keys)):  # so that a database is evicted after its tables
+            slot = self.slots[name] = self.slots.pop(name, None) or _Slot()
+            slot.leased, slot.used_at = keys[name], time.monotonic()
+            slot.users.append(threading.get_ident())
+        return {name: self.slots[name] for name in keys}
+
+    def evictable(self) -> TableName | None:
+        """Return the next name to evict."""
+        size = sum(slot.memory_bytes + slot.disk_bytes for slot in self.slots.values())
+        is_full = len(self.slots) > MAX_NAMES or size > self.process.limits.mirror_bytes
+        expired = time.monotonic() - IDLE_SECONDS
+        for name, slot in self.slots.items():
+            if slot.users or not (is_full or slot.used_at < expired or slot.memory_bytes > _KEPT_MEMORY_BYTES):
+                continue
+            if name.table or not any(each.table and each.database == name.database for each in self.slots):
+                return name
+        return None
+
+    def load(self, name: TableName, slot: _Slot, wanted: Mirrored, check: Callable[[], None]) -> None:
+        """Make the engine hold `wanted` under a leased name."""
+        with closing(ChildConnection(self.process, _LOADING)) as connection:
+            folders: dict[tuple[str, str], PartFolder] = {}
+            if parts := wanted.parts:
+                needed = {(wanted.definition, each.key): each for each in parts.listed}
+                with slot.lock:
+                    folders = slot.folders.setdefault(parts.owner, {})
+                    connection.remove([folders.pop(key).path for key in list(folders) if key not in needed])
+                for batch in batches([part for key, part in needed.items() if key not in folders]):
+                    check()
+                    rows = parts.read(batch)
+                    with slot.lock:
+                        for part, folder in list(write_parts(connection, wanted, batch, rows)):
+                            if folders.setdefault((wanted.definition, part.key), folder) is not folder:
+                                connection.remove([folder.path])
+                        slot.disk_bytes = sum(f.size for each in slot.folders.values() for f in each.values())
+            with slot.lock:
+                if slot.held != wanted.key:
+                    _replace(connection, name, slot, wanted, folders)
+                if wanted is ABSENT:
+                    connection.remove([folder.path for each in slot.folders.values() for folder in each.values()])
+                    slot.folders.clear()
+                slot.disk_bytes = sum(folder.size for each in slot.folders.values() for folder in each.values())
+
+
+def _replace(
+    connection: Connection,
+    name: TableName,
+    slot: _Slot,
+    wanted: Mirrored,
+    folders: Mapping[tuple[str, str], PartFolder],
+) -> None:
+    quoted = ".".join(map(backquote, filter(None, (name.database, name.table))))
+    statements = [f"DROP {slot.kind} IF EXISTS {quoted}"] if slot.kind else []
+    if wanted.parts or wanted.kind == "MATERIALIZED VIEW":  # CREATE would check its SELECT
+        statements += [attach_statement(connection, quoted, wanted, lambda p: folders[wanted.definition, p.key].path)]
+    elif wanted.kind:
+        statements += [f"CREATE {wanted.kind} {'IF NOT EXISTS' * (not name.table)} {quoted} {wanted.definition}"]
+    if wanted.filled_from:
+        statements += [f"INSERT INTO {quoted} SELECT * FROM {wanted.filled_from}"]
+    # After a failure, the engine may have the old object, a part of the new one, or nothing.
+    kind = wanted.kind if wanted.kind in ("", "DATABASE", "DICTIONARY") else "TABLE"
+    if slot.kind and slot.kind != kind:
+        slot.held = ""
+        connection.query(statements.pop(0))
+    slot.held, slot.kind, slot.memory_bytes = "", kind, wanted.memory_bytes
+    if statements:
+        connection.query("; ".join(statements))
+    if wanted.rows is not None:
+        insert_blocks(connection, quoted, [wanted.rows], wanted.schema)
+    elif wanted.native:
+        connection.load(
+            f"INSERT INTO {quoted} ({', '.join(map(backquote, wanted.schema.names))})", "Native", [wanted.native]
+        )
+    slot.held = wanted.key
+
+
+class Mirrors:
+    """The mirrors of this process: one in its engine, and one in each overflow engine. Thread-safe."""
+
+    def __init__(self) -> None:
+        self.reset()
+
+    def reset(self) -> None:
+        """Call in the child of a fork."""
+        self._changed = threading.Condition()
+        self._mirrors: dict[SqlEngine, _Mirror] = {}
+        self._lanes: set[int] = set()
+
+    @contextmanager
+    def lane(self) -> Iterator[int]:
+        """Yield the lowest number that no running query has. It names the query's private databases."""
+        with self._changed:
+            number = min(set(range(len(self._lanes) + 1)) - self._lanes)
+            self._lanes.add(number)
+        try:
+            yield number
+        finally:
+            self._lanes.discard(number)
+
+    @contextmanager
+    def holding(self, objects: Objects, check: Callable[[], None]) -> Iterator[EngineProcess]:
+        """Yield an engine that holds the objects. `check` is called now and then, and may raise to cancel.
+
+        Raises the errors of the engine and of `Parts.read`, and TooManySimultaneousQueries.
+        """
+        mirror, slots = self._lease({name: each.key for name, each in objects.items()}, check)
+        thread = threading.get_ident()
+        try:
+            for name, wanted in objects.items():
+                if slots[name].held != wanted.key:
+                    mirror.load(name, slots[name], wanted, check)
+            yield mirror.process
+        finally:
+            with self._changed:
+                for slot in slots.values():
+                    slot.users.remove(thread)
+                self._changed.notify_all()
+            self._evict(mirror)
+
+    def _lease(
+        self, keys: Mapping[TableName, str], check: Callable[[], None]
+    ) -> tuple[_Mirror, dict[TableName, _Slot]]:
+        started = time.monotonic()
+        with self._changed:
+            while True:
+                self._forget_stopped()
+                blockers = [(mirror, mirror.blockers(keys)) for mirror in self._mirrors.values()]
+                if free := [mirror for mirror, users in blockers if not users]:
+                    return free[0], free[0].lease(keys)
+                waited = time.monotonic() - started
+                is_stuck = all(threading.get_ident() in users for _, users in blockers)
+                if len(self._mirrors) < MAX_ENGINES and (is_stuck or waited > _PATIENCE_SECONDS):
+                    engine = SqlEngine(ENGINE.limits)
+                    self._mirrors[engine] = _Mirror(engine.start())
+                elif waited > ENGINE.limits.seconds:
+                    raise TooManySimultaneousQueries(
+                        f"Running queries use {MAX_ENGINES} earlier states of the tables that this query reads. "
+                        "Read their results to the end or cancel them, and try again"
+                    )
+                else:
+                    check()
+                    self._changed.wait(_PATIENCE_SECONDS / 5)
+
+    def _forget_stopped(self) -> None:
+        """A new process has an empty mirror. An overflow engine stops when it has been idle."""
+        process, expired = ENGINE.start(), time.monotonic() - IDLE_SECONDS / 10
+        if ENGINE not in self._mirrors or self._mirrors[ENGINE].process is not process:
+            self._mirrors[ENGINE] = _Mirror(process)
+        for engine, mirror in list(self._mirrors.items())[1:]:
+            slots = mirror.slots.values()
+            is_idle = slots and all(not slot.users and slot.used_at < expired for slot in slots)
+            if is_idle or not mirror.process.is_running:
+                del self._mirrors[engine]
+                engine.stop()
+
+    def _evict(self, mirror: _Mirror) -> None:
+        while mirror.process.is_running:
+            with self._changed:
+                if (name := mirror.evictable()) is None:
+                    return
+                slot = mirror.slots[name]
+                slot.leased = ""  # no query can share this lease
+                slot.users.append(0)
+            try:
+                if name != TableName("default", ""):  # sessions start in it
+                    with suppress(ClickHouseError):  # the engine has stopped
+                        mirror.load(name, slot, ABSENT, lambda: None)
+            finally:
+                with self._changed:
+                    del mirror.slots[name]
+                    self._changed.notify_all()
+
+
+MIRRORS = Mirrors()
+os.register_at_fork(after_in_child=MIRRORS.reset)

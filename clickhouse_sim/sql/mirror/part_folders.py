@@ -1,0 +1,104 @@
+"""Our parts in ClickHouse's format on the engine's disk, and tables that are attached over hard links to them.
+
+The engine writes each part once, into a scratch table. A table is attached with the parts' real names and levels,
+which virtual columns and FINAL depend on.
+"""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from itertools import count
+
+import numpy as np
+import pyarrow as pa
+
+from clickhouse_sim.sql.mirror.objects import Mirrored, Part
+from replica.api.errors import CorruptedData
+from replica.sql_engine.port import Connection
+from replica.sql_engine.rows import insert_blocks
+from replica.storage.row_mask import ROW_EXISTS
+
+SCRATCH_DATABASE = "`@chsim`"
+
+_BATCH_ROWS, _BATCH_PARTS = 1_000_000, 1000
+_numbers = count(1)
+
+
+@dataclass(frozen=True, slots=True)
+class PartFolder:
+    path: str
+    size: int
+
+
+def batches(parts: Sequence[Part]) -> Iterator[list[Part]]:
+    """Group parts for reading. This bounds the memory of a load by the size of a batch or of the largest part."""
+    batch: list[Part] = []
+    rows = 0
+    for part in parts:
+        if batch and (rows + part.rows > _BATCH_ROWS or len(batch) == _BATCH_PARTS):
+            yield batch
+            batch, rows = [], 0
+        batch.append(part)
+        rows += part.rows
+    if batch:
+        yield batch
+
+
+def write_parts(
+    connection: Connection, table: Mirrored, parts: Sequence[Part], rows: Sequence[pa.Table]
+) -> Iterator[tuple[Part, PartFolder]]:
+    """Write parts of a table, given the rows of each. Raises the engine's errors."""
+    plain = [(part, each) for part, each in zip(parts, rows, strict=True) if not part.is_masked]
+    if plain:
+        with _scratch_table(connection, table) as (name, folder):
+            insert_blocks(connection, name, [each.select(table.schema.names) for _, each in plain], table.schema)
+            written = [f"{folder}/{part.name.partition_id}_{n}_{n}_0" for n, (part, _) in enumerate(plain, 1)]
+            yield from _keep(connection, [part for part, _ in plain], written)
+    for part, each in zip(parts, rows, strict=True):
+        if part.is_masked:
+            with _scratch_table(connection, table) as (name, folder):
+                insert_blocks(connection, name, [each.select(table.schema.names)], table.schema)
+                bits = np.packbits(each[ROW_EXISTS].to_numpy(), bitorder="little").tobytes().hex()
+                byte = f"reinterpretAsUInt8(substring(x'{bits}', intDiv(_part_offset, 8) + 1, 1))"
+                connection.query(f"DELETE FROM {name} WHERE NOT bitTest({byte}, _part_offset % 8)")
+                yield from _keep(connection, [part], [f"{folder}/{part.name.partition_id}_1_1_0_2"])
+
+
+def attach_statement(connection: Connection, name: str, table: Mirrored, path_of: Callable[[Part], str]) -> str:
+    """Link the table's parts into a new data folder, and return the statement that attaches it."""
+    statement, folder = _attachment(name, table)
+    parts = table.parts.listed if table.parts else ()
+    connection.link({f"{folder}/{part.name}": path_of(part) for part in parts})
+    return statement
+
+
+def _attachment(name: str, table: Mirrored) -> tuple[str, str]:
+    """ATTACH accepts existing parts, and definitions that need a setting to be created."""
+    identity = uuid.UUID(int=next(_numbers))
+    return f"ATTACH {table.kind} {name} UUID '{identity}' {table.definition}", f"data/store/000/{identity}"
+
+
+@contextmanager
+def _scratch_table(connection: Connection, table: Mirrored) -> Iterator[tuple[str, str]]:
+    name = f"{SCRATCH_DATABASE}.`{next(_numbers)}`"
+    statement, folder = _attachment(name, table)
+    connection.query(f"CREATE DATABASE IF NOT EXISTS {SCRATCH_DATABASE} ENGINE = Atomic; {statement}")
+    try:
+        yield name, folder
+    finally:
+        connection.query(f"DROP TABLE {name}")
+
+
+def _keep(connection: Connection, parts: Sequence[Part], written: Sequence[str]) -> Iterator[tuple[Part, PartFolder]]:
+    paths = [f"parts/{next(_numbers)}" for _ in parts]
+    found = connection.link(dict(zip(paths, written, strict=True)))
+    for part, path, (rows, size) in zip(parts, paths, found, strict=True):
+        if rows != part.rows:
+            raise CorruptedData(
+                f"The SQL engine found {rows} of the {part.rows} rows of part {part.name} in its partition. "
+                "Check that the partition key is deterministic"
+            )
+        yield part, PartFolder(path, size)

@@ -1,0 +1,42 @@
+"""Read a table in two steps, so that a reader can keep the parts that it has seen: list them, then scan some."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import pyarrow as pa
+
+from replica.api.errors import NoSuchDataPart
+from replica.protocol.part_name import PartName
+from replica.state.scan import Readable, scan_parts
+from replica.state.stored_table import StoredTable
+from replica.storage.part_store import StoredPart
+
+KEY_PREFIX = "part:"
+
+
+def listed_parts(table: StoredTable, readable: Readable) -> list[dict[str, Any]]:
+    """Return the rows of `ListParts`."""
+    active = {part.name: part for part in table.store.active_parts()}
+    parts = (active[name] for name in readable(list(active)))
+    return [{"name": str(p.name), "key": _key(table, p), "rows": p.rows, "is_masked": p.has_mask} for p in parts]
+
+
+async def scan_listed(
+    table: StoredTable, keys: Sequence[str], columns: list[str] | None, enough_rows: int | None
+) -> pa.Table:
+    """As `scan_parts`, for the parts with these keys. Raises NoSuchDataPart unless all are still active."""
+
+    def listed(_: Sequence[PartName]) -> list[PartName]:
+        active = {_key(table, part): part.name for part in table.store.active_parts()}
+        if not active.keys() >= set(keys):
+            raise NoSuchDataPart(f"The parts of {table.full_name} have changed since they were listed: try again")
+        return [active[key] for key in keys]
+
+    return await scan_parts(table, columns, listed, enough_rows)
+
+
+def _key(table: StoredTable, part: StoredPart) -> str:
+    """The serial number makes each replica read its own files, and read them again after a restart."""
+    return f"{KEY_PREFIX}{part.header.total}:{part.serial}:{table.definition.metadata_version}"
