@@ -29,6 +29,7 @@ from clickhouse_sim.cluster.secret_check import record_secret, require_recorded_
 from clickhouse_sim.cluster.settings import COORDINATOR, ZOOKEEPER, Backend, Settings
 from clickhouse_sim.terminal.interrupts import signals_held
 from coordinator.api import CoordinationError
+from replica.protocol.macros import DEFAULT_MACROS, ConfiguredNames
 from replica.protocol.plurals import counted
 
 DEFAULT_REPLICAS = 3
@@ -52,16 +53,17 @@ class Cluster:
         server_settings: Mapping[str, str] = MappingProxyType({}),
         backend: Backend | None = None,
         partitionable: bool | None = None,
+        names: ConfiguredNames | None = None,
     ) -> Settings:
         """Start a new cluster, or restart the one in this folder, and return when every member is ready.
 
         Omitted options keep their last values. A new cluster has 3 replicas, a session timeout of 6 seconds, the
         embedded coordinator, directly connected processes and default server settings. Network partitions are
-        removed.
+        removed. `names` are added to the saved ones.
 
-        Raises ClusterError if the cluster is running or has another replica count, coordinator or backend, or if a
-        member fails to start; the started members are then stopped. Raises ClusterUnreachable, with nothing started,
-        if the external ZooKeeper does not respond or the backend is unavailable.
+        Raises ClusterError if the cluster is running or has another replica count, coordinator, backend or value of
+        a macro, or if a member fails to start; the started members are then stopped. Raises ClusterUnreachable, with
+        nothing started, if the external ZooKeeper does not respond or the backend is unavailable.
         """
         with self.folder.locked():
             is_new = not self.folder.has_cluster()
@@ -71,6 +73,7 @@ class Cluster:
                 server_settings={**settings.server_settings, **server_settings},
                 partitionable=settings.partitionable if partitionable is None else partitionable,
             )
+            settings = _with_names(settings, names or ConfiguredNames(), is_new=is_new)
             members = self._runtime(settings)
             if is_new:
                 members.require_nothing_left()
@@ -331,6 +334,19 @@ class Cluster:
             f"the cluster in {self.folder.root} is partly running: {', '.join(running)} {_is_or_are(running)} up, "
             f"{', '.join(down)} {_is_or_are(down)} down. Start the stopped members with: {commands}"
         )
+
+
+def _with_names(settings: Settings, names: ConfiguredNames, *, is_new: bool) -> Settings:
+    """A macro keeps its value: with another, replicas would not find the znodes of their tables."""
+    current = {} if is_new else {**DEFAULT_MACROS, **settings.macros}
+    for name, value in names.macros.items():
+        if current.get(name, value) != value:
+            raise ClusterError(
+                f"the macro {{{name}}} is {current[name]!r} in this cluster, and the paths of its tables may depend "
+                f"on that. Omit --macro {name}, or start a new cluster with another --dir"
+            )
+    clusters = sorted({*settings.clusters, *names.clusters})
+    return replace(settings, clusters=clusters, macros={**settings.macros, **names.macros})
 
 
 def _runs(state: MemberState) -> bool:

@@ -20,4 +20,6 @@ def service_arguments(settings: Settings, member: str, data: str) -> list[str]:
         *("replica", "serve", "--name", member, "--zookeeper", address, "--dir", data),
         *("--session-timeout", str(settings.session_timeout)),
         *(f"--setting={name}={value}" for name, value in sorted(settings.server_settings.items())),
+        *(f"--cluster={name}" for name in settings.clusters),
+        *(f"--macro={name}={value}" for name, value in sorted(settings.macros.items())),
     ]

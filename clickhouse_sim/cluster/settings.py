@@ -34,6 +34,7 @@ class Settings:
     its servers are members of the cluster (0 if it is external); with `keeper` they are ClickHouse Keepers.
     `server_settings` holds the replicas' non-default settings. Links between processes can be cut only if the cluster
     is `partitionable`; links between containers always can.
+    `clusters` and `macros` are the replicas' `ConfiguredNames`.
 
     Containers are labelled with `project`, and their addresses are those inside the container network. `endpoints`
     maps the names of replicas that run elsewhere to their addresses.
@@ -50,6 +51,8 @@ class Settings:
     project: str = ""
     endpoints: dict[str, str] = field(default_factory=dict)
     partitionable: bool = False
+    clusters: list[str] = field(default_factory=list)
+    macros: dict[str, str] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "backend", Backend(self.backend))
@@ -85,7 +88,9 @@ class Settings:
 
 
 def encode_settings(settings: Settings) -> bytes:
-    return versioned_json.encode(asdict(settings), FORMAT_VERSION)
+    # Earlier releases refuse keys that they do not know.
+    record = {key: value for key, value in asdict(settings).items() if value or key not in ("clusters", "macros")}
+    return versioned_json.encode(record, FORMAT_VERSION)
 
 
 def decode_settings(data: bytes) -> Settings:
@@ -128,6 +133,12 @@ def _check_value(key: str, value: Any) -> None:
         case "server_settings":
             valid = isinstance(value, dict) and all(isinstance(each, str | int | float) for each in value.values())
             expected = "an object of setting names and values"
+        case "clusters":
+            valid = isinstance(value, list) and all(isinstance(each, str) for each in value)
+            expected = "a list of names"
+        case "macros":
+            valid = isinstance(value, dict) and all(isinstance(each, str) for each in value.values())
+            expected = "an object of macro names and strings"
         case "endpoints":
             valid = isinstance(value, dict) and all(map(_is_address, value.values()))
             expected = "an object of replica names and HOST:PORT addresses"

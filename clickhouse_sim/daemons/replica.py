@@ -31,6 +31,7 @@ from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.clients.kazoo_client import KazooCoordinator
 from replica.api.errors import CorruptedData, UnknownFormatVersion
 from replica.metadata.settings import ServerSettings
+from replica.protocol.macros import ConfiguredNames
 from replica.runtime.clock import WallClock
 from replica.runtime.environment import Environment, PartSource
 from replica.runtime.insert_memory import INSERT_MEMORY
@@ -74,6 +75,7 @@ class ReplicaOptions:
     cluster_folder: Path | None = None
     native: tuple[str, int] | None = None
     native_insecure: bool = False
+    names: ConfiguredNames = field(default_factory=ConfiguredNames)
 
 
 def serve(options: ReplicaOptions) -> None:
@@ -116,7 +118,8 @@ async def _serve(options: ReplicaOptions) -> None:
     environment = _environment(options, workers, transfer)
     injector = Injector(ProcessHost(options.folder / "data" / "data"), environment.coordinator)
     environment = replace(environment, merge_workers=merge_workers, fault_points=injector)
-    server = Server(environment, ServerConfig(options.name, options.shard, tcp_port=port, settings=options.settings))
+    config = ServerConfig(options.name, options.shard, tcp_port=port, settings=options.settings, names=options.names)
+    server = Server(environment, config)
     endpoint = Endpoint(server, host, port, secret)
     running = asyncio.create_task(server.run())
     started = asyncio.create_task(_wait_until_ready(server))

@@ -13,6 +13,7 @@ import pyarrow as pa
 from clickhouse_sim.sql import run
 from clickhouse_sim.sql.alter import is_logged
 from clickhouse_sim.sql.cancellation import Cancellation
+from clickhouse_sim.sql.cluster_names import require_replicated, use_cluster
 from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.create import DerivedCreate
@@ -101,10 +102,17 @@ class Dispatcher:
     def execute(self, parsed: Parsed) -> Generator[Result]:
         """Run each step as its result is requested. Raises ClickHouseError."""
         _check_permissions(parsed, self.session.context)
+        parsed = self.with_listed_cluster(parsed)
         for step in parsed.steps:
             self.cancellation.check()
             with suppress(*((UnknownTable, UnknownDatabase) if parsed.if_exists else ())):
                 yield from self._step(step, parsed)
+
+    def with_listed_cluster(self, parsed: Parsed) -> Parsed:
+        """Add the name after ON CLUSTER to system.clusters, once."""
+        if parsed.cluster in ("", "default"):
+            return parsed
+        return replace(parsed, cluster="", missed_cluster=use_cluster(parsed.cluster, self.servers))
 
     def require_database(self, name: str) -> None:
         """Raises UnknownDatabase."""
@@ -233,6 +241,7 @@ class Dispatcher:
         return result
 
     def _command(self, command: Command, parsed: Parsed) -> Executed | ExecutedOnCluster:
+        require_replicated(command, parsed.missed_cluster)
         if is_temporary(command):
             rows = self.session.temporary.execute(command)
             self.session.context = replace(self.session.context, temporary_tables=self.session.temporary.names)

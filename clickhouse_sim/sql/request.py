@@ -109,6 +109,7 @@ def _run(request: Request, sql: str, dispatcher: Dispatcher) -> Response:
     if (request.readonly or context.is_on("readonly")) and not is_read_only(parsed):
         advice = ". For queries over HTTP, method GET implies readonly: use POST" * request.readonly
         raise Readonly(f"Cannot execute query in readonly mode{advice}")
+    parsed = dispatcher.with_listed_cluster(parsed)  # an observer must see only the servers that run the statement
     dispatcher = replace(dispatcher, servers=request.observer.parsed(parsed, dispatcher.servers))
     dispatcher.require_database(request.database or "default")
     summary, rows = Summary(), None

@@ -16,7 +16,7 @@ from replica.protocol.quoting import string_literal
 from replica.sql_engine.syntax import Node, children, formatted, name_parts, parse, to_sql
 
 _ABOUT_ONE_OBJECT = re.compile(
-    r"((?:DESCRIBE|EXISTS|SHOW CREATE) (?:(?:TEMPORARY )?TABLE|VIEW|DATABASE)|SHOW SETTING) (.*)", re.S
+    r"((?:DESCRIBE|EXISTS|SHOW CREATE) (?:(?:TEMPORARY )?TABLE|VIEW|DICTIONARY|DATABASE)|SHOW SETTING) (.*)", re.S
 )
 _NOT_MODELLED = {
     "DESCRIBE": ("describe_compact_output", "describe_include_subcolumns", "describe_include_virtual_columns"),
@@ -92,9 +92,9 @@ def parse_object_query(tree: Node, context: Context) -> Question:
             return DescribeTable(database, name)
         case "EXISTS TABLE":
             return ExistsTable(database, name)
-        case "EXISTS VIEW":
+        case "EXISTS VIEW" | "EXISTS DICTIONARY" as keywords:
             sql = (
-                "SELECT count() > 0 AS result FROM system.tables WHERE engine LIKE '%View' "
+                f"SELECT count() > 0 AS result FROM system.tables WHERE engine ILIKE '%{keywords.split()[1]}' "
                 f"AND database = {string_literal(database)} AND name = {string_literal(name)}"
             )
         case "SHOW CREATE DATABASE":
@@ -122,6 +122,12 @@ def parse_show(tree: Node, context: Context) -> ShowTables | Query:
     return query_of(parse(f"{sql} ORDER BY {key}{limit}"), context)
 
 
+def _expanded(name: str) -> str:
+    """Return an expression for a name with macros."""
+    pieces = enumerate(map(string_literal, re.split(r"\{(\w+)\}", name)))
+    return " || ".join(f"getMacro({piece})" if number % 2 else piece for number, piece in pieces)
+
+
 def _listing(tree: Node, context: Context) -> tuple[str, str]:
     """Return a SELECT that ends in a WHERE clause, and the column to match and sort by."""
     if tree["type"] == "ShowColumnsQuery":
@@ -138,19 +144,22 @@ def _listing(tree: Node, context: Context) -> tuple[str, str]:
         return "SELECT DISTINCT cluster FROM system.clusters WHERE 1", "cluster"
     if "cluster_str" in tree:
         columns = "cluster, shard_num, replica_num, host_name, host_address, port"
-        return f"SELECT {columns} FROM system.clusters WHERE 1", "replica_num"
+        return (
+            f"SELECT {columns} FROM system.clusters WHERE cluster = {_expanded(tree['cluster_str'])}",
+            "replica_num",
+        )
     if tree.get("settings"):
         return (
             f"SELECT name, type, value FROM system.settings WHERE {'changed' if tree.get('changed') else 1}",
             "name",
         )
+    database = string_literal(name_at(tree, "from") or context.database)
     if tree.get("dictionaries"):
-        return "SELECT name FROM system.dictionaries WHERE 1", "name"
+        return f"SELECT name FROM system.dictionaries WHERE database = {database}", "name"
     if tree.get("temporary"):
         names = constant_select("name String", [(name,) for name in context.temporary_tables])
         return f"{names} WHERE 1", "name"
     if other := [key for key in ("merges", "caches") if tree.get(key)]:
         raise NotImplementedInModel(f"SHOW {other[0].upper()} is not supported")
-    database = string_literal(name_at(tree, "from") or context.database)
     columns = "name, engine" if tree.get("full") else "name"
     return f"SELECT {columns} FROM system.tables WHERE database = {database}", "name"

@@ -56,6 +56,9 @@ class Parsed:
     format: str = ""
     on_cluster: bool = False
     if_exists: bool = False
+    cluster: str = ""  # the name after ON CLUSTER, until the dispatcher has listed it
+    missed_cluster: str = ""  # set by the dispatcher: see `use_cluster`
+    sql: str = ""  # as the client sent it, without data
 
 
 def parse_statements(text: str) -> list[Statement]:
@@ -117,12 +120,13 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
     check_access(tree)
     context = parse_change(tree.pop("settings_ast", {})).applied_to(context)
     output_format = tree.pop("format_ast", {}).get("name", "")
-    on_cluster = isinstance(tree.get("cluster"), str) and bool(tree.pop("cluster"))
+    cluster = tree.pop("cluster") if isinstance(tree.get("cluster"), str) else ""
+    on_cluster = bool(cluster)
     steps: list[Statement] = []
     for each in _for_each_table(tree):
         bind_temporary(each, context, on_cluster=on_cluster)
         steps += _steps(each, context, text.data)
-    return Parsed(steps, context, output_format, on_cluster, bool(tree.get("if_exists")))
+    return Parsed(steps, context, output_format, on_cluster, bool(tree.get("if_exists")), cluster, sql=text.sql)
 
 
 def _steps(tree: Node, context: Context, data: str | None) -> Sequence[Statement]:

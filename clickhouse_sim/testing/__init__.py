@@ -35,8 +35,8 @@ def verify(
     """Run `chsim verify` and return its report. The text report goes to stdout, which pytest shows on failure.
 
     `command` is a list of arguments, or a string for the shell. `options` are the flags with underscores, such as
-    `until_idle=2`; `--assert` is `assertions`. A repeatable flag takes one value or a list, and `key` and `expect`
-    also take a dictionary. None keeps the default. No configuration file is read. Raises BadOptions.
+    `until_idle=2`; `--assert` is `assertions`. A repeatable flag takes one value or a list, and `key`, `expect`
+    and `macro` also take a dictionary. None keeps the default. No configuration file is read. Raises BadOptions.
     """
     import click
 

@@ -8,7 +8,7 @@ import io
 import os
 import socket
 import threading
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, nullcontext
 from dataclasses import dataclass
 from functools import partial
@@ -40,6 +40,7 @@ from replica.api.commands import ArmFault, ListFaults
 from replica.api.errors import BadArguments, ClickHouseError, TimeoutExceeded
 from replica.api.fault_points import ConnectionDropped
 from replica.metadata.settings import ServerSettings
+from replica.protocol.macros import ConfiguredNames
 from replica.runtime.workers import ThreadWorkers
 from replica.service.server import Server
 
@@ -52,18 +53,28 @@ class ThrowawayCluster:
     """Replicas named r1, r2, … on loopback ports, which accept any user and password. Use it in a `with` block.
 
     `url`, `host`, `port` and `native_port` are those of a load balancer that uses one replica until it goes down.
-    `urls` and `native_ports` have those of each replica.
+    `urls` and `native_ports` have those of each replica. `clusters` and `macros` are `--cluster` and `--macro`.
     Methods block, and raise `replica.api.errors.ClickHouseError`.
     """
 
     host = LOOPBACK
 
     def __init__(
-        self, replicas: int = 3, *, port: int = 0, native_port: int = 0, clickhouse_version: str = "current"
+        self,
+        replicas: int = 3,
+        *,
+        port: int = 0,
+        native_port: int = 0,
+        clickhouse_version: str = "current",
+        clusters: str | Sequence[str] = (),
+        macros: Mapping[str, str] | None = None,
     ) -> None:
         if replicas < 1:
             raise BadArguments("A cluster needs at least one replica")
         self._settings = ServerSettings.from_text({"clickhouse_version": clickhouse_version})
+        self._names = ConfiguredNames(
+            (clusters,) if isinstance(clusters, str) else tuple(clusters), {**(macros or {})}
+        )
         self._services: dict[ReplicaHost, Service] = {}
         self.failed_inserts: list[ClickHouseError] = []
         """The errors that INSERT statements have returned to clients."""
@@ -188,7 +199,7 @@ class ThrowawayCluster:
         return self.call(run())
 
     def _new_replicas(self, make_server: ServerFactory) -> ReplicaSet:
-        return self._run(lambda: ReplicaSet(list(self.urls), self._settings, self._workers, make_server))
+        return self._run(lambda: ReplicaSet(list(self.urls), self._settings, self._workers, make_server, self._names))
 
     async def _listen(self, sockets: Sequence[tuple[str | None, socket.socket]]) -> list[asyncio.Task[None]]:
         guard = HttpGuard(LOOPBACK, environment={"CHSIM_ALLOWED_HOSTS": "localhost"})

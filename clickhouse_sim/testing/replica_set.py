@@ -21,6 +21,7 @@ from replica.api.fault_points import ConnectionDropped
 from replica.background.attach import FORCE_FILE
 from replica.metadata.settings import ServerSettings
 from replica.protocol.log_entry import MERGE_TYPES
+from replica.protocol.macros import ConfiguredNames
 from replica.runtime.environment import Workers
 from replica.service.server import ServerConfig
 from replica.state.replicated import TableState
@@ -32,13 +33,19 @@ class ReplicaSet:
     """`primary` names the replica that the load balancer uses. With `restarts`, it first starts any that crashed."""
 
     def __init__(
-        self, names: Sequence[str], settings: ServerSettings, workers: Workers, make_server: ServerFactory
+        self,
+        names: Sequence[str],
+        settings: ServerSettings,
+        workers: Workers,
+        make_server: ServerFactory,
+        configured: ConfiguredNames | None = None,
     ) -> None:
         self.names = names
         self.primary = names[0]
         self.restarts = False
         self.hosts: list[ReplicaHost] = []  # including those that have ended
         self._settings = settings
+        self._configured = configured or ConfiguredNames()
         self._images = {name: DiskImage() for name in names}
         self._shared = Shared(LocalService(time.time, tick_seconds=NO_TIMEOUT_SECONDS / 4), workers, make_server)
         self.running = self._shared.running
@@ -71,7 +78,7 @@ class ReplicaSet:
                 # In a tiny table, one uncommitted part exceeds replicated_max_ratio_of_wrong_parts.
                 self._images[name].make_folder(FORCE_FILE.rpartition("/")[0])
                 self._images[name].write(FORCE_FILE, b"")
-            config = ServerConfig(name, settings=self._settings)
+            config = ServerConfig(name, settings=self._settings, names=self._configured)
             self.hosts.append(ReplicaHost(self._shared, config, self._images[name]))
         host = self.running[name]
         while not host.server.is_writable and self.running.get(name) is host:

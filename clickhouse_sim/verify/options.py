@@ -11,7 +11,7 @@ from pathlib import Path
 from clickhouse_sim.access.redaction import redacted, redacted_command
 
 _SELECTS_RUNS = ("faults", "positions", "max_positions", "seed", "statements", "schedule", "explore")
-_REPEATABLE = ("keys", "expect", "assertions", "tables")
+_REPEATABLE = ("keys", "expect", "assertions", "tables", "clusters", "macros")
 _FREE_TEXT = ("--setup", "--until", "--assert")
 
 
@@ -51,6 +51,8 @@ class Options:
     tables: tuple[str, ...] = ()
     workdir: Path | None = None
     no_config: bool = False  # a configuration file exists, and the repeat command must not apply it
+    clusters: tuple[str, ...] = ()
+    macros: Mapping[str, str] = field(default_factory=dict)
 
     def repeat_command(self, fault: str, position: int, statement: int = 0, schedule: str = "") -> str:
         """Return the command line for one run, without credentials."""
@@ -65,6 +67,8 @@ class Options:
             "--expect": [f"{table}={path}" for table, path in self.expect.items()],
             "--assert": list(self.assertions),
             "--tables": [",".join(self.tables)] * bool(self.tables),
+            "--cluster": list(self.clusters),
+            "--macro": [f"{name}={value}" for name, value in self.macros.items()],
         }
         words += [word for flag, values in repeated.items() for value in values for word in (flag, value)]
         # Only SQL and shell text hold credentials. Elsewhere, `--key password=id` would be mistaken for one.

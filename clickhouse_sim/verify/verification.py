@@ -56,6 +56,8 @@ def runs(
         port=options.port,
         native_port=options.native_port,
         clickhouse_version=options.clickhouse_version,
+        clusters=options.clusters,
+        macros=options.macros,
     ) as cluster:
         verification = _Verification(cluster, options, schema, progress)
         if verification.run_without_faults():

@@ -500,6 +500,10 @@ class QueryIsProhibited(ClickHouseError):
     code, name = 392, "QUERY_IS_PROHIBITED"
 
 
+class ClusterDoesntExist(ClickHouseError):
+    code, name = 701, "CLUSTER_DOESNT_EXIST"
+
+
 class QueryWasCancelled(ClickHouseError):
     code, name = 394, "QUERY_WAS_CANCELLED"
 

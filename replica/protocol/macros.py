@@ -4,19 +4,53 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 
 from replica.api.commands import CreateTable
 from replica.api.errors import BadArguments
 
 _MACRO = re.compile(r"\{(\w+)\}")
+DEFAULT_MACROS = {"cluster": "default", "layer": "01", "shard": "01"}
+_SET_BY_SERVER = ("replica", "database", "table", "uuid")
+
+
+@dataclass(frozen=True, slots=True)
+class ConfiguredNames:
+    """The cluster names and macros of a server's configuration. Raises BadArguments.
+
+    The value of a macro may contain {replica}, so that it differs between servers.
+    """
+
+    clusters: tuple[str, ...] = ()
+    macros: Mapping[str, str] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        for name in self.clusters:
+            if not isinstance(name, str) or not _is_plain(name):
+                raise BadArguments(f"{name!r} is not a cluster name: use printable text without braces")
+        for name, value in self.macros.items():
+            if not _MACRO.fullmatch(f"{{{name}}}"):
+                raise BadArguments(f"{name!r} is not a macro name: use letters, digits and underscores")
+            if name in _SET_BY_SERVER:
+                raise BadArguments(f"The macro {{{name}}} is set by each server: choose another name")
+            if not isinstance(value, str) or not _is_plain(value.replace("{replica}", "r")):
+                raise BadArguments(
+                    f"The macro {name} needs printable text as its value, with no macro but {{replica}}"
+                )
+
+
+def _is_plain(text: str) -> bool:
+    return bool(text) and text.isprintable() and not set(text) & set("{}")
 
 
 def expanded(text: str, values: Mapping[str, str]) -> str:
-    """The text with every macro filled in. Raises BadArguments for one that has no value."""
+    """Return the text with every macro expanded. Raises BadArguments for one that has no value."""
     for name in _MACRO.findall(text):
         if name not in values:
-            raise BadArguments(f"No macro {{{name}}}: this server has {', '.join(sorted(values))}")
+            raise BadArguments(
+                f"No macro {{{name}}}: this server has {', '.join(sorted(values))}. Define it with "
+                f"--macro {name}=VALUE (in Python, macros={{{name!r}: ...}})"
+            )
     return expanded_where_known(text, values)
 
 

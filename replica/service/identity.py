@@ -6,6 +6,7 @@ import uuid
 from dataclasses import dataclass, field
 
 from replica.metadata.settings import ServerSettings
+from replica.protocol.macros import DEFAULT_MACROS, ConfiguredNames
 from replica.runtime.environment import Chance, Environment
 
 SERVER_UUID_FILE = "uuid"
@@ -24,10 +25,12 @@ class ServerConfig:
     tcp_port: int = 0
     settings: ServerSettings = field(default_factory=ServerSettings)
     preserves_rows: bool = False
+    names: ConfiguredNames = field(default_factory=ConfiguredNames)
 
     @property
     def macros(self) -> dict[str, str]:
-        return {"cluster": "default", "layer": "01", "shard": self.shard, "replica": self.name}
+        configured = {name: value.replace("{replica}", self.name) for name, value in self.names.macros.items()}
+        return {**DEFAULT_MACROS, "shard": self.shard, "replica": self.name, **configured}
 
 
 async def load_server_uuid(environment: Environment) -> str:

@@ -35,6 +35,7 @@ from replica.api.commands import (
     FlushAsyncInserts,
     InsertOptions,
     KillMutation,
+    ListClusters,
     ListFaults,
     ListParts,
     ListTables,
@@ -50,6 +51,7 @@ from replica.api.commands import (
     ShowCreateTable,
     SwitchAction,
     SyncReplica,
+    UseCluster,
 )
 from replica.api.errors import (
     Aborted,
@@ -79,6 +81,7 @@ from replica.scheduling.pools import Pools
 from replica.schema import conform
 from replica.service.alter_table import Alters
 from replica.service.catalog import Catalog
+from replica.service.cluster_names import ClusterNames
 from replica.service.ddl import Ddl
 from replica.service.drop_replica import drop_replicas
 from replica.service.drop_table import Drops
@@ -117,6 +120,8 @@ class Server:
             self._writes.as_current,
             config.settings.max_server_insert_memory_mib,
         )
+        self._clusters = ClusterNames(environment.disk, config)
+        self._definition_times = DefinitionTimes()
         self._share: ServerShare | None = None
         self.started = asyncio.Event()
 
@@ -283,6 +288,10 @@ class Server:
                 return [{"mutation_id": await self._mutate(command)}]
             case KillMutation():
                 return [{"kill_status": await kill(self.table(command.database, command.table).state, command)}]
+            case ListClusters():
+                return await self._clusters.listed()
+            case UseCluster():
+                return [await self._clusters.use(command.name)]
             case ListTables():
                 return self._registry.list_tables()
             case ListParts():

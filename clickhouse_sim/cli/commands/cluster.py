@@ -12,6 +12,7 @@ from clickhouse_sim.cli.commands.options import (
     FiniteRange,
     clickhouse_version,
     cluster_folder,
+    configured_names,
     output_format,
     watch_option,
 )
@@ -68,6 +69,7 @@ _WHAT_NEXT = """Try next:
     "containers. Default: the saved value, or direct.",
 )
 @clickhouse_version(None)
+@configured_names
 @server_settings
 @cluster_folder
 def up(
@@ -81,6 +83,8 @@ def up(
     settings: tuple[tuple[str, str], ...],
     folder: Path,
     clickhouse_version: str | None = None,
+    clusters: tuple[str, ...] = (),
+    macros: dict[str, str] | None = None,
 ) -> None:
     """Start a coordinator and replicas in the background.
 
@@ -90,6 +94,7 @@ def up(
     chsim up --zookeeper 127.0.0.1:2181/chsim
     chsim up --backend docker
     chsim up --partitionable
+    chsim up --cluster main --macro region=eu
     chsim up --setting background_fetches_pool_size=1
 
     Returns when all members are ready. If the directory already has a cluster, it is restarted with its data and
@@ -97,14 +102,16 @@ def up(
     """
     from clickhouse_sim.cluster.settings import Backend
     from clickhouse_sim.terminal.interrupts import terminated_as_interrupted
+    from replica.protocol.macros import ConfiguredNames
 
+    names = ConfiguredNames(clusters, macros or {})
     coordination = _coordination(coordinator, servers, zookeeper)
     cluster = _cluster(folder)
     chosen = Backend(backend) if backend else None
     if clickhouse_version:
         settings += (("clickhouse_version", clickhouse_version),)
     with terminated_as_interrupted():
-        started = cluster.up(replicas, session_timeout, coordination, dict(settings), chosen, partitionable)
+        started = cluster.up(replicas, session_timeout, coordination, dict(settings), chosen, partitionable, names)
     last = started.replica_names[-1]
     narrate(_who_coordinates(started, cluster))
     verb = "is" if len(started.replica_names) == 1 else "are"

@@ -118,6 +118,56 @@ def reading_options(command: _Command) -> _Command:
     return command
 
 
+def _clusters(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
+    _check_names(values, {})
+    return tuple(dict.fromkeys(values))
+
+
+def _macros(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
+    macros: dict[str, str] = {}
+    for text in values:
+        name, equals, value = text.partition("=")
+        if not equals:
+            raise click.BadParameter(f"{text!r} is not NAME=VALUE, as in shard=01.")
+        if macros.setdefault(name, value) != value:
+            raise click.BadParameter(f"{name} has two values. Keep one of them.")
+    _check_names((), macros)
+    return macros
+
+
+def _check_names(clusters: tuple[str, ...], macros: dict[str, str]) -> None:
+    if not (clusters or macros):
+        return
+    from replica.api.errors import BadArguments
+    from replica.protocol.macros import ConfiguredNames
+
+    try:
+        ConfiguredNames(clusters, macros)
+    except BadArguments as error:
+        raise click.BadParameter(f"{error.message}.") from None
+
+
+def configured_names(command: _Command) -> _Command:
+    """`--cluster NAME` and `--macro NAME=VALUE`."""
+    clusters = click.option(
+        "--cluster",
+        "clusters",
+        multiple=True,
+        callback=_clusters,
+        metavar="NAME",
+        help="Another name of the cluster in system.clusters, besides default. Repeatable.",
+    )
+    macros = click.option(
+        "--macro",
+        "macros",
+        multiple=True,
+        callback=_macros,
+        metavar="NAME=VALUE",
+        help="Value of {NAME} in table paths and cluster names. Repeatable.",
+    )
+    return clusters(macros(command))
+
+
 def clickhouse_version(default: str | None) -> Callable[[_Command], _Command]:
     return click.option(
         "--clickhouse-version",

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from clickhouse_sim.cli.commands.options import FiniteRange
+from clickhouse_sim.cli.commands.options import FiniteRange, configured_names
 from clickhouse_sim.cli.commands.zookeeper_address import ZooKeeperAddress
 
 _data_folder = click.option(
@@ -175,6 +175,7 @@ def replica() -> None:
     type=click.Path(file_okay=False, path_type=Path),
     help="Find the other servers in this directory of chsim up, instead of --peer.",
 )
+@configured_names
 @server_settings
 def serve_replica(
     name: str,
@@ -192,6 +193,8 @@ def serve_replica(
     peers: dict[str, str],
     cluster_dir: Path | None,
     settings: tuple[tuple[str, str], ...],
+    clusters: tuple[str, ...] = (),
+    macros: dict[str, str] | None = None,
 ) -> None:
     """Run in the foreground until SIGTERM.
 
@@ -200,6 +203,7 @@ def serve_replica(
     """
     from clickhouse_sim.daemons.replica import ReplicaOptions, serve
     from replica.metadata.settings import ServerSettings
+    from replica.protocol.macros import ConfiguredNames
 
     chosen = ServerSettings.from_text(dict(settings))
     by_way_of = "{}:{}".format(*proxy) if proxy else ""
@@ -220,5 +224,6 @@ def serve_replica(
             native_insecure=native_insecure,
             peers=peers,
             cluster_folder=cluster_dir,
+            names=ConfiguredNames(clusters, macros or {}),
         )
     )

@@ -13,6 +13,7 @@ from clickhouse_sim.cli.commands.options import (
     FiniteRange,
     clickhouse_version,
     cluster_folder,
+    configured_names,
     output_format,
     replica_option,
 )
@@ -222,6 +223,7 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     help="Value of CLICKHOUSE_NATIVE_PORT. Default: a free port.",
 )
 @clickhouse_version("current")
+@configured_names
 @click.option(
     "--timeout",
     type=FiniteRange(0.1, 86_400),

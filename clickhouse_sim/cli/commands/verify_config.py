@@ -17,7 +17,7 @@ from typing import Any
 import click
 
 _PYPROJECT = "pyproject.toml"
-_MAPPINGS = ("keys", "expect")
+_MAPPINGS = ("keys", "expect", "macros")
 
 
 def find_config() -> Path | None:

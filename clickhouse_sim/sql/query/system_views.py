@@ -9,6 +9,7 @@ from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.sources import SYSTEM
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.servers import Servers
+from replica.api.commands import ListClusters
 from replica.protocol.quoting import string_literal
 
 ENGINE_TABLES = frozenset(
@@ -41,7 +42,6 @@ _FIXED: dict[str, tuple[str, list[list[object]]]] = {
         "max_data_part_size UInt64, move_factor Float32, prefer_not_to_merge UInt8",
         [["default", "default", 1, ["default"], "JBOD", 0, 0, 0]],
     ),
-    "dictionaries": ("database String, name String, uuid UUID, status String, type String, source String", []),
     "distributed_ddl_queue": (
         "entry String, cluster String, query String, query_create_time DateTime, host Nullable(String), "
         "port Nullable(UInt16), status Nullable(String), exception_code Nullable(UInt16), "
@@ -103,13 +103,16 @@ def constant_select(columns: str, rows: Iterable[Sequence[object]]) -> str:
 
 
 def clusters_select(servers: Servers) -> str:
-    local = servers.local().name
+    local, members = servers.local().name, servers.members()
+    with servers.connect(servers.local()) as replica:
+        clusters = replica.execute(ListClusters())
     rows = [
         (
-            *("default", 1, 1, 1, number, each.name, each.host, each.port, int(each.name == local)),
+            *(cluster["name"], 1, 1, 1, number, each.name, each.host, each.port, int(each.name == local)),
             *("default", "", 0, 0, 0, int(bool(each.address))),
         )
-        for number, each in enumerate(servers.members(), start=1)
+        for cluster in clusters
+        for number, each in enumerate(members, start=1)
     ]
     return constant_select(_CLUSTER_COLUMNS, rows)
 

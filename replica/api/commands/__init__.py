@@ -1,6 +1,7 @@
 """Requests to a server and their results, as immutable values."""
 
 from replica.api.commands.alter import AlterTable, ModifyQuery
+from replica.api.commands.clients import ListClusters, UseCluster
 from replica.api.commands.faults import ArmFault, FaultCommand, ListFaults
 from replica.api.commands.inserts import (
     BlockOutcome,
@@ -110,6 +111,7 @@ __all__ = [
     "InsertOptions",
     "InsertStatus",
     "KillMutation",
+    "ListClusters",
     "ListFaults",
     "ListParts",
     "ListTables",
@@ -133,6 +135,7 @@ __all__ = [
     "SyncReplica",
     "SystemCommand",
     "TableDefinition",
+    "UseCluster",
     "ViewOutcome",
     "from_json",
     "to_json",

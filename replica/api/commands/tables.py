@@ -9,6 +9,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from replica.api.commands.clients import ClientCommand
+
 
 @dataclass(frozen=True, slots=True)
 class ColumnDefinition:
@@ -275,7 +277,7 @@ class ListParts:
     sequential_consistency: bool = False
 
 
-Question = DescribeTable | DescribeStorage | ShowCreateTable | ListTables | ListParts
+Question = DescribeTable | DescribeStorage | ShowCreateTable | ListTables | ListParts | ClientCommand
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,31 @@
+"""Keep ON CLUSTER and system.clusters consistent, since tools choose a table's engine by counting replicas there."""
+
+from __future__ import annotations
+
+from clickhouse_sim.sql.servers import Servers
+from replica.api.commands import Command, CreateTable, CreateView, Engine, UseCluster
+from replica.api.errors import ClusterDoesntExist
+
+
+def use_cluster(name: str, servers: Servers) -> str:
+    """List the name on all running servers. Return it, expanded, if a client has not found it there, or else ""."""
+
+    local = servers.local()
+    with servers.connect(local) as replica:
+        rows = replica.execute(UseCluster(name))
+    for member in () if rows[0]["is_declared"] else servers.members():
+        if member.address and member.name != local.name:
+            with servers.connect(member) as replica:
+                rows += replica.execute(UseCluster(rows[0]["name"]))
+    return str(rows[0]["name"]) if any(row["was_missed"] for row in rows) else ""
+
+
+def require_replicated(command: Command, missed_cluster: str) -> None:
+    """Refuse a non-replicated table on a cluster that a client has not found, and so may take for one server."""
+    table = command.inner if isinstance(command, CreateView) else command
+    if missed_cluster and isinstance(table, CreateTable) and table.engine is Engine.MERGE_TREE:
+        raise ClusterDoesntExist(
+            f"Cluster {missed_cluster!r} was not in system.clusters when a client last read it, which may be why "
+            "this table has a non-replicated engine. Declare the cluster "
+            f"with --cluster {missed_cluster} (in Python, clusters=[{missed_cluster!r}])"
+        )

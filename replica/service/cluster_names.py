@@ -1,0 +1,64 @@
+"""The names in system.clusters: those that the configuration declares, and those that ON CLUSTER has used.
+
+All of them mean the same servers. ClickHouse refuses an undeclared name; here a schema runs without configuration.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Any
+
+from replica.protocol.macros import expanded
+from replica.runtime.cancellation import to_the_end
+from replica.runtime.environment import Disk
+from replica.service.identity import ServerConfig
+from replica.storage import versioned_json
+
+_FILE = "clusters.json"
+_FORMAT_VERSION = 1
+
+_log = logging.getLogger(__name__)
+
+
+class ClusterNames:
+    def __init__(self, disk: Disk, config: ServerConfig) -> None:
+        self._disk = disk
+        self._macros = config.macros
+        self._declared = {"default", self._macros["cluster"], *config.names.clusters}
+        self._used: set[str] | None = None
+        self._last_listed: set[str] | None = None
+        self._lock = asyncio.Lock()
+
+    async def listed(self) -> list[dict[str, Any]]:
+        """See `ListClusters`."""
+        async with self._lock:
+            self._last_listed = self._declared | await self._loaded()
+            return [{"name": name} for name in sorted(self._last_listed)]
+
+    async def use(self, text: str) -> dict[str, Any]:
+        """See `UseCluster`. Raises BadArguments for an unknown macro."""
+        name = expanded(text, self._macros)
+        if name not in self._declared:
+            await to_the_end(self._add(name))
+        was_missed = self._last_listed is not None and name not in self._last_listed
+        return {"name": name, "is_declared": name in self._declared, "was_missed": was_missed}
+
+    async def _add(self, name: str) -> None:
+        async with self._lock:
+            if name not in (used := await self._loaded()):
+                data = versioned_json.encode({"names": sorted({*used, name})}, _FORMAT_VERSION)
+                await self._disk.write(f"{_FILE}.tmp", data)
+                await self._disk.fsync(f"{_FILE}.tmp")
+                await self._disk.rename(f"{_FILE}.tmp", _FILE, fsync=True)
+                used.add(name)
+
+    async def _loaded(self) -> set[str]:
+        if self._used is None:
+            data = await self._disk.read(_FILE) if await self._disk.exists(_FILE) else None
+            try:
+                self._used = set(map(str, versioned_json.decode(data, _FORMAT_VERSION)["names"] if data else ()))
+            except (ValueError, KeyError, TypeError, versioned_json.NewerFormat):
+                _log.warning("Ignoring the unreadable %s. ON CLUSTER lists its names again", _FILE)
+                self._used = set()
+        return self._used
