@@ -73,6 +73,14 @@ def ttl_rules(ttl: str, schema: TableSchema) -> tuple[TtlRule, ...]:
     return tuple(rule for kind in TtlKind for rule in rules if rule.kind is kind)
 
 
+@lru_cache(maxsize=256)
+def placement_rules(ttl: str, schema: TableSchema) -> tuple[tuple[str, TtlRule], ...]:
+    """As `ttl_rules`, for the rules that have no effect, each with its kind: `move` or `recompression`."""
+    kinds = {"MOVE": "move", "RECOMPRESS": "recompression"}
+    found = [(kinds[each["mode"]], to_sql(each["ttl_expr"])) for each in _elements(ttl) if each["mode"] in kinds]
+    return tuple((kind, TtlRule(TtlKind.ROWS, text, _expiry(schema, text))) for kind, text in found)
+
+
 def _elements(ttl: str) -> list[Node]:
     return children(parse(f"CREATE TABLE t ORDER BY tuple() TTL {ttl}")["storage"], "ttl_table") if ttl else []
 

@@ -44,6 +44,8 @@ from replica.api.commands import (
     NameCommand,
     OptimizeTable,
     PartitionCommand,
+    Question,
+    ReloadDictionaries,
     ReplacePartition,
     RestartReplica,
     RestoreReplica,
@@ -94,8 +96,10 @@ from replica.service.lifecycle import TableLifecycle
 from replica.service.registry import DEFAULT_DATABASE, SYSTEM_DATABASE, TableRegistry
 from replica.service.rename_journal import complete_renames
 from replica.service.table_names import TableNames
+from replica.state.special import SpecialTable
 from replica.state.stored_table import ServerShare, StoredTable
 from replica.system_tables import Asked, scan_system_table, system_table
+from replica.system_tables.definition_times import DefinitionTimes
 from replica.system_tables.partition_values import load_partition_values
 from replica.telemetry.zookeeper_log import ZooKeeperLog
 
@@ -168,6 +172,7 @@ class Server:
                 self._ddl = Ddl(environment, self._registry, self._lifecycle, drops)
                 self._names = TableNames(environment.disk, self._registry, self._lifecycle, drops)
                 await self._ddl.start(contents)
+                self._catalog_changed()
                 self.started.set()
                 await self._async_inserts.run()
         finally:
@@ -193,8 +198,16 @@ class Server:
 
         A command that creates, drops, alters or restarts a table completes even if it is cancelled.
         """
-        with reporting_full_disk():
-            return await self._execute_in_turn(command)
+        try:
+            with reporting_full_disk():
+                return await self._execute_in_turn(command)
+        finally:
+            if self.started.is_set() and not isinstance(command, Question):
+                self._catalog_changed()
+
+    def _catalog_changed(self) -> None:
+        if self._registry.names_are_stable.is_set():
+            self._note_definitions()
 
     async def _execute_in_turn(self, command: Command) -> list[dict[str, Any]]:
         await self._registry.names_are_stable.wait()
@@ -273,6 +286,9 @@ class Server:
                     self.views.schema(name)
                 await self._async_inserts.flush(lambda shape: not tables or (shape.database, shape.table) in tables)
                 return []
+            case ReloadDictionaries():
+                await self._registry.reload_dictionaries(command, self._reads)
+                return []
             case DescribeTable():
                 return self._registry.describe(command)
             case ShowCreateTable():
@@ -313,14 +329,16 @@ class Server:
         if memory is None:
             return await mutate(self.table(command.database, command.table).state, command)
         assert self._share is not None
-        await mutate_memory(self._share, memory, command)
+        await (memory.mutate if isinstance(memory, SpecialTable) else partial(mutate_memory, self._share, memory))(
+            command
+        )
         return ""
 
     async def _alter_partition(self, command: PartitionCommand) -> None:
         memory = self._registry.memory.get(self._registry.owned(command.database, command.table))
         match command:
             case DropPartition(partition="", partition_id="", detach=False) if memory is not None:
-                memory.truncate()
+                await memory.clear()
             case DropPartition(partition="", partition_id="", detach=False) if isinstance(
                 self.views.get((command.database, command.table)), CreateDistributed
             ):
@@ -400,7 +418,7 @@ class Server:
             if "partition" in (columns or [each.name for each in system_table(table).columns.columns]):
                 for _, each in sorted(self._tables.items()):
                     await load_partition_values(each.state)
-            rows = await scan_system_table(table, self._asked(paths))
+            rows = await scan_system_table(table, replace(self._asked(paths), columns=columns))
             return rows if columns is None else rows.select(columns)
         return await self._reads.scan(
             (database, table), columns, sequential=sequential_consistency, enough_rows=enough_rows, keys=paths
@@ -422,11 +440,17 @@ class Server:
             paths,
             dependents,
             memory=list(self._registry.memory.values()),
+            modified=self._note_definitions(),
             databases=[each for _, each in sorted(self._registry.databases.items())],
             detached=[
                 (each, name in self._registry.permanently_detached)
                 for name, each in sorted(self._registry.detached.items())
             ],
+        )
+
+    def _note_definitions(self) -> dict[tuple[str, str], int]:
+        return self._definition_times.update(
+            map(self.views.stored, self.views.names()), self._environment.clock.now()
         )
 
     def table(self, database: str, name: str) -> Table:

@@ -68,6 +68,7 @@ class StoredPart:
     metadata_version: int = 0
     ttl: tuple[TtlRange, ...] = ()
     has_mask: bool = False
+    ranges: tuple[str, Mapping[str, object]] | None = None  # for system.parts, with the TTL clause they belong to
     serial: int = field(default_factory=itertools.count().__next__, compare=False, repr=False)  # in this process
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from replica.api.commands import ColumnDefinition, CreateDatabase, Definition, Dependent
 from replica.async_insert.queue import AsyncInserts
@@ -30,6 +30,8 @@ class Asked:
     memory: Sequence[MemoryTable] = ()
     databases: Sequence[CreateDatabase] = ()
     detached: Sequence[tuple[Definition, bool]] = ()  # each with whether it is permanent
+    columns: Sequence[str] | None = None  # those that the query reads; None is all
+    modified: Mapping[tuple[str, str], int] = field(default_factory=dict)  # see DefinitionTimes
 
     @property
     def replicated(self) -> list[TableState]:

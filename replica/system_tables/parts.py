@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from functools import lru_cache
 from typing import Any
+from urllib.parse import unquote
 
 from replica.metadata.clauses import engine_name
 from replica.metadata.ttl import TtlKind
+from replica.protocol.quoting import unescape
 from replica.state.stored_table import StoredTable
 from replica.storage.checksums import PartChecksums
 from replica.storage.file_names import table_folder
@@ -14,6 +17,7 @@ from replica.storage.part_files import FILES_IN_A_PART, VERSION_FILES
 from replica.storage.part_store import PartState, StoredPart
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import NO_UUID, Columns, Row
+from replica.system_tables.part_ranges import RANGE_COLUMNS, ranges_of
 
 _COLUMNS = Columns.parse("""
     partition String
@@ -92,9 +96,19 @@ _COLUMNS = Columns.parse("""
 # Every part is visible to every transaction: there are none (ClickHouse: Tx::PrehistoricTID, PrehistoricCSN).
 _NO_TRANSACTION = {"1": 1, "2": 1, "3": NO_UUID}
 
+_WIDE_BYTES = 10 << 20
+
 
 async def _rows(asked: Asked) -> list[Row]:
-    return [_row(table, part) for table in asked.tables for part in table.store.parts()]
+    found = [(table, part, _row(table, part)) for table in asked.tables for part in table.store.parts()]
+    if asked.columns is not None and RANGE_COLUMNS.isdisjoint(asked.columns):
+        return [row for _, _, row in found]
+    rows: list[Row] = []
+    for table, part, row in found:
+        # `chsim parts` names no columns, and must list corrupted parts.
+        if (ranges := await ranges_of(table, part, strict=asked.columns is not None)) is not None:
+            rows.append({**row, **ranges})
+    return rows
 
 
 @lru_cache(maxsize=4096)
@@ -102,6 +116,26 @@ def data_bytes(checksums: bytes) -> tuple[int, int]:
     """Return the size of a part's data file and that of its uncompressed columns."""
     parsed = PartChecksums.parse(checksums.decode())
     return parsed.payload.size, sum(column.size for column in parsed.columns)
+
+
+@lru_cache(maxsize=4096)
+def column_bytes(checksums: bytes) -> dict[str, tuple[int, int]]:
+    """As `data_bytes`, by column. The columns share the data file in proportion to their uncompressed sizes."""
+    compressed, total = data_bytes(checksums)
+    return {
+        unquote(each.name.removesuffix(".bin")): (compressed * each.size // max(total, 1), each.size)
+        for each in PartChecksums.parse(checksums.decode()).columns
+    }
+
+
+def is_wide(table: StoredTable, part: StoredPart) -> bool:
+    """Return whether ClickHouse would store a file for each column (MergeTreeData.cpp, `choosePartFormat`)."""
+    settings = table.definition.settings
+    limits = (settings.get("min_bytes_for_wide_part", ""), settings.get("min_rows_for_wide_part", ""))
+    least_bytes, least_rows = (
+        int(text) if text.isdecimal() else default for text, default in zip(limits, (_WIDE_BYTES, 0), strict=True)
+    )
+    return data_bytes(part.checksums)[1] >= least_bytes and part.rows >= least_rows
 
 
 def marks(table: StoredTable, part: StoredPart) -> int:
@@ -116,7 +150,7 @@ def _row(table: StoredTable, part: StoredPart) -> Row:
     return {
         "partition": table.structure.partition_key.value_of(name.partition_id),
         "name": str(name),
-        "part_type": "Wide",
+        "part_type": "Wide" if is_wide(table, part) else "Compact",
         "part_storage_type": "Full",
         "active": active,
         "marks": marks(table, part),
@@ -141,14 +175,22 @@ def _row(table: StoredTable, part: StoredPart) -> Row:
         "hash_of_all_files": header.hash_of_all_files.hex(),
         "hash_of_uncompressed_files": header.hash_of_uncompressed_files.hex(),
         "uncompressed_hash_of_compressed_files": header.uncompressed_hash_of_compressed_files.hex(),
+        "default_compression_codec": table.definition.settings.get("default_compression_codec") or "LZ4",
+        "projections": [_projection_name(each) for each in table.definition.projections],
         "visible": active,
         "creation_tid": _NO_TRANSACTION,
         "creation_csn": 1,
         "has_lightweight_delete": int(part.has_mask),
+        "removal_state": "Cleanup thread hasn't seen this part yet",
         "bytes": part.bytes_on_disk,
         "part_name": str(name),
         **_ttl_columns(part),
     }
+
+
+def _projection_name(declaration: str) -> str:
+    quoted = re.match(r"`((?:[^`\\]|\\.)*)`", declaration)
+    return unescape(quoted[1]) if quoted else declaration.split()[0]
 
 
 def _ttl_columns(part: StoredPart) -> Row:

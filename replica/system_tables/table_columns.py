@@ -10,6 +10,7 @@ from replica.metadata.create_statement import canonical
 from replica.state.stored_table import StoredTable
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
+from replica.system_tables.parts import column_bytes, is_wide
 
 _COLUMNS = Columns.parse("""
     database String
@@ -53,8 +54,15 @@ def _of_merge_tree(table: StoredTable) -> Iterator[Row]:
             each for each in structure.primary_key.expressions if each.text == structure.sample_by
         ],
     }
+    wide = [column_bytes(part.checksums) for part in table.store.active_parts() if is_wide(table, part)]
     for row in _declared(table.definition, canonical(table.definition, structure).columns):
-        yield {**row, **{flag: int(any(row["name"] in each.columns for each in key)) for flag, key in keys.items()}}
+        sizes = [each[row["name"]] for each in wide if row["name"] in each]
+        yield {
+            **row,
+            **{flag: int(any(row["name"] in each.columns for each in key)) for flag, key in keys.items()},
+            "data_compressed_bytes": sum(size for size, _ in sizes),
+            "data_uncompressed_bytes": sum(size for _, size in sizes),
+        }
 
 
 def _declared(table: Definition, columns: Sequence[ColumnDefinition]) -> Iterator[Row]:

@@ -8,6 +8,7 @@ from replica.api.commands import ColumnDefinition, CreatePlainView, CreateView, 
 from replica.metadata.clauses import engine_full, engine_name
 from replica.metadata.create_statement import canonical, create_table_query
 from replica.metadata.create_view import create_dependent_query
+from replica.metadata.inner_table import inner_name
 from replica.state.failed import is_unreadable
 from replica.state.memory import MemoryTable
 from replica.state.stored_table import StoredTable
@@ -60,7 +61,18 @@ async def _rows(asked: Asked) -> list[Row]:
     loaded = {(each.database, each.name) for each in asked.tables}
     rows += [_unloaded(each.definition) for name, each in asked.share.failed.items() if name not in loaded]
     views = [each for each, _ in asked.dependents if isinstance(each, CreateView)]
+    rows = _completed(rows, asked)
     return [_with_views(row, views) for row in sorted(rows, key=lambda row: (row["database"], row["name"]))]
+
+
+def _completed(rows: list[Row], asked: Asked) -> list[Row]:
+    """Add the modification times, and to a view the totals of its inner table."""
+    by_name = {(row["database"], row["name"]): row for row in rows}
+    for view, _ in asked.dependents:
+        if inner := by_name.get(inner_name(view) or ("", "")):
+            totals = {key: inner.get(key) for key in ("total_rows", "total_bytes", "total_bytes_uncompressed")}
+            by_name[view.database, view.table] = {**by_name[view.database, view.table], **totals}
+    return [{**row, "metadata_modification_time": asked.modified.get(name, 0)} for name, row in by_name.items()]
 
 
 def _with_views(row: Row, views: list[CreateView]) -> Row:
@@ -90,7 +102,7 @@ def _merge_tree(table: StoredTable) -> Row:
     return {
         **_common(definition, create_table_query(definition)),
         "data_paths": [f"{table_folder(table.database, table.name)}/"],
-        "partition_key": table.structure.partition_key.text,
+        "partition_key": definition.partition_by,
         "sorting_key": table.structure.sorting_key.text,
         "primary_key": table.structure.primary_key.text,
         "metadata_version": 0 if definition.engine is Engine.MERGE_TREE else definition.metadata_version,
