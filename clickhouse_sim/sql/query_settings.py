@@ -25,11 +25,10 @@ from replica.sql_engine.engine import ENGINE, connect
 _NOT_MODELLED = frozenset(
     """
     additional_table_filters allow_settings_after_format_in_insert alter_partition_verbose_result
-    apply_deleted_mask apply_mutations_on_fly create_replicated_merge_tree_fault_injection_probability dialect
-    force_data_skipping_indexes force_index_by_date force_optimize_projection force_optimize_projection_name
-    force_primary_key ignore_drop_queries_probability ignore_materialized_views_with_dropped_target_table
+    apply_mutations_on_fly create_replicated_merge_tree_fault_injection_probability dialect
+    ignore_drop_queries_probability ignore_materialized_views_with_dropped_target_table
     implicit_table_at_top_level implicit_transaction insert_keeper_fault_injection_probability
-    materialized_views_ignore_errors max_partitions_to_read
+    materialized_views_ignore_errors
     min_free_disk_bytes_to_perform_insert min_free_disk_ratio_to_perform_insert
     min_insert_block_size_bytes_for_materialized_views min_insert_block_size_rows_for_materialized_views
     optimize_skip_merged_partitions parts_to_throw_insert check_referential_table_dependencies

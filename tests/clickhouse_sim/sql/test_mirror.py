@@ -1,0 +1,199 @@
+"""The mirror is only a cache: whatever it holds, a query sees one replica's active parts at one moment."""
+
+import asyncio
+import io
+from dataclasses import replace
+
+import pytest
+
+from clickhouse_sim.simulation.scenarios.sql import in_greenlet, wait
+from clickhouse_sim.sql.mirror import cache
+from clickhouse_sim.sql.query.sources import ClusterSource
+from clickhouse_sim.sql.request import Request, run_request
+from clickhouse_sim.sql.select import parse_select
+from clickhouse_sim.sql.servers import OneServer
+from clickhouse_sim.sql.session import Session
+from replica.api.errors import ClickHouseError
+from replica.sql_engine.engine import ENGINE, connect
+from tests.support.sql_session import SqlSession
+
+TABLE = "CREATE TABLE t (k UInt32, s String) ENGINE = MergeTree ORDER BY k"
+
+
+@pytest.fixture
+async def server(cluster):
+    return (await cluster.start("r1")).server
+
+
+@pytest.fixture
+async def sql(server):
+    sql = SqlSession(server)
+    for statement in (
+        TABLE,
+        "SYSTEM STOP MERGES t",
+        "INSERT INTO t VALUES (1, 'a')",
+        "INSERT INTO t VALUES (2, 'b')",
+    ):
+        await sql(statement)
+    return sql
+
+
+@pytest.fixture
+def read(server, sql, monkeypatch):
+    """The names of the parts whose files were read."""
+    store, names = server.table("default", "t").state.store, []
+    files = store.files
+    monkeypatch.setattr(store, "files", lambda name: names.append(str(name)) or files(name))
+    return names
+
+
+def part_folders():
+    return {each.name for each in ENGINE.process.scratch.glob("parts/*")}
+
+
+async def test_a_part_is_read_once_and_dropped_with_the_part(sql, read):
+    await sql("SELECT sum(k) FROM t")
+    before = part_folders()
+    await sql("INSERT INTO t VALUES (4, 'c')")
+    assert await sql("SELECT sum(k), max(s) FROM t") == "7\tc\n"
+    assert read == ["all_1_1_0", "all_2_2_0", "all_3_3_0"]
+    (added,) = part_folders() - before
+    await sql("ALTER TABLE t DROP PART 'all_3_3_0'")
+    assert await sql("SELECT sum(k) FROM t") == "3\n"
+    assert added not in part_folders()
+
+
+async def test_replicas_with_the_same_names_see_their_own_rows(cluster, sql):
+    other = SqlSession((await cluster.start("r2")).server)
+    for statement in (
+        TABLE,
+        "SYSTEM STOP MERGES t",
+        "INSERT INTO t VALUES (8, 'a')",
+        "INSERT INTO t VALUES (9, 'b')",
+    ):
+        await other(statement)
+    query = "SELECT groupArray((_part, k)) FROM t"
+    for _ in range(2):
+        assert await sql(query) == "[('all_1_1_0',1),('all_2_2_0',2)]\n"
+        assert await other(query) == "[('all_1_1_0',8),('all_2_2_0',9)]\n"
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT * FROM t",
+        "SELECT 1 IN t",
+        "SELECT * FROM merge('^t$')",
+        "SELECT hasColumnInTable('default', 't', 'k')",
+        "SELECT (WITH 1 AS t SELECT 1), (1, 'a') IN t",
+        "SELECT * FROM (WITH t AS (SELECT 5) SELECT 1) AS x, t",
+    ],
+)
+async def test_a_dropped_table_cannot_be_read_from_the_mirror(sql, query):
+    await sql("SELECT * FROM t")
+    await sql("DROP TABLE t")
+    with pytest.raises(ClickHouseError):
+        await sql(query)
+
+
+async def test_a_merge_between_listing_and_reading_loses_and_repeats_nothing(server, sql, monkeypatch):
+    scan, merged = sql.scan, []
+
+    def merge_first(*arguments, **options):
+        if not merged:
+            merged.append(wait(SqlSession(server)("SYSTEM START MERGES t")))
+            wait(SqlSession(server)("OPTIMIZE TABLE t FINAL"))
+        return scan(*arguments, **options)
+
+    monkeypatch.setattr(sql, "scan", merge_first)
+    assert await sql("SELECT _part, k FROM t") == "all_1_2_1\t1\nall_1_2_1\t2\n"
+
+
+async def test_an_unfinished_query_keeps_its_rows_and_does_not_block_a_newer_one(server, sql):
+    def run():
+        result = parse_select("SELECT sum(k) FROM t").result(ClusterSource(OneServer(sql)))
+        with result.staged() as (connection, text):
+            wait(sql("INSERT INTO t VALUES (4, 'c')"))
+            return wait(sql("SELECT sum(k) FROM t")), connection.query(text).text
+
+    assert await in_greenlet(run) == ("7\n", "3\n")
+
+
+async def test_concurrent_queries_see_whole_inserts(server, sql):
+    await sql("SYSTEM START MERGES t")
+
+    async def write():
+        for key in range(10):
+            await SqlSession(server)(f"INSERT INTO t VALUES ({key}, 'x'), ({key}, 'y')")
+
+    async def look():
+        query = b"SELECT countIf(s = 'x'), (SELECT count() FROM t WHERE s = 'y') FROM t"
+        for _ in range(5):
+            request = Request(io.BytesIO(query), {})
+            found = await in_greenlet(lambda r=request: b"".join(run_request(r, Session(), OneServer(sql)).chunks))
+            assert len(set(found.split())) == 1
+
+    await asyncio.gather(write(), look())
+
+
+async def test_the_limit_evicts_tables_and_they_are_loaded_again(sql, read, monkeypatch):
+    await sql("SELECT 1")
+    monkeypatch.setattr(ENGINE.process, "limits", replace(ENGINE.limits, mirror_bytes=0))
+    for _ in range(2):
+        assert await sql("SELECT sum(k) FROM t") == "3\n"
+        assert not part_folders()
+    assert len(read) == 4
+    with connect() as connection:
+        assert connection.query("EXISTS TABLE default.t").text == "0\n"
+
+
+async def test_an_idle_table_is_evicted(sql, monkeypatch):
+    await sql("SELECT sum(k) FROM t")
+    monkeypatch.setattr(cache, "IDLE_SECONDS", 0)
+    await sql("SELECT 1")
+    assert not part_folders()
+
+
+async def test_a_new_engine_starts_with_an_empty_mirror(sql):
+    assert await sql("SELECT sum(k) FROM t") == "3\n"
+    ENGINE.stop()
+    assert await sql("SELECT sum(k) FROM t") == "3\n"
+
+
+async def test_the_engine_neither_merges_nor_expires(sql):
+    await sql("CREATE TABLE old (d Date) ENGINE = ReplacingMergeTree ORDER BY d TTL d + INTERVAL 1 DAY")
+    await sql("SYSTEM STOP MERGES old")
+    await sql("INSERT INTO old VALUES ('1971-01-01')")
+    assert await sql("SELECT d FROM old") == "1971-01-01\n"
+    with connect() as connection:
+        definition = connection.query("SHOW CREATE TABLE default.old", "RawBLOB").text
+    assert "TTL" not in definition
+    assert "max_bytes_to_merge_at_max_space_in_pool = 0" in definition
+
+
+async def test_columns_that_clickhouse_keeps_through_merges_are_refused(sql):
+    assert await sql("SELECT _block_number FROM t") == "1\n2\n"
+    await sql("ALTER TABLE t MODIFY SETTING enable_block_number_column = 1")
+    with pytest.raises(ClickHouseError, match="_block_number is not supported"):
+        await sql("SELECT _block_number FROM t")
+
+
+async def test_errors_do_not_show_private_names(sql):
+    with pytest.raises(ClickHouseError, match=r"FROM system\.parts") as raised:
+        await sql("SELECT nothing FROM system.parts")
+    assert "@" not in raised.value.message
+
+
+@pytest.mark.parametrize(
+    ("query", "reason"),
+    [
+        ("SELECT * FROM mergeTreeIndex(default, t)", "mergeTreeIndex is not supported"),
+        ("SELECT * FROM nothing(1)", "Unknown table function or view nothing"),
+        ("SELECT * FROM url('http://127.0.0.1:1')", "files or the network"),
+        ("SELECT hasColumnInTable('127.0.0.1:1', 'default', 't', 'k')", "files or the network"),
+        ("SELECT AIGenerate('x')", "files or the network"),
+    ],
+)
+async def test_a_refusal_names_its_reason(sql, query, reason):
+    with pytest.raises(ClickHouseError, match=reason):
+        await sql(query)
