@@ -22,6 +22,7 @@ _NAMES = (
     "insert",
     "http",
     "native",
+    "select",
     "verify",
     "check",
     "rehearse",
@@ -110,6 +111,10 @@ def _bench(name: str, inserts: int, absent_for: int) -> Callable[[], list[Row]]:
             from benchmarks.native_protocol import native_protocol
 
             return lambda: native_protocol(inserts)
+        case "select":
+            from benchmarks.selects import selects
+
+            return selects
         case "check":
             from benchmarks.inspection import inspection
 
