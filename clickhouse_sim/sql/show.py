@@ -18,6 +18,7 @@ from replica.sql_engine.syntax import Node, children, formatted, name_parts, par
 _ABOUT_ONE_OBJECT = re.compile(
     r"((?:DESCRIBE|EXISTS|SHOW CREATE) (?:(?:TEMPORARY )?TABLE|VIEW|DICTIONARY|DATABASE)|SHOW SETTING) (.*)", re.S
 )
+_PROCESSES = "SHOW PROCESSLIST"
 _NOT_MODELLED = {
     "DESCRIBE": ("describe_compact_output", "describe_include_subcolumns", "describe_include_virtual_columns"),
     "SHOW CREATE": (
@@ -60,6 +61,8 @@ def object_query_tree(sql: str) -> Node:
     What follows the keywords has the grammar of a FROM clause, so it is parsed as one.
     """
     canonical = formatted(sql)
+    if canonical.startswith(_PROCESSES):
+        return parse(f"SELECT * FROM system.processes ORDER BY elapsed DESC{canonical.removeprefix(_PROCESSES)}")
     found = _ABOUT_ONE_OBJECT.fullmatch(canonical)
     if found is None:
         keywords = re.split(r"[^A-Z ]", canonical)[0].strip()

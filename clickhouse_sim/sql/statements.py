@@ -13,6 +13,7 @@ from clickhouse_sim.sql.ddl.create import DerivedCreate, parse_create
 from clickhouse_sim.sql.ddl.drop import parse_drop
 from clickhouse_sim.sql.ddl.lenient import parse_leniently
 from clickhouse_sim.sql.insert import InsertStatement, parse_insert
+from clickhouse_sim.sql.kill_query import KillQueries, parse_kill_query
 from clickhouse_sim.sql.mutations import KillMutations, parse_delete, parse_kill, parse_update
 from clickhouse_sim.sql.optimize import Optimization, parse_optimize
 from clickhouse_sim.sql.references import identifier
@@ -40,7 +41,9 @@ __all__ = [
     "parse_table_name",
 ]
 
-Statement = Command | DerivedCreate | InsertStatement | Question | Optimization | KillMutations | ContextChange
+Statement = (
+    Command | DerivedCreate | InsertStatement | Question | Optimization | KillMutations | KillQueries | ContextChange
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,8 +148,6 @@ def _steps(tree: Node, context: Context, data: str | None) -> Sequence[Statement
             return [parse_check(tree, context)]
         case "CreateQuery":
             return [parse_create(tree, context)]
-        case "DropQuery" if tree.get("is_dictionary") and tree.get("if_exists"):
-            return []  # there are no dictionaries
         case "DropQuery":
             parse_one = parse_truncate if tree["kind"] == "Truncate" else parse_drop
             return [parse_one(tree, context)]
@@ -156,6 +157,8 @@ def _steps(tree: Node, context: Context, data: str | None) -> Sequence[Statement
             return [parse_delete(tree, context)]
         case "UpdateQuery":
             return [parse_update(tree, context)]
+        case "KillQueryQuery" if tree["kill_type"] == "Query":
+            return [parse_kill_query(tree, context)]
         case "KillQueryQuery":
             return [parse_kill(tree, context)]
         case "CreateIndexQuery" | "DropIndexQuery":

@@ -10,6 +10,7 @@ from replica.api.commands import (
     Action,
     DropReplica,
     FlushAsyncInserts,
+    ReloadDictionaries,
     RestartReplica,
     RestoreReplica,
     SwitchAction,
@@ -20,9 +21,9 @@ from replica.api.commands import (
 from replica.api.errors import BadArguments, NotImplementedInModel, SqlSyntaxError
 from replica.sql_engine.syntax import Node
 
-# There are no caches, dictionaries or other disks, and logs and inserts through Distributed tables are not buffered.
+# There are no caches or other disks, and logs and inserts through Distributed tables are not buffered.
 _NOTHING_TO_DO = re.compile(
-    r"FLUSH (LOGS|DISTRIBUTED)|(CLEAR|DROP) [A-Z ]*CACHES?|RELOAD DICTIONARIES|(STOP|START) MOVES"
+    r"FLUSH (LOGS|DISTRIBUTED)|(CLEAR|DROP) [A-Z ]*CACHES?|(STOP|START) MOVES"
     r"|(STOP|START) DISTRIBUTED SENDS"
 )
 _SUPPORTED = "STOP, START, or SYNC, RESTART, RESTORE or DROP REPLICA, or FLUSH ASYNC INSERT QUEUE"
@@ -48,6 +49,8 @@ def _command(kind: str, tree: Node, context: Context) -> SystemCommand:
                 raise BadArguments("ZKPATH needs the path of a table")
             database = database if table else name_at(tree, "database")
             return DropReplica(database, table, tree.get("replica", ""), tree.get("replica_zk_path", ""))
+        case ["RELOAD", "DICTIONARY" | "DICTIONARIES"]:
+            return ReloadDictionaries(database, table)
         case ["RESTART", "REPLICAS"]:
             return RestartReplica("", "")
         case ["SYNC" | "RESTART" | "RESTORE", "REPLICA"] if not table:

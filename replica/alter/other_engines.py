@@ -1,11 +1,18 @@
-"""What an ALTER makes of a Memory, Null or Distributed table or of a view. All functions block."""
+"""What an ALTER makes of a Memory, Null, Distributed or special table or of a view. All functions block."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 
 from replica.alter.plan import actions_of, applied, next_column_ids
-from replica.api.commands import AlterTable, CreateDistributed, CreateMemoryTable, CreatePlainView, CreateView
+from replica.api.commands import (
+    AlterTable,
+    CreateDistributed,
+    CreateMemoryTable,
+    CreatePlainView,
+    CreateSpecialTable,
+    CreateView,
+)
 from replica.api.errors import NotImplementedInModel, UnknownIdentifier
 from replica.metadata.alter_actions import changes_settings, former_names, is_local
 from replica.metadata.clauses import engine_name
@@ -21,8 +28,10 @@ def altered_memory(
 ) -> tuple[CreateMemoryTable, TableSchema]:
     """Raises ClickHouse's error for an invalid statement."""
     actions = actions_of(command)
-    for action in filter(changes_settings, actions):
-        raise _unsupported(action, old)
+    for action in actions:
+        of_merge = engine_name(old) == "Merge" and action["command_type"].endswith("_COLUMN")
+        if changes_settings(action) or (isinstance(old, CreateSpecialTable) and not (of_merge or is_local(action))):
+            raise _unsupported(action, old)
     new, _ = applied(old, actions, command.settings)
     ids = next_column_ids(schema, former_names(schema.names, actions))
     return new, replace(compile_schema(new), version=schema.version + 1, ids=ids)

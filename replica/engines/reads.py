@@ -19,6 +19,7 @@ from replica.schema import TableSchema, conform
 from replica.state.listed_parts import KEY_PREFIX, listed_parts, scan_listed
 from replica.state.memory import MemoryTable
 from replica.state.scan import everything
+from replica.state.special import Neighbours, SpecialTable
 
 
 class Reads:
@@ -77,6 +78,9 @@ class Reads:
             for name, empty in found.items()
         }
 
+    def neighbours(self, trail: tuple[Name, ...]) -> Neighbours:
+        return Neighbours(self._views.names, partial(self.snapshots, trail=trail))
+
     async def _stored(
         self, name: Name, columns: list[str], sequential: bool, enough_rows: int | None, trail: tuple[Name, ...]
     ) -> pa.Table:
@@ -88,7 +92,11 @@ class Reads:
             empty = schema.stored.arrow_schema.empty_table()
             select = partial(self._views.engine.select, view.select, name, empty, schema, schema, others)
             rows = await self._workers.run("scan", lambda: conform(select(), schema))
-        elif isinstance(table := self._views.storage(name), MemoryTable):
+        elif isinstance(table := self._views.storage(name), SpecialTable):
+            if name in trail:
+                raise TooDeepRecursion(f"Table {table.full_name} reads itself: drop or replace it")
+            rows = await table.read(self.neighbours((*trail, name)))
+        elif isinstance(table, MemoryTable):
             rows = table.rows()
         else:
             await table.state.reach(Point.BEFORE_READ)

@@ -25,10 +25,12 @@ from replica.api.errors import (
     TooDeepRecursion,
 )
 from replica.engines.views import Name, Views
+from replica.metadata.clauses import engine_name
 from replica.metadata.table_structure import compile_schema
 from replica.protocol.quoting import did_you_mean
 from replica.runtime.environment import OtherTables, Workers, select_extras
 from replica.schema import Column, TableSchema, conform
+from replica.schema.queue_columns import with_queue_columns
 
 
 async def checked(definition: Dependent, views: Views, workers: Workers) -> Dependent:
@@ -91,7 +93,7 @@ async def _checked_view(view: CreateView, views: Views, workers: Workers) -> Cre
     for database, table in _all_read((source, *view.joined), views):
         if database == "system":
             raise NotImplementedInModel(f"A materialized view cannot read system.{table}: copy its rows to a table")
-    source_schema = views.storage_schema(source)
+    source_schema = with_queue_columns(views.storage_schema(source), engine_name(views.definition(source)))
     if view.inner is None:
         views.storage((view.target_database, view.target_table))
         target = views.storage_schema((view.target_database, view.target_table))

@@ -12,6 +12,7 @@ from replica.api.commands import (
     CreateAlias,
     CreateDistributed,
     CreatePlainView,
+    CreateSpecialTable,
     CreateTable,
     CreateView,
     Definition,
@@ -28,7 +29,7 @@ from replica.api.errors import (
 from replica.engines.merge_tree import PlainTable
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.metadata.clauses import engine_name
-from replica.metadata.create_statement import canonical
+from replica.metadata.create_statement import canonical, create_table_query
 from replica.metadata.merging import Merging
 from replica.metadata.mirrored import mirrored_clauses
 from replica.protocol.quoting import did_you_mean
@@ -148,7 +149,11 @@ class Views:
         """Return a table as a view or mutation reads it, without rows."""
         schema, held = self.schema(name), self.definition(self.chain(name)[-1])
         engine = Merging.of(held).copy_engine if isinstance(held, CreateTable) else ""
-        clauses = {} if isinstance(self.definition(name), Forwarder | CreatePlainView) else self.mirrored(name)
+        as_rows = isinstance(self.definition(name), Forwarder | CreatePlainView) or engine_name(held) in (
+            "Merge",
+            "Set",
+        )
+        clauses = {} if as_rows else self.mirrored(name)
         columns = with_part(schema.stored) if engine or "mirror_engine" in clauses else schema.stored
         return Snapshot(columns.arrow_schema.empty_table(), schema, engine, clauses)
 
@@ -161,6 +166,8 @@ class Views:
         row = {"own_engine": engine_name(found)}
         if isinstance(found, Forwarder):
             return row | {"target_database": found.target_database, "target_table": found.target_table}
+        if row["own_engine"] in ("Merge", "Join", "Set", "Dictionary") and isinstance(found, CreateSpecialTable):
+            return row | {"statement": create_table_query(found)}
         if isinstance(found, CreateTable):
             return row | mirrored_clauses(canonical(found, self._tables[name].state.structure))
         return row

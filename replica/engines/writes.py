@@ -16,7 +16,7 @@ from replica.api.errors import TooDeepRecursion
 from replica.dedup.mode import Deduplication
 from replica.dedup.tokens import SourceToken
 from replica.engines.reads import Reads
-from replica.engines.views import Name, Views
+from replica.engines.views import Name, Table, Views
 from replica.expression import complete
 from replica.expression.conversion import converted_insert
 from replica.insert.dependents import Dependent, Passage, Route
@@ -24,6 +24,7 @@ from replica.insert.memory_sink import insert_into_memory
 from replica.runtime.environment import OtherTables, Snapshot, Workers
 from replica.schema import TableSchema, conform
 from replica.state.memory import MemoryTable
+from replica.state.special import SpecialTable
 
 
 class Writes:
@@ -35,7 +36,7 @@ class Writes:
         self._reads = Reads(views, workers)
 
     async def insert(self, name: Name, options: InsertOptions, source_number: int, block: pa.Table) -> BlockOutcome:
-        table = self._views.storage(name)
+        table = self._target(name)
         block, route = await self._forwarded(name, block), await self._route(name, options)
         if isinstance(table, MemoryTable):
             token = SourceToken(block.num_rows, options.insert_deduplication_token, source_number)
@@ -45,7 +46,7 @@ class Writes:
     async def insert_together(
         self, name: Name, options: InsertOptions, tokens: Sequence[SourceToken], block: pa.Table
     ) -> BlockOutcome:
-        table = self._views.storage(name)
+        table = self._target(name)
         block, route = await self._forwarded(name, block), await self._route(name, options)
         if isinstance(table, MemoryTable):
             return await insert_into_memory(table, options, tokens, block, route, is_async=True)
@@ -59,10 +60,16 @@ class Writes:
         return block
 
     def async_deduplication(self, name: Name, options: InsertOptions) -> Deduplication:
-        table = self._views.storage(name)
+        table = self._target(name)
         if isinstance(table, MemoryTable):
             return table.deduplication
         return table.state.deduplication(options, is_async=True)
+
+    def _target(self, name: Name) -> Table | MemoryTable:
+        table = self._views.storage(name)
+        if isinstance(table, SpecialTable) and not table.accepts_inserts:
+            raise table.unsupported("INSERT")
+        return table
 
     async def _forwarded(self, name: Name, block: pa.Table) -> pa.Table:
         """A Distributed table applies its own defaults, and passes on the columns that its target accepts."""

@@ -46,6 +46,10 @@ async def insert_into_memory(
     info, stored = await table.workers.run("prepare insert", prepare)
     shares = tuple(accepted(token.rows) for token in tokens) if is_async else ()
     outcome = BlockOutcome(
-        source_number, block.num_rows, await table.append(stored, schema), str(table.deduplication), inserts=shares
+        source_number,
+        block.num_rows,
+        await table.append(stored, schema, options),
+        str(table.deduplication),
+        inserts=shares,
     )
     return await push_to_views(outcome, route.dependents, info, stored, options) if block.num_rows else outcome

@@ -195,7 +195,7 @@ async def push_to_views(
             error = "skipped because the upstream table may not have the rows"
             view = ViewOutcome(dependent.views, dependent.state.full_name, error=error)
         elif isinstance(dependent.state, MemoryTable):
-            view = await _push_to_memory(dependent.state, dependent, produced)
+            view = await _push_to_memory(dependent.state, dependent, produced, options)
         else:
             reach = dependent.state.environment.fault_points.reach
             await reach(Point.BETWEEN_TABLE_AND_VIEW, dependent.state.full_name)
@@ -213,11 +213,13 @@ def _may_be_missing(parts: Sequence[PartOutcome]) -> bool:
     return any(part.status in (InsertStatus.NOT_STORED, InsertStatus.UNKNOWN) for part in parts)
 
 
-async def _push_to_memory(table: MemoryTable, dependent: Dependent, produced: Produced) -> ViewOutcome:
+async def _push_to_memory(
+    table: MemoryTable, dependent: Dependent, produced: Produced, options: InsertOptions
+) -> ViewOutcome:
     outcome = ViewOutcome(dependent.views, table.full_name, deduplication=str(table.deduplication))
     try:
         rows = await table.workers.run("prepare insert", partial(view_rows, dependent, produced))
-        parts = await table.append(rows, dependent.passages[-1].target_schema)
+        parts = await table.append(rows, dependent.passages[-1].target_schema, options)
     except ClickHouseError as problem:
         return replace(outcome, error=f"{problem.message} ({problem.name})", error_code=problem.code)
     return replace(outcome, parts=parts)

@@ -12,6 +12,7 @@ from replica.api.commands import (
     CreateDistributed,
     CreateMemoryTable,
     CreatePlainView,
+    CreateSpecialTable,
     CreateTable,
     CreateView,
     Definition,
@@ -81,6 +82,8 @@ def engine_name(definition: Definition) -> str:
     match definition:
         case CreateTable():
             return definition.engine.replace("MergeTree", f"{definition.merging_mode}MergeTree")
+        case CreateSpecialTable():
+            return definition.engine
         case CreateMemoryTable():
             return "Null" if definition.discards else "Memory"
         case CreateView():
@@ -98,6 +101,8 @@ def engine_full(definition: Definition) -> str:
     match definition:
         case CreateTable():
             return _merge_tree(definition)
+        case CreateSpecialTable():
+            return "" if definition.engine == "Dictionary" else definition.clauses
         case CreateMemoryTable():
             return engine_name(definition)
         case CreateAlias():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from replica.api.commands import ColumnDefinition, CreateTable, TableDefinition
+from replica.api.commands import ColumnDefinition, CreateSpecialTable, CreateTable, TableDefinition
 from replica.api.errors import SqlSyntaxError
 from replica.expression import Key
 from replica.metadata.clauses import comment_clause, elements_text, engine_full, qualified, words
@@ -31,6 +31,9 @@ def canonical(definition: CreateTable, structure: TableStructure) -> CreateTable
 
 def create_table_query(definition: TableDefinition) -> str:
     """Return the statement on one line."""
+    if isinstance(definition, CreateSpecialTable) and definition.engine == "Dictionary":
+        name = qualified(*definition.name)
+        return words("CREATE DICTIONARY", name, definition.clauses, comment_clause(definition.comment))
     head = f"CREATE TABLE {qualified(definition.database, definition.table)} {elements_text(definition)}"
     return words(head, f"ENGINE = {engine_full(definition)}", comment_clause(definition.comment))
 

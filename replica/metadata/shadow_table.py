@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import TypeVar, cast
 
-from replica.api.commands import CreateTable, Engine, TableDefinition
+from replica.api.commands import CreateMemoryTable, CreateSpecialTable, CreateTable, Engine, TableDefinition
+from replica.api.errors import NotImplementedInModel
 from replica.metadata.clauses import comment_clause, elements_text, engine_full
 from replica.metadata.settings import SETTINGS, MergeTreeSettings
 from replica.metadata.stored_settings import UNCHECKED
 from replica.metadata.table_syntax import table_definition
 from replica.sql_engine.engine import connect
-from replica.sql_engine.guard import check_access
+from replica.sql_engine.guard import check_access, is_lookup
 from replica.sql_engine.syntax import Node, children, parse, to_sql, walk
 
 SHADOW = "shadow"
@@ -47,6 +49,10 @@ def normalised(definition: _T, statement: str = "", settings: Mapping[str, str] 
 
 def run_on_shadow(definition: _T, statement: str, settings: Mapping[str, str]) -> tuple[_T, tuple[str, ...]]:
     """As `normalised`, and also return the commands of the mutation that the statement starts."""
+    if isinstance(definition, CreateSpecialTable):  # its engine must never run there
+        shown_as = {name: getattr(definition, name) for name in ("columns", "constraints", "comment")}
+        memory, started = run_on_shadow(CreateMemoryTable(*definition.name, **shown_as), statement, settings)
+        return cast("_T", replace(definition, **{name: getattr(memory, name) for name in shown_as})), started
     local = _local(definition)
     statements = [statement] if statement else []
     if statement and isinstance(local, CreateTable) and local.sample_by and _SAMPLE_CHECK not in local.settings:
@@ -60,6 +66,7 @@ def run_on_shadow(definition: _T, statement: str, settings: Mapping[str, str]) -
         ),
         *map(parse, statements),
     ]
+    _refuse_lookups([node for tree in trees for node in walk(tree)])
     with connect() as connection:
         for tree in trees:
             is_existing = tree is not trees[-1]
@@ -88,6 +95,21 @@ def _local(definition: TableDefinition) -> TableDefinition:
         if name in KEY_SETTINGS or not (name in SETTINGS or name in UNCHECKED)
     }
     return replace(definition, engine=Engine.MERGE_TREE, settings=_LENIENT_TABLE | settings)
+
+
+def _refuse_lookups(nodes: list[Node]) -> None:
+    """Defaults and keys are evaluated without the server's tables, and the engine may hold stale copies of them."""
+    calls = [(node, children(node, "arguments")) for node in nodes if node["type"] == "Function"]
+    local = {node["name"] for node in nodes if node["type"] == "ColumnDeclaration"}
+    local |= {node["alias"] for node in nodes if "alias" in node}
+    local |= {each.get("name") for call, given in calls if call["name"] == "lambda" for each in walk(given[0])}
+    for call, given in calls:
+        is_in = re.fullmatch(r"(?i)(global)?(not)?(null)?in", call["name"]) and len(given) == 2
+        if is_lookup(call) or (is_in and given[1]["type"] == "Identifier" and given[1]["name"] not in local):
+            raise NotImplementedInModel(
+                f"{to_sql(call)} is not supported here: a column, key, TTL or constraint cannot read another table "
+                "or a dictionary. Compute the value in a materialized view or in INSERT … SELECT"
+            )
 
 
 def _mark_moves(tree: Node) -> None:

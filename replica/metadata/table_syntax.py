@@ -45,7 +45,8 @@ def table_definition(tree: Node, database: str, table: str) -> TableDefinition:
     if family is None:
         raise UnknownStorage(
             f"Table engine {name} is not supported: use ReplicatedMergeTree, MergeTree, one of their merging "
-            "variants, Log, Memory, Null, Distributed or Alias (docs/reference/tables.md)"
+            "variants, Log, Memory, Null, Distributed, Alias, Merge, Join, Set or KeeperMap "
+            "(docs/reference/tables.md)"
         )
     if "unique_key" in storage:
         raise NotImplementedInModel("UNIQUE KEY is not supported: remove it")

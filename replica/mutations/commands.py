@@ -11,10 +11,16 @@ from replica.metadata.partition_id import check_partition_id
 from replica.metadata.shadow_table import SHADOW
 from replica.mutations.names import self_contained
 from replica.protocol.quoting import abbreviated
-from replica.sql_engine.guard import check_access
+from replica.sql_engine.guard import check_access, is_lookup
 from replica.sql_engine.syntax import Node, children, name_parts, parse, string_of, to_sql, walk
 
-VALIDATION_SETTINGS = ("allow_nondeterministic_mutations", "validate_mutation_query", "number_of_mutations_to_throw")
+STRICT_MODE = "keeper_map_strict_mode"
+VALIDATION_SETTINGS = (
+    "allow_nondeterministic_mutations",
+    "validate_mutation_query",
+    "number_of_mutations_to_throw",
+    STRICT_MODE,
+)
 SESSION_TIME_ZONE = "session_timezone"
 
 _OBJECTS = ("COLUMN", "INDEX", "PROJECTION", "STATISTICS")
@@ -82,8 +88,10 @@ def _kind(action: Node) -> str:
 def _command(action: Node) -> MutationCommand:
     nodes = list(walk(action))
     partitions = [each for each in nodes if each["type"] == "Partition" and not each.get("all")]
-    has_subquery = any(each["type"] == "Subquery" for each in nodes)
+    has_subquery = any(each["type"] == "Subquery" or is_lookup(each) for each in nodes)
     tables = [name_parts(each) for each in nodes if each["type"] == "TableIdentifier"]
+    looked_up = (name for call in filter(is_lookup, nodes) for name in children(call, "arguments")[:1])
+    tables += [(string_of(each) or each.get("name", "")).split(".", 1) for each in looked_up]
     assignments = children(action, "update_assignments")
     return MutationCommand(
         to_sql(action),

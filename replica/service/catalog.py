@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from hashlib import sha256
 from urllib.parse import unquote
 
-from replica.api.commands import CreateDatabase, CreateTable, Definition
+from replica.api.commands import CreateDatabase, CreateSpecialTable, CreateTable, Definition
 from replica.api.errors import CorruptedData
 from replica.runtime.environment import Disk
 from replica.service.catalog_format import Entry, decode_definition, encode_definition
@@ -30,6 +30,9 @@ _DROPPED_SUFFIX = ".dropped"
 _DELAYED_SUFFIX = ".delayed"
 _STAGED_SUFFIX = ".new.json"
 _DETACHED_SUFFIX = ".detached"
+WithData = CreateTable | CreateSpecialTable
+"""Definitions that may leave files or znodes to remove after a DROP."""
+
 RENAME_JOURNALS = (f"{_FOLDER}/default/.rename.1", f"{_FOLDER}/default/.rename.2")  # see rename_journal.py
 
 
@@ -40,10 +43,10 @@ class Contents:
     databases: list[CreateDatabase] = field(default_factory=list)
     definitions: list[Definition] = field(default_factory=list)
     staged: list[Definition] = field(default_factory=list)
-    dropped: list[CreateTable] = field(default_factory=list)
+    dropped: list[WithData] = field(default_factory=list)
     detached: list[Definition] = field(default_factory=list)
     is_renaming: bool = False
-    delayed: list[CreateTable] = field(default_factory=list)
+    delayed: list[WithData] = field(default_factory=list)
     corrupted: list[CorruptedData] = field(default_factory=list)  # one for each `unreadable_definition` above
 
 
@@ -89,7 +92,7 @@ class Catalog:
                     found.detached.append(entry)
                 elif file_name.endswith(_SUFFIX):
                     (found.staged if file_name.endswith(_STAGED_SUFFIX) else found.definitions).append(entry)
-                elif isinstance(entry, CreateTable):
+                elif isinstance(entry, WithData):
                     (found.delayed if file_name.endswith(_DELAYED_SUFFIX) else found.dropped).append(entry)
         return found
 
@@ -137,20 +140,20 @@ class Catalog:
             await self._disk.remove(path)
         await self._disk.fsync_folder(_folder(definition))
 
-    async def mark_dropped(self, definition: CreateTable) -> None:
+    async def mark_dropped(self, definition: WithData) -> None:
         """The table does not exist any more, durably; what is left of it is still to be removed."""
         stem = _stem(definition)
         await self._disk.rename(f"{stem}{_SUFFIX}", f"{stem}{_DROPPED_SUFFIX}", fsync=True)
 
-    async def forget_dropped(self, definition: CreateTable) -> None:
+    async def forget_dropped(self, definition: WithData) -> None:
         """Nothing is left of it."""
         await self._disk.remove(f"{_stem(definition)}{_DROPPED_SUFFIX}")
         await self._disk.fsync_folder(_folder(definition))
 
-    async def mark_delayed(self, dropped: CreateTable) -> None:
+    async def mark_delayed(self, dropped: WithData) -> None:
         await self._disk.rename(f"{_stem(dropped)}{_DROPPED_SUFFIX}", _delayed_path(dropped), fsync=True)
 
-    async def forget_delayed(self, dropped: CreateTable) -> None:
+    async def forget_delayed(self, dropped: WithData) -> None:
         with suppress(FileNotFoundError):
             await self._disk.remove(_delayed_path(dropped))
         await self._disk.fsync_folder(_folder(dropped))
@@ -168,6 +171,7 @@ def _stem(definition: Entry) -> str:
     return f"{_folder(definition)}/{name}"
 
 
-def _delayed_path(table: CreateTable) -> str:
-    replica = f"{table.uuid} {table.zookeeper_path} {table.replica_name}"  # a user can reuse a UUID
+def _delayed_path(table: WithData) -> str:
+    path = f"{table.zookeeper_path} {table.replica_name}" if isinstance(table, CreateTable) else table.clauses
+    replica = f"{table.uuid} {path}"  # a user can reuse a UUID
     return f"{_folder(table)}/{sha256(replica.encode()).hexdigest()}{_DELAYED_SUFFIX}"

@@ -14,6 +14,8 @@ from replica.api.commands import (
     CreateDistributed,
     CreateMemoryTable,
     CreatePlainView,
+    CreateRefreshableView,
+    CreateSpecialTable,
     CreateTable,
     CreateView,
     Definition,
@@ -35,7 +37,15 @@ _QUERY = ("select", "columns", "joined")
 _KINDS: dict[str, tuple[type[Entry], tuple[str, ...]]] = {
     "CreateDatabase": (CreateDatabase, _DATABASE),
     "CreateTable": (CreateTable, (*_COMMON, *_STORAGE, *_CLAUSES, "columns", "metadata_version", "column_ids")),
+    "CreateSpecialTable": (
+        CreateSpecialTable,
+        (*_COMMON, "columns", "constraints", "engine", "clauses", "arguments", "joined"),
+    ),
     "CreateMemoryTable": (CreateMemoryTable, (*_COMMON, "columns", "discards", "constraints")),
+    "CreateRefreshableView": (
+        CreateRefreshableView,
+        (*_COMMON, *_TARGET, *_QUERY, "source_database", "source_table", "inner", "refresh"),
+    ),
     "CreateView": (
         CreateView,
         (*_COMMON, *_TARGET, *_QUERY, "source_database", "source_table", "inner", "ignores_extra_columns"),

@@ -24,14 +24,16 @@ from replica.api.errors import (
     IncorrectQuery,
     TableAlreadyExists,
     TableNotEmpty,
+    error_class,
 )
 from replica.background.attach import take_force_flag
 from replica.engines.view_checks import checked
 from replica.engines.views import Name, Table
+from replica.metadata.clauses import engine_name
 from replica.metadata.inner_table import inner_name, is_inner, with_inner_name
 from replica.protocol.macros import with_names_in_path
 from replica.runtime.environment import Environment
-from replica.service.catalog import Catalog, Contents
+from replica.service.catalog import Catalog, Contents, WithData
 from replica.service.drop_table import Drops
 from replica.service.identity import new_uuid
 from replica.service.lifecycle import TableLifecycle
@@ -102,6 +104,7 @@ class Ddl:
             if detached := [table for database, table in self._registry.detached if database == command.database]:
                 raise DatabaseNotEmpty(f"Table {detached[0]} is detached: attach it first")
             names = [name for name in self._views.names() if name[0] == command.database]
+            self._registry.check_no_dependents(names)
             for name in sorted(names, key=lambda each: self._views.get(each) is None):  # views before their targets
                 await self._remove(self._views.stored(name), sync=command.sync)
             await self._catalog.remove(self._registry.databases[command.database])
@@ -137,6 +140,14 @@ class Ddl:
             definition = self._views.stored(name)
             if command.only_view and not isinstance(definition, CreateView | CreatePlainView):
                 raise IncorrectQuery(f"Table {'.'.join(name)} is not a View: use DROP TABLE")
+            if command.only_dictionary and engine_name(definition) != "Dictionary":
+                raise IncorrectQuery(f"Table {'.'.join(name)} is not a Dictionary: use DROP TABLE")
+            if engine_name(definition) == "Dictionary" and not command.only_dictionary:
+                raise error_class(520, "CANNOT_DETACH_DICTIONARY_AS_TABLE")(
+                    f"Cannot drop dictionary {'.'.join(name)} as a table: use DROP DICTIONARY"
+                )
+            if command.checks_dependents:
+                self._registry.check_no_dependents([name])
             if command.if_empty and self._has_rows(self._registry.owned(*name)):
                 raise TableNotEmpty(f"Table {'.'.join(name)} is not empty")
             await self._remove(definition, sync=command.sync)
@@ -180,7 +191,7 @@ class Ddl:
         instance = await self._lifecycle.prepare(definition)
         if isinstance(instance, Table):
             definition = instance.definition  # a joining replica has learned the metadata version
-        if isinstance(old, CreateTable):
+        if isinstance(old, WithData):
             await self._catalog.stage(definition)
             await self._catalog.mark_dropped(old)  # the commit point
             await self._lifecycle.stop(_name(old))
@@ -206,7 +217,7 @@ class Ddl:
     async def _remove(self, definition: Definition, *, sync: bool = True) -> None:
         await self._drops.wait(*_name(definition))  # for a table that this one replaced
         await self._catalog.unstage(definition)  # or a failed REPLACE would take effect at the next start
-        if isinstance(definition, CreateTable):
+        if isinstance(definition, WithData):
             await self._catalog.mark_dropped(definition)
             await self._lifecycle.stop(_name(definition))
             self._drops.begin(definition, sync=sync)

@@ -11,13 +11,14 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from coordinator.api import CoordinationError, NoNode
-from replica.api.commands import CreateTable, Engine
+from replica.api.commands import CreateSpecialTable, CreateTable, Engine
 from replica.api.errors import ClickHouseError, ReplicaAlreadyExists, TableIsDropped
 from replica.engines.replicated_merge_tree import known_znodes, replica_znodes
+from replica.keeper.key_value import KeyValueZnodes
 from replica.keeper.session import ServerSession
 from replica.membership.unregistration import remove_left_overs, unregister_replica
 from replica.protocol.znodes import ReplicaZnodes, TableZnodes
-from replica.service.catalog import Catalog
+from replica.service.catalog import Catalog, WithData
 from replica.state.stored_table import ServerShare
 from replica.storage.file_names import table_folder
 
@@ -38,11 +39,11 @@ class Drops:
         self._macros = macros
         self._tasks = tasks
         self._unfinished: dict[tuple[str, str], asyncio.Task[None]] = {}
-        self._delayed: dict[str, CreateTable] = {}  # by replica path
+        self._delayed: dict[str, WithData] = {}  # by replica path
         self._removing = asyncio.Lock()
         self._problem = "the coordinator is not responding"
 
-    def begin(self, definition: CreateTable, *, replaced: bool = False, sync: bool = True) -> None:
+    def begin(self, definition: WithData, *, replaced: bool = False, sync: bool = True) -> None:
         """Finish a marked drop in the background. If `replaced`, the folder is a new table's."""
         name = (definition.database, definition.table)
         self._unfinished[name] = finishing = self._tasks.create_task(self._finish(definition, replaced, sync))
@@ -63,9 +64,9 @@ class Drops:
                 "retried in the background"
             )
 
-    def begin_delayed(self, definition: CreateTable) -> None:
+    def begin_delayed(self, definition: WithData) -> None:
         """Remove the znodes after the delay. ClickHouse: DatabaseCatalog.cpp, `enqueueDroppedTableCleanup`."""
-        self._delayed[replica_znodes(definition, self._macros).root] = definition
+        self._delayed[self._own_znode(definition)] = definition
         self._tasks.create_task(self._finish_delayed(definition))
 
     async def claim_path(self, new: CreateTable) -> None:
@@ -92,8 +93,8 @@ class Drops:
             return session is not None and await session.exists(path) is None
         return False
 
-    async def _finish_delayed(self, definition: CreateTable) -> None:
-        path = replica_znodes(definition, self._macros).root
+    async def _finish_delayed(self, definition: WithData) -> None:
+        path = self._own_znode(definition)
         await asyncio.sleep(self._server.settings.database_atomic_delay_before_drop_table_sec)
         async with self._removing:
             if self._delayed.get(path) is definition:
@@ -101,16 +102,16 @@ class Drops:
                 await self._retry(self._catalog.forget_delayed, definition)
                 del self._delayed[path]
 
-    async def _finish(self, definition: CreateTable, replaced: bool, sync: bool) -> None:
+    async def _finish(self, definition: WithData, replaced: bool, sync: bool) -> None:
         if not replaced:
             await self._retry(lambda each: self.remove_data(each.database, each.table), definition)
-        if sync or known_znodes(definition, self._macros) is None:
+        if sync or not self._own_znode(definition):
             await self._retry(self._remove, definition)
         else:
             await self._retry(self._catalog.mark_delayed, definition)
             self.begin_delayed(definition)
 
-    async def _retry(self, step: Callable[[CreateTable], Awaitable[None]], definition: CreateTable) -> None:
+    async def _retry(self, step: Callable[[WithData], Awaitable[None]], definition: WithData) -> None:
         seconds = 0.5
         while True:
             try:
@@ -125,15 +126,28 @@ class Drops:
         disk, folder = self._server.environment.disk, table_folder(database, table)
         with contextlib.suppress(FileNotFoundError):
             await disk.remove(folder)
-        await disk.fsync_folder(folder.rpartition("/")[0])  # or a loss of power brings old parts into a new table
+        with contextlib.suppress(FileNotFoundError):  # no table of the database may have had files
+            await disk.fsync_folder(folder.rpartition("/")[0])  # or a loss of power brings old parts into a new table
 
-    async def _remove(self, definition: CreateTable) -> None:
-        if known_znodes(definition, self._macros) is not None:
+    async def _remove(self, definition: WithData) -> None:
+        if self._own_znode(definition):
             await self._unregister(definition)
         await self._catalog.forget_dropped(definition)
 
-    async def _unregister(self, definition: CreateTable) -> None:
+    def _own_znode(self, definition: WithData) -> str:
+        """Return the znode that registers the table, or an empty string if it has none."""
+        if isinstance(definition, CreateSpecialTable):
+            return (
+                KeyValueZnodes(definition, self._server.server_uuid).own if definition.engine == "KeeperMap" else ""
+            )
+        znodes = known_znodes(definition, self._macros)
+        return znodes.root if znodes else ""
+
+    async def _unregister(self, definition: WithData) -> None:
         session = await self._server.sessions.live()
+        if isinstance(definition, CreateSpecialTable):
+            await KeyValueZnodes(definition, self._server.server_uuid).unregister(session)
+            return
         znodes = replica_znodes(definition, self._macros)
         if await self._is_ours(session, znodes):
             await unregister_replica(session, znodes)

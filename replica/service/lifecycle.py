@@ -11,6 +11,7 @@ from replica.api.commands import (
     AlterSettings,
     CreateAlias,
     CreateMemoryTable,
+    CreateSpecialTable,
     CreateTable,
     Definition,
     Dependent,
@@ -28,6 +29,9 @@ from replica.api.errors import (
     as_clickhouse_error,
     reporting_full_disk,
 )
+from replica.engines.join_and_set import JoinOrSet
+from replica.engines.keeper_map import KeeperMap
+from replica.engines.merge import MergeTable
 from replica.engines.merge_tree import PlainTable
 from replica.engines.replicated_merge_tree import ReplicatedTable, known_znodes
 from replica.engines.views import Name, Table
@@ -44,8 +48,10 @@ from replica.service.identity import (
     new_process_identifier,
 )
 from replica.service.registry import TableRegistry
+from replica.state.dictionary import Dictionary
 from replica.state.failed import FailedTable, is_unreadable
 from replica.state.memory import MemoryTable
+from replica.state.special import SpecialTable
 from replica.state.stored_table import ServerShare
 from replica.storage.file_names import table_folder
 
@@ -53,6 +59,14 @@ log = logging.getLogger(__name__)
 
 _RETRY_SECONDS = 1.0
 _LONGEST_RETRY_SECONDS = 60.0  # each attempt reads all parts
+
+_SPECIAL: dict[str, type[SpecialTable]] = {
+    "Dictionary": Dictionary,
+    "Join": JoinOrSet,
+    "KeeperMap": KeeperMap,
+    "Merge": MergeTable,
+    "Set": JoinOrSet,
+}
 
 Instance = Table | MemoryTable | tuple[Dependent, TableSchema | None]
 """A compiled definition."""
@@ -100,6 +114,8 @@ class TableLifecycle:
                     "or put {uuid} in the path"
                 )
             await self._register(instance)
+        if isinstance(instance, KeeperMap):
+            await instance.register()
         return instance
 
     async def start(
@@ -115,7 +131,7 @@ class TableLifecycle:
                 if reread or is_unreadable(definition):
                     definition = await self._catalog.read_again(definition)
                 instance = instance or await self._compile(definition)
-                if isinstance(instance, Table):
+                if isinstance(instance, Table | SpecialTable):
                     await instance.load()
         except NotEnoughSpace as problem:
             log.warning("%s: %s", message, problem)
@@ -174,8 +190,10 @@ class TableLifecycle:
 
     async def stop(self, name: Name, reason: str = "dropped") -> None:
         """Remove a name, and wait for its running inserts."""
-        table = self._tables.get(name)
+        table, special = self._tables.get(name), self._registry.memory.get(name)
         self._vacate(name)
+        if isinstance(special, SpecialTable):
+            await special.stop()
         if table:
             await table.shut_down(TableIsDropped(f"Table {table.state.full_name} is {reason}"))
 
@@ -228,6 +246,8 @@ class TableLifecycle:
                 return PlainTable(self._share, definition)
             case CreateTable():
                 return ReplicatedTable(self._share, definition, self._config.macros)
+            case CreateSpecialTable():
+                return _SPECIAL.get(definition.engine, SpecialTable)(self._share, definition)
             case CreateMemoryTable():
                 return MemoryTable(definition, compile_schema(definition), self._workers)
             case CreateAlias():

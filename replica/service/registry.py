@@ -15,10 +15,19 @@ from replica.api.commands import (
     Definition,
     DescribeStorage,
     DescribeTable,
+    ReloadDictionaries,
     ShowCreateTable,
     TableDefinition,
 )
-from replica.api.errors import BadArguments, CannotGetCreateTableQuery, NotImplementedInModel, UnknownTable
+from replica.api.errors import (
+    BadArguments,
+    CannotGetCreateTableQuery,
+    ClickHouseError,
+    NotImplementedInModel,
+    UnknownTable,
+    error_class,
+)
+from replica.engines.reads import Reads
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Forwarder, Name, Table, Views
 from replica.metadata.clauses import comment_clause, described_column, engine_name, words
@@ -28,6 +37,7 @@ from replica.metadata.inner_table import inner_name
 from replica.metadata.merging import Merging
 from replica.protocol.quoting import backquote_if_needed
 from replica.runtime.environment import QueryEngine
+from replica.state.dictionary import Dictionary
 from replica.state.memory import MemoryTable
 from replica.system_tables import SYSTEM_TABLES, system_table
 
@@ -70,6 +80,34 @@ class TableRegistry:
         if not isinstance(table, ReplicatedTable):
             raise BadArguments(f"Table {table.state.full_name} ({table.definition.uuid}) is not replicated")
         return table
+
+    def check_no_dependents(self, names: list[Name]) -> None:
+        """Raise HAVE_DEPENDENT_OBJECTS if a dictionary that is not among the names reads one of them."""
+        for table in (each for name, each in sorted(self.memory.items()) if name not in names):
+            if isinstance(table, Dictionary) and (
+                read := [each for each in table.definition.joined if each in names]
+            ):
+                raise error_class(630, "HAVE_DEPENDENT_OBJECTS")(
+                    f"Cannot drop or rename {'.'.join(read[0])}, because some tables depend on it: "
+                    f"{table.full_name}. Drop that dictionary first"
+                )
+
+    async def reload_dictionaries(self, command: ReloadDictionaries, reads: Reads) -> None:
+        """Raises the first error, after trying each dictionary."""
+        name = (command.database, command.table)
+        if command.table and not isinstance(self.memory.get(name), Dictionary):
+            raise BadArguments(f"Dictionary {'.'.join(name)} not found")
+        errors = []
+        for each, table in sorted(self.memory.items()):
+            if isinstance(table, Dictionary) and (
+                each == name if command.table else table.loaded_at is not None or table.error
+            ):
+                try:
+                    await table.reload(reads.neighbours((each,)))
+                except ClickHouseError as problem:
+                    errors.append(problem)
+        if errors:
+            raise errors[0]
 
     def shown(self, name: Name) -> Definition:
         """Return a definition in canonical spelling; that of a view has the current one of its inner table."""

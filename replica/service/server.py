@@ -35,6 +35,7 @@ from replica.api.commands import (
     FlushAsyncInserts,
     InsertOptions,
     KillMutation,
+    KillQuery,
     ListClusters,
     ListFaults,
     ListParts,
@@ -47,6 +48,7 @@ from replica.api.commands import (
     Question,
     ReloadDictionaries,
     ReplacePartition,
+    ReportQuery,
     RestartReplica,
     RestoreReplica,
     RowSource,
@@ -101,6 +103,7 @@ from replica.state.stored_table import ServerShare, StoredTable
 from replica.system_tables import Asked, scan_system_table, system_table
 from replica.system_tables.definition_times import DefinitionTimes
 from replica.system_tables.partition_values import load_partition_values
+from replica.telemetry.query_log import QueryLog
 from replica.telemetry.zookeeper_log import ZooKeeperLog
 
 __all__ = ["DEFAULT_DATABASE", "SERVER_UUID_FILE", "SYSTEM_DATABASE", "Server", "ServerConfig"]
@@ -124,6 +127,7 @@ class Server:
             self._writes.as_current,
             config.settings.max_server_insert_memory_mib,
         )
+        self.queries = QueryLog(environment.clock)
         self._clusters = ClusterNames(environment.disk, config)
         self._definition_times = DefinitionTimes()
         self._share: ServerShare | None = None
@@ -304,6 +308,12 @@ class Server:
                 return [{"mutation_id": await self._mutate(command)}]
             case KillMutation():
                 return [{"kill_status": await kill(self.table(command.database, command.table).state, command)}]
+            case ReportQuery():
+                return [{"is_cancelled": self.queries.report(command)}]
+            case KillQuery():
+                if query := self.queries.kill(command.query_id):
+                    await self._environment.workers.run("kill query", query.cancel)
+                return []
             case ListClusters():
                 return await self._clusters.listed()
             case UseCluster():
@@ -442,6 +452,7 @@ class Server:
             memory=list(self._registry.memory.values()),
             modified=self._note_definitions(),
             databases=[each for _, each in sorted(self._registry.databases.items())],
+            queries=self.queries,
             detached=[
                 (each, name in self._registry.permanently_detached)
                 for name, each in sorted(self._registry.detached.items())

@@ -6,7 +6,15 @@ import asyncio
 import logging
 from dataclasses import replace
 
-from replica.api.commands import AttachTable, CreateTable, Definition, DetachTable, NameCommand, RenameTable
+from replica.api.commands import (
+    AttachTable,
+    CreateSpecialTable,
+    CreateTable,
+    Definition,
+    DetachTable,
+    NameCommand,
+    RenameTable,
+)
 from replica.api.errors import AccessDenied, NotImplementedInModel, TableAlreadyExists, UnknownTable
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Name
@@ -55,6 +63,7 @@ class TableNames:
             return
         definition = self._own_definition(name)
         if command.permanently:
+            self._registry.check_no_dependents([name])
             await self._catalog.mark_detached(definition, detached=True)
             self._registry.permanently_detached.add(name)
         self._registry.detached[name] = definition
@@ -95,6 +104,8 @@ class TableNames:
                 else:
                     origins[target] = origins.pop(source)
             step = step.then
+        if vacated := [name for name in self._views.names() if name not in origins]:
+            self._registry.check_no_dependents(vacated)
         return {old: self._renamed(old, new) for new, old in origins.items() if old != new}
 
     def _renamed(self, old: Name, new: Name) -> Definition:
@@ -132,7 +143,7 @@ class TableNames:
             await self._complete()
             for old, new in moves.items():
                 problem = await self._lifecycle.start(new)
-                if old in memory and not problem:
+                if old in memory and not problem and _has_only_memory(new):
                     renamed = self._registry.memory[new.database, new.table]
                     await renamed.append(memory[old].rows(), memory[old].schema)
         finally:
@@ -147,3 +158,7 @@ class TableNames:
             except OSError as problem:
                 log.warning("a RENAME cannot be completed yet: %s", problem)
             await asyncio.sleep(_RETRY_SECONDS)
+
+
+def _has_only_memory(table: Definition) -> bool:
+    return not isinstance(table, CreateSpecialTable) or table.arguments.get("persistent") == "0"

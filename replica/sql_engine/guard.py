@@ -47,6 +47,13 @@ def check_access(tree: Node) -> None:
             raise AccessDenied(f"{found} is not allowed: {_ADVICE}{known}")
 
 
+def is_lookup(node: Node) -> bool:
+    """Return whether a node calls a function that reads a dictionary or a Join table."""
+    return node["type"] == "Function" and bool(
+        re.fullmatch(r"(?i)dict(Get\w*|Has|IsIn)|joinGet(OrNull)?", node["name"])
+    )
+
+
 def is_view_call(call: Node) -> bool:
     """Return whether a call in FROM can only be that of a parameterized view."""
     return bool(call) and call["name"].lower() not in _TABLE_FUNCTIONS and not _is_built_in(call["name"])

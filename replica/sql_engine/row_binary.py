@@ -18,8 +18,12 @@ from replica.sql_engine.state_versions import versioned_name
 
 def row_binary(connection: Connection, rows: pa.Table, schema: TableSchema) -> memoryview:
     """Encode conformed rows. The connection supplies the defaults of opaque types."""
-    names = rows.column_names
-    return joined_bytes(_join(*(_encode(connection, rows[n].combine_chunks(), schema.column(n).type) for n in names)))
+    return joined_bytes(encoded_rows(connection, rows, schema))
+
+
+def encoded_rows(connection: Connection, rows: pa.Table, schema: TableSchema) -> pa.Array:
+    """As `row_binary`, with one value for each row."""
+    return _join(*(_encode(connection, rows[n].combine_chunks(), schema.column(n).type) for n in rows.column_names))
 
 
 def _encode(connection: Connection, values: pa.Array, data_type: DataType) -> pa.Array:

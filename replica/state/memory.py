@@ -8,7 +8,7 @@ from functools import partial
 
 import pyarrow as pa
 
-from replica.api.commands import CreateMemoryTable, PartOutcome
+from replica.api.commands import CreateMemoryTable, InsertOptions, PartOutcome
 from replica.api.commands.inserts import accepted
 from replica.dedup.mode import Deduplication
 from replica.expression.conversion import converted
@@ -29,7 +29,9 @@ class MemoryTable:
         self._blocks: list[pa.Table] = []
         self._changing = asyncio.Lock()
 
-    async def append(self, rows: pa.Table, schema: TableSchema) -> tuple[PartOutcome, ...]:
+    async def append(
+        self, rows: pa.Table, schema: TableSchema, options: InsertOptions | None = None
+    ) -> tuple[PartOutcome, ...]:
         """Add rows with all stored columns of `schema`, which may precede an ALTER. Raises as `converted`."""
         if rows.num_rows and not self.definition.discards:
             async with self._changing:
@@ -60,5 +62,5 @@ class MemoryTable:
             rows = await self.workers.run("rewrite rows", partial(job, self.rows()))
             self._blocks[:] = [rows] if self._blocks else []
 
-    def truncate(self) -> None:
+    async def clear(self) -> None:
         self._blocks.clear()

@@ -11,6 +11,7 @@ from replica.system_tables.asynchronous_inserts import ASYNCHRONOUS_INSERT_LOG, 
 from replica.system_tables.data_skipping_indices import DATA_SKIPPING_INDICES
 from replica.system_tables.databases import DATABASES
 from replica.system_tables.detached_parts import DETACHED_PARTS
+from replica.system_tables.dictionaries import DICTIONARIES
 from replica.system_tables.events import EVENTS
 from replica.system_tables.macros import MACROS
 from replica.system_tables.merge_tree_settings import MERGE_TREE_SETTINGS
@@ -19,6 +20,7 @@ from replica.system_tables.metrics import METRICS
 from replica.system_tables.mutations import MUTATIONS
 from replica.system_tables.part_log import PART_LOG
 from replica.system_tables.parts import PARTS
+from replica.system_tables.queries import PROCESSES, QUERY_LOG
 from replica.system_tables.replicas import REPLICAS
 from replica.system_tables.replicated_fetches import REPLICATED_FETCHES
 from replica.system_tables.replication_queue import REPLICATION_QUEUE
@@ -37,6 +39,7 @@ SYSTEM_TABLES: dict[str, SystemTable] = {
     "columns": COLUMNS,
     "data_skipping_indices": DATA_SKIPPING_INDICES,
     "databases": DATABASES,
+    "dictionaries": DICTIONARIES,
     "macros": MACROS,
     "events": EVENTS,
     "merge_tree_settings": MERGE_TREE_SETTINGS,
@@ -45,6 +48,8 @@ SYSTEM_TABLES: dict[str, SystemTable] = {
     "mutations": MUTATIONS,
     "part_log": PART_LOG,
     "parts": PARTS,
+    "processes": PROCESSES,
+    "query_log": QUERY_LOG,
     "replicas": REPLICAS,
     "replicated_fetches": REPLICATED_FETCHES,
     "replicated_merge_tree_settings": MERGE_TREE_SETTINGS,

@@ -6,7 +6,10 @@ from dataclasses import dataclass, replace
 
 from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context, name_at
-from clickhouse_sim.sql.ddl.tables import copy_structure, parse_table, set_columns
+from clickhouse_sim.sql.ddl.dictionaries import parse_dictionary
+from clickhouse_sim.sql.ddl.special import merged_columns
+from clickhouse_sim.sql.ddl.tables import copy_structure, merge_table, parse_table, set_columns
+from clickhouse_sim.sql.ddl.parameterized import is_parameterized, parse_parameterized_view
 from clickhouse_sim.sql.ddl.views import apply_aliases, parse_materialized_view, parse_plain_view, target_of
 from clickhouse_sim.sql.references import Reference, identifier, qualify, references
 from clickhouse_sim.sql.servers import Replica
@@ -17,7 +20,6 @@ from replica.metadata.table_syntax import comment_of
 from replica.sql_engine.syntax import Node, children, copied, name_parts, to_sql
 
 _UNSUPPORTED = {
-    "is_dictionary": "CREATE DICTIONARY is not supported: use a table and a JOIN",
     "is_window_view": "WINDOW VIEW is not supported: use a materialized view",
     "is_clone_as": "CLONE AS is not supported: use CREATE TABLE … AS, then ATTACH PARTITION … FROM",
     "as_table_function": "CREATE TABLE … AS a table function is not supported: use CREATE VIEW",
@@ -38,6 +40,8 @@ class DerivedCreate:
         tree = copied(self.tree)
         if tree.get("as_table"):
             copy_structure(tree, self.context, server)
+        elif "select" not in tree:
+            set_columns(tree, merged_columns(merge_table(tree, self.context), server))
         else:
             existing = {(row["database"], row["name"]) for row in server.execute(ListTables())}
             for each in _ambiguous_names(tree, self.context):
@@ -63,11 +67,16 @@ def parse_create(tree: Node, context: Context) -> Definition | CreateDatabase | 
         return _database(tree)
     if name_at(tree, "database") == TEMPORARY_DATABASE:
         _set_temporary_engine(tree, context)
-    if tree.get("as_table"):
+    if tree.get("is_dictionary"):
+        return _with_options(parse_dictionary(tree, context), tree)
+    is_merge = tree.get("storage", {}).get("engine", {}).get("name") == "Merge"
+    if tree.get("as_table") or (is_merge and not tree.keys() & {"columns_list", "select"}):
         return DerivedCreate(tree, context)
     if "select" in tree:
         qualify(tree["select"], context.database)
         apply_aliases(tree)
+        if tree.get("is_ordinary_view") and is_parameterized(tree):
+            return _with_options(parse_parameterized_view(tree, context), tree)
         is_view = tree.get("is_materialized_view") or tree.get("is_ordinary_view")
         fills = tree.get("is_populate") if is_view else not tree.get("is_create_empty")
         if fills or target_of(tree, context) is None or _ambiguous_names(tree, context):

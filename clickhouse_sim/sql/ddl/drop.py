@@ -1,4 +1,4 @@
-"""DROP TABLE, DROP VIEW and DROP DATABASE."""
+"""DROP TABLE, VIEW, DICTIONARY and DATABASE."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ _SYNCHRONOUS = "database_atomic_wait_for_drop_and_detach_synchronously"
 
 def parse_drop(tree: Node, context: Context) -> DropTable | DropDatabase:
     """Return the command for one table or database. Raises NotImplementedInModel."""
-    if tree.get("is_dictionary"):
-        raise NotImplementedInModel("DROP DICTIONARY: only databases, tables and views are supported")
     database, table = context.table_of(tree)
     if_exists, if_empty = bool(tree.get("if_exists")), bool(tree.get("if_empty"))
     sync = bool(tree.get("sync")) or context.is_on(_SYNCHRONOUS, default=True)
     if table:
-        return DropTable(database, table, if_exists, bool(tree.get("is_view")), if_empty, sync)
+        is_view, is_dictionary = bool(tree.get("is_view")), bool(tree.get("is_dictionary"))
+        checks = context.is_on("check_table_dependencies", default=True)
+        return DropTable(database, table, if_exists, is_view, if_empty, sync, is_dictionary, checks)
     if if_empty:
         raise NotImplementedInModel("DROP DATABASE IF EMPTY is not supported: check it with SHOW TABLES")
     return DropDatabase(database, if_exists, sync)

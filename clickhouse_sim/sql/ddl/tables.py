@@ -8,11 +8,21 @@ from dataclasses import replace
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.forwarders import parse_alias, parse_distributed
 from clickhouse_sim.sql.ddl.lenient import was_accepted
+from clickhouse_sim.sql.ddl.special import JOIN_SETTINGS, SPECIAL_ENGINES, special_table
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.sql.servers import Replica
-from replica.api.commands import ColumnDefinition, Definition, DescribeTable, ShowCreateTable, TableDefinition
+from replica.api.commands import (
+    ColumnDefinition,
+    CreateMemoryTable,
+    CreateSpecialTable,
+    Definition,
+    DescribeTable,
+    ShowCreateTable,
+    TableDefinition,
+)
 from replica.api.errors import BadArguments, ClickHouseError, IncorrectQuery, NotImplementedInModel
+from replica.engines.merge import merged_tables
 from replica.metadata.clauses import column_text
 from replica.metadata.settings import is_table_setting
 from replica.metadata.shadow_table import normalised
@@ -44,12 +54,21 @@ def parse_table(tree: Node, context: Context) -> Definition:
 
 
 def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
-    """Return the validated definition of a MergeTree, Memory or Null table."""
+    """Return the validated definition of a MergeTree, Memory, Null or special table."""
     storage = tree.setdefault("storage", {})
     context = replace(context, settings={**context.settings, **_take_query_settings(tree)})
     storage.setdefault("engine", {"name": context.settings.get("default_table_engine", "MergeTree")})
     if _engine(tree) in _LOG_ENGINES:
         _store_as_merge_tree(storage)
+    if _engine(tree) in SPECIAL_ENGINES:
+        if any(children(tree.get("columns_list", {}), key) for key in ("indices", "projections")):
+            raise BadArguments(f"Engine {_engine(tree)} has no indices or projections: remove them")
+        columns = parse_storing_table({**tree, "storage": {"engine": {"name": "Memory"}}}, context)
+        assert isinstance(columns, CreateMemoryTable)
+        table = special_table(storage, columns, context.database)
+        if table.engine == "Merge":
+            merged_tables(table, [])  # checks the patterns
+        return table
     apply_column_settings(children(tree.get("columns_list", {}), "columns"), context)
     definition = table_definition(tree, *context.table_of(tree))
     if not definition.columns:
@@ -61,6 +80,12 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
         if settings or not was_accepted(definition):
             raise
         return definition
+
+
+def merge_table(tree: Node, context: Context) -> CreateSpecialTable:
+    """Return a Merge table without its columns."""
+    fold_arguments(tree, context)
+    return special_table(tree["storage"], CreateMemoryTable(*context.table_of(tree), ()), context.database)
 
 
 def _store_as_merge_tree(storage: Node) -> None:
@@ -89,13 +114,19 @@ def validation_settings(context: Context) -> dict[str, str]:
 def fold_arguments(tree: Node, context: Context) -> None:
     """Evaluate, in place, the engine's paths and names that are expressions, such as `'/t/' || currentDatabase()`."""
     engine = _engine(tree)
-    leading = 3 if engine in ("Alias", "Distributed") else 2 * engine.startswith("Replicated")
+    leading = 3 if engine in ("Alias", "Distributed", "Merge", "KeeperMap") else 2 * engine.startswith("Replicated")
     for argument in children(tree.get("storage", {}).get("engine", {}), "arguments")[:leading]:
-        if argument["type"] == "Function" and all(node["type"] != "Identifier" for node in walk(argument)):
-            query = QueryResult(f"SELECT toString({to_sql(argument)})", context, GivenSource({}))
-            value = "".join(output.text for output in query.formatted("RawBLOB"))
-            argument.clear()
-            argument.update(string_node(value))
+        if argument.get("name") != "REGEXP":
+            fold_constant(argument, context)
+
+
+def fold_constant(argument: Node, context: Context) -> None:
+    """Replace a function of constants by its value as a string, in place."""
+    if argument["type"] == "Function" and all(node["type"] != "Identifier" for node in walk(argument)):
+        query = QueryResult(f"SELECT toString({to_sql(argument)})", context, GivenSource({}))
+        value = "".join(output.text for output in query.formatted("RawBLOB"))
+        argument.clear()
+        argument.update(string_node(value))
 
 
 def set_columns(tree: Node, columns: Iterable[ColumnDefinition]) -> None:
@@ -107,12 +138,12 @@ def copy_structure(tree: Node, context: Context, server: Replica) -> None:
     """Complete `CREATE TABLE … AS other` in place. A new MergeTree engine inherits the keys that it omits."""
     name = context.table_of(tree, "as_")
     other: Node = {}
-    if name[0] == "system":
+    if name[0] != "system":
+        other = parse(server.execute(ShowCreateTable(*name))[0]["statement"])
+    if name[0] == "system" or other.get("is_dictionary"):
         set_columns(
             other, (ColumnDefinition(row["name"], row["type"]) for row in server.execute(DescribeTable(*name)))
         )
-    else:
-        other = parse(server.execute(ShowCreateTable(*name))[0]["statement"])
     if "comment" in other:
         tree.setdefault("comment", other["comment"])
     if not _engine(tree):
@@ -139,10 +170,11 @@ def _engine(tree: Node) -> str:
 def _take_query_settings(tree: Node) -> dict[str, str]:
     """Remove and return the query's settings, which ClickHouse also accepts among the table's."""
     clause = tree["storage"].get("settings", {"changes": []})
+    own = JOIN_SETTINGS if _engine(tree) == "Join" else ()
     taken = {
         name: text
         for name, text in settings_of(clause).items()
-        if not is_table_setting(name) and name in clickhouse_defaults("settings")
+        if not is_table_setting(name) and name in clickhouse_defaults("settings") and name not in own
     }
     clause["changes"] = [each for each in clause.get("changes", []) if each["name"] not in taken]
     return {**taken, **settings_of(tree.get("settings_ast"))}

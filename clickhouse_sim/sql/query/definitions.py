@@ -77,7 +77,9 @@ def dictionary(statement: str, rows: TableName, version: str) -> Mirrored:
     tree = parse(statement)
     for attribute in children(tree, "dictionary_attributes_list"):
         attribute.pop("expression", None)
-    source = f"SOURCE(CLICKHOUSE(DB {string_literal(rows.database)} TABLE {string_literal(rows.table)}))"
+    # The engine reads its own address without a connection. It cannot resolve the default, `localhost`.
+    table = f"DB {string_literal(rows.database)} TABLE {string_literal(rows.table)}"
+    source = f"SOURCE(CLICKHOUSE(HOST '127.0.0.1' {table}))"
     own = parse(f"CREATE DICTIONARY d (k UInt64) PRIMARY KEY k {source} LAYOUT(FLAT()) LIFETIME(0)")
     clauses = {
         key: tree["dictionary"][key] for key in ("primary_key", "layout", "range") if key in tree["dictionary"]

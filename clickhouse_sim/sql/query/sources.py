@@ -19,6 +19,7 @@ from replica.api.commands import ColumnDefinition, DescribeStorage, DescribeTabl
 from replica.api.errors import NotImplementedInModel, UnknownTable
 from replica.protocol.part_name import PartName
 from replica.schema import TableSchema, conform
+from replica.schema.queue_columns import with_queue_columns
 from replica.schema.virtual_columns import PART
 from replica.sql_engine.rows import arrow_stream
 from replica.storage.row_mask import with_mask
@@ -86,7 +87,8 @@ class ClusterSource:
             schema = described_schema(replica, name.database, name.table)
             if name.database == SYSTEM:
                 return Storage(schema, {})
-            return Storage(schema, replica.execute(DescribeStorage(name.database, name.table))[0])
+            clauses = replica.execute(DescribeStorage(name.database, name.table))[0]
+        return Storage(with_queue_columns(schema, clauses.get("own_engine", "")), clauses)
 
     def scan(self, name: TableName, columns: TableSchema, paths: Sequence[str], member: Member | None) -> pa.Table:
         if not self.has_rows and name.database != SYSTEM:  # macros and znode paths are computed from system tables

@@ -1,7 +1,7 @@
 """Requests to a server and their results, as immutable values."""
 
 from replica.api.commands.alter import AlterTable, ModifyQuery
-from replica.api.commands.clients import ListClusters, UseCluster
+from replica.api.commands.clients import KillQuery, ListClusters, ReportQuery, UseCluster
 from replica.api.commands.faults import ArmFault, FaultCommand, ListFaults
 from replica.api.commands.inserts import (
     BlockOutcome,
@@ -25,11 +25,20 @@ from replica.api.commands.partitions import (
     PartitionCommand,
     ReplacePartition,
 )
+from replica.api.commands.refresh import (
+    ControlView,
+    CreateRefreshableView,
+    Interval,
+    ModifyRefresh,
+    Refresh,
+    ViewAction,
+)
 from replica.api.commands.serialization import Command, from_json, to_json
 from replica.api.commands.system import (
     Action,
     DropReplica,
     FlushAsyncInserts,
+    ReloadDictionaries,
     RestartReplica,
     RestoreReplica,
     SwitchAction,
@@ -39,6 +48,7 @@ from replica.api.commands.system import (
 )
 from replica.api.commands.table_statements import AttachTable, CheckTable, DetachTable, NameCommand, RenameTable
 from replica.api.commands.tables import (
+    QUEUE_ENGINES,
     AlterCommand,
     AlterSettings,
     ColumnDefinition,
@@ -48,6 +58,7 @@ from replica.api.commands.tables import (
     CreateDistributed,
     CreateMemoryTable,
     CreatePlainView,
+    CreateSpecialTable,
     CreateTable,
     CreateView,
     DatabaseCommand,
@@ -69,6 +80,7 @@ from replica.api.commands.tables import (
 )
 
 __all__ = [
+    "QUEUE_ENGINES",
     "Action",
     "AlterCommand",
     "AlterSettings",
@@ -81,11 +93,14 @@ __all__ = [
     "ColumnDefinition",
     "Command",
     "Constraint",
+    "ControlView",
     "CreateAlias",
     "CreateDatabase",
     "CreateDistributed",
     "CreateMemoryTable",
     "CreatePlainView",
+    "CreateRefreshableView",
+    "CreateSpecialTable",
     "CreateTable",
     "CreateView",
     "DatabaseCommand",
@@ -110,13 +125,16 @@ __all__ = [
     "Index",
     "InsertOptions",
     "InsertStatus",
+    "Interval",
     "KillMutation",
+    "KillQuery",
     "ListClusters",
     "ListFaults",
     "ListParts",
     "ListTables",
     "MergingMode",
     "ModifyQuery",
+    "ModifyRefresh",
     "MovePartition",
     "Mutate",
     "NameCommand",
@@ -124,8 +142,11 @@ __all__ = [
     "PartOutcome",
     "PartitionCommand",
     "Question",
+    "Refresh",
+    "ReloadDictionaries",
     "RenameTable",
     "ReplacePartition",
+    "ReportQuery",
     "RestartReplica",
     "RestoreReplica",
     "RowSource",
@@ -136,6 +157,7 @@ __all__ = [
     "SystemCommand",
     "TableDefinition",
     "UseCluster",
+    "ViewAction",
     "ViewOutcome",
     "from_json",
     "to_json",

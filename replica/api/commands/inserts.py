@@ -68,6 +68,7 @@ class InsertOptions:
     max_partitions_per_insert_block: int | None = None  # see replica.insert.partition_limit
     insert_keeper_max_retries: int | None = None  # by default, the server setting
     optimize_on_insert: bool = True
+    keeper_map_strict_mode: bool = field(default=False, repr=False)
     # Names and values for the SELECTs of materialized views. Not in `repr`, which `Shape.shard` hashes.
     view_settings: tuple[tuple[str, str], ...] = field(default=(), repr=False)
 

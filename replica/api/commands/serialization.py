@@ -15,6 +15,7 @@ from replica.api.commands.faults import FaultCommand
 from replica.api.commands.inserts import BlockOutcome, InsertOptions
 from replica.api.commands.mutations import KillMutation, Mutate
 from replica.api.commands.partitions import PartitionCommand
+from replica.api.commands.refresh import CreateRefreshableView, ModifyRefresh
 from replica.api.commands.system import SystemCommand
 from replica.api.commands.table_statements import CheckTable, NameCommand
 from replica.api.commands.tables import AlterCommand, DatabaseCommand, Definition, DropTable, OptimizeTable, Question
@@ -31,6 +32,8 @@ Command = (
     | AlterCommand
     | AlterTable
     | ModifyQuery
+    | CreateRefreshableView
+    | ModifyRefresh
     | PartitionCommand
     | SystemCommand
     | FaultCommand
@@ -47,8 +50,9 @@ _field_types: Callable[[type], dict[str, Any]] = cache(get_type_hints)
 def to_json(value: Any) -> str:
     """Return the JSON text of a command, of insert options or of an outcome."""
     record = {"kind": type(value).__name__, **_fields(value)}
-    if isinstance(value, InsertOptions) and not value.view_settings:
-        del record["view_settings"]  # a server of an earlier release does not know the key
+    for each in fields(value):
+        if not each.repr and record[each.name] == each.default:
+            del record[each.name]  # a server of an earlier release does not know the key
     return json.dumps(record, default=_fields)
 
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
+from replica.api.commands.refresh import ControlView
+
 
 @dataclass(frozen=True, slots=True)
 class DropReplica:
@@ -86,4 +88,21 @@ class FlushAsyncInserts:
     tables: tuple[tuple[str, str], ...] = ()
 
 
-SystemCommand = DropReplica | SwitchAction | SyncReplica | RestartReplica | RestoreReplica | FlushAsyncInserts
+@dataclass(frozen=True, slots=True)
+class ReloadDictionaries:
+    """SYSTEM RELOAD DICTIONARY or, if `table` is empty, of all that have been used. Returns no rows."""
+
+    database: str = ""
+    table: str = ""
+
+
+SystemCommand = (
+    ReloadDictionaries
+    | DropReplica
+    | SwitchAction
+    | SyncReplica
+    | RestartReplica
+    | RestoreReplica
+    | ControlView
+    | FlushAsyncInserts
+)

@@ -122,7 +122,32 @@ class CreateMemoryTable:
     must_exist: bool = False
 
 
-TableDefinition = CreateTable | CreateMemoryTable
+QUEUE_ENGINES = ("Kafka", "RabbitMQ", "NATS")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CreateSpecialTable(CreateMemoryTable):
+    """A dictionary, or a table with the engine Merge, Join, Set, KeeperMap or one of the `QUEUE_ENGINES`.
+
+    `clauses` is the SQL after `ENGINE =`, or after a dictionary's name. `arguments` are the values from it that the
+    engine's class needs, and `joined` the tables that a dictionary reads.
+    """
+
+    engine: str
+    clauses: str
+    arguments: Mapping[str, str]
+    joined: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def name(self) -> tuple[str, str]:
+        return self.database, self.table
+
+    @property
+    def is_queue(self) -> bool:
+        return self.engine in QUEUE_ENGINES
+
+
+TableDefinition = CreateTable | CreateSpecialTable | CreateMemoryTable
 
 
 @dataclass(frozen=True, slots=True)
@@ -312,6 +337,8 @@ class DropTable:
     only_view: bool = False
     if_empty: bool = False
     sync: bool = True
+    only_dictionary: bool = field(default=False, repr=False)
+    checks_dependents: bool = field(default=True, repr=False)  # refuse if a dictionary reads the table
 
 
 @dataclass(frozen=True, slots=True)
