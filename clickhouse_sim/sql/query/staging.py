@@ -89,6 +89,7 @@ class _Plan:
         self._private = 0
         self._trail: list[TableName] = []
         self._mentioned: set[str] = set()
+        self._unstored: dict[str, TableName] = {}
         self._settings = dict(context.effective_settings)  # of the SELECT around the view being planned
         self.objects: dict[TableName, Mirrored] = {}
         self.reads_tables = False
@@ -106,7 +107,12 @@ class _Plan:
                 rows = parse(f"SELECT * FROM numbers({self._source.count(table.name)})")
                 table.replace({"type": "Subquery", "children": [rows]}, table.name.table)
                 return tree
-        return self._select(tree)
+        self._select(tree)
+        for column in sorted(self._mentioned & set(self._unstored)):
+            raise NotImplementedInModel(
+                f"Column {column} is not supported for {self._unstored[column]}, whose settings keep it through merges"
+            )
+        return tree
 
     @staticmethod
     def _counts_parts(storage: Storage) -> bool:
@@ -217,10 +223,7 @@ class _Plan:
         schema, clauses = storage.schema, storage.clauses
         engine = clauses.get("own_engine", "")
         if "mirror_engine" in clauses:
-            if unstored := self._mentioned & {*clauses.get("unstored_columns", "").split()}:
-                raise NotImplementedInModel(
-                    f"Column {min(unstored)} is not supported for {name}, whose settings keep it through merges"
-                )
+            self._unstored |= dict.fromkeys(clauses.get("unstored_columns", "").split(), name)
             columns = definitions.column_list(schema.columns, clauses.get("mirror_elements", ""))
             parts = self._source.parts(name, schema.stored)
             return Mirrored("TABLE", f"{columns} ENGINE = {clauses['mirror_engine']}", schema.stored, parts)
@@ -253,6 +256,11 @@ class _Plan:
         if engine == "Distributed":
             extra = definitions.name_columns(target, schema, self._mentioned)
             extra += [_SHARD_NUM] * (_SHARD_NUM.name in self._mentioned and _SHARD_NUM.name not in schema)
+            held = schema if system_views.is_built_in(target) else self._source.describe(target).schema
+            if any(each in held and each not in held.stored for each in schema.stored.names):
+                # Of the engines that forward, only Merge reads the target's ALIAS columns.
+                merge = f"Merge({string_literal(place.database)}, {_only([place.table])})"
+                return Mirrored("TABLE", f"{definitions.column_list((*schema.columns, *extra))} ENGINE = {merge}")
         return definitions.forwarder((*schema.columns, *extra), place)
 
     def _computed_columns(self, name: TableName, storage: Storage) -> None:
