@@ -185,7 +185,7 @@ def _service(options: ReplicaOptions, server: Server, endpoint: Endpoint) -> Ser
     peers = partial(peers_in_folder, folder, name) if folder else partial(listed_peers, options.peers)
     member = Member(name, options.peers.get(name, f"{options.listen[0]}:{endpoint.port}"), options.shard)
     servers = EndpointServers(member, LocalReplica(server, endpoint.answer), peers)
-    queries = RunningQueries(options.settings.max_concurrent_queries)
+    queries = RunningQueries(options.settings.max_concurrent_queries, server.queries)
     return Service(
         servers,
         Credentials.configured(),

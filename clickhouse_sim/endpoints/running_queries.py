@@ -7,7 +7,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from clickhouse_sim.sql.cancellation import Cancellation
+from clickhouse_sim.sql.progress import Progress
 from replica.api.errors import QueryWithSameIdIsAlreadyRunning, TooManySimultaneousQueries
+from replica.runtime.clock import WallClock
+from replica.telemetry.query_log import QueryLog
 
 _REPLACE_SECONDS = 5.0  # replace_running_query_max_wait_ms
 
@@ -15,14 +18,23 @@ _REPLACE_SECONDS = 5.0  # replace_running_query_max_wait_ms
 class RunningQueries:
     """Thread-safe. Methods may block."""
 
-    def __init__(self, limit: int) -> None:
+    def __init__(self, limit: int, log: QueryLog | None = None) -> None:
+        self._log = log or QueryLog(WallClock())
         self.limit = limit
         self._running: dict[str, Cancellation] = {}
         self._ended = threading.Condition()
 
     @contextmanager
-    def register(self, query_id: str, cancellation: Cancellation, *, replace: bool = False) -> Iterator[None]:
-        """Hold the id during the `with` block. With `replace`, first cancel the query that has it.
+    def register(
+        self,
+        query_id: str,
+        cancellation: Cancellation,
+        *,
+        replace: bool = False,
+        interface: int = 0,
+        user_agent: str = "",
+    ) -> Iterator[Progress]:
+        """Hold the id during the `with` block, and log the query. With `replace`, first cancel the one that has it.
 
         Raises QueryWithSameIdIsAlreadyRunning and TooManySimultaneousQueries.
         """
@@ -37,8 +49,14 @@ class RunningQueries:
                     "max_concurrent_queries"
                 )
             self._running[query_id] = cancellation
+        progress = Progress(cancellation, self._log.report, interface, user_agent)
         try:
-            yield
+            yield progress
+        except BaseException as problem:
+            progress.ended(problem)
+            raise
+        else:
+            progress.ended(None)
         finally:
             with self._ended:
                 del self._running[query_id]

@@ -19,6 +19,7 @@ from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.ddl.replacement import replacement
 from clickhouse_sim.sql.insert import ClientBlocks, InsertSelect, InsertStatement, parse_insert
+from clickhouse_sim.sql.kill_query import KillQueries
 from clickhouse_sim.sql.mutations import KILL_COLUMNS, KillMutations
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.query.result import QueryResult
@@ -75,6 +76,8 @@ CatalogChange = (
 
 Logged = PartitionCommand | Mutate | OptimizeTable
 """Commands that reach the other replicas of a replicated table through its log."""
+
+Kill = KillMutations | KillQueries
 
 _FLAGS = ("result", "is_passed")
 _DESCRIBE_COLUMNS = (
@@ -133,8 +136,8 @@ class Dispatcher:
             self.session.context = step.applied_to(self.session.context)
         elif isinstance(step, Query):
             yield run.result_of(step, self._servers, self.cancellation)
-        elif isinstance(step, Question | KillMutations):
-            found = self._kill(step, parsed) if isinstance(step, KillMutations) else self._answer(step, parsed)
+        elif isinstance(step, Question | Kill):
+            found = self._kill(step, parsed) if isinstance(step, Kill) else self._answer(step, parsed)
             columns = ", ".join(f"{name} {'UInt8' if name in _FLAGS else 'String'}" for name in found.columns)
             yield QueryResult(constant_select(columns, found.rows), parsed.context, GivenSource({}))
         elif isinstance(step, InsertStatement):
@@ -223,7 +226,9 @@ class Dispatcher:
         except NetworkError as lost:
             raise NetworkError(unknown_status(f"{step.database}.{step.table}", step.commands, lost.message)) from lost
 
-    def _kill(self, step: KillMutations, parsed: Parsed) -> Answer:
+    def _kill(self, step: Kill, parsed: Parsed) -> Answer:
+        if isinstance(step, KillQueries):
+            return step.run(self._servers, parsed.context, self.cancellation, on_cluster=parsed.on_cluster)
         answers = []
         for member in self._servers.members() if parsed.on_cluster else [self._servers.local()]:
             if member.address or not parsed.on_cluster:
@@ -309,7 +314,7 @@ def _check_permissions(parsed: Parsed, session: Context) -> None:
         if isinstance(step, ContextChange):
             if session.is_on("readonly") and not step.applied_to(session).is_on("readonly"):
                 raise Readonly("Cannot modify 'readonly' setting in readonly mode")
-        elif not isinstance(step, Question | InsertStatement | Optimization) and not all(
+        elif not isinstance(step, Question | InsertStatement | Optimization | KillQueries) and not all(
             each.is_on("allow_ddl", default=True) for each in contexts
         ):
             raise QueryIsProhibited("Cannot execute query. DDL queries are prohibited")

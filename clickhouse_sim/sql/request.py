@@ -14,14 +14,16 @@ import pyarrow as pa
 from clickhouse_sim.formats.streams import prepended
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.ddl.functions import stored_functions
 from clickhouse_sim.sql.dispatch import Dispatcher, is_read_only
 from clickhouse_sim.sql.insert import ClientBlocks
+from clickhouse_sim.sql.progress import Progress, Summary
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.sql.query.system_views import constant_select
 from clickhouse_sim.sql.query_settings import amount, checked_settings
 from clickhouse_sim.sql.results import ExecutedOnCluster, PendingInsert
-from clickhouse_sim.sql.script import StatementText, next_statement, tokens
+from clickhouse_sim.sql.script import StatementText, is_insert, next_statement, tokens
 from clickhouse_sim.sql.servers import BlockSink, Servers
 from clickhouse_sim.sql.session import ContextChange, Session
 from clickhouse_sim.sql.statements import Parsed, parse_statement
@@ -62,17 +64,7 @@ class Request:
     on_failed_insert: Callable[[ClickHouseError], None] = lambda error: None
     client_blocks: ClientBlocks | None = None  # supplies the rows of an INSERT that has none in `source`
     observer: StatementObserver = field(default_factory=StatementObserver)
-
-
-@dataclass(slots=True)
-class Summary:
-    """The progress so far."""
-
-    read_rows: int = 0
-    read_bytes: int = 0
-    written_rows: int = 0
-    written_bytes: int = 0
-    result_rows: int = 0
+    progress: Progress = field(default_factory=Progress)
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,11 +85,13 @@ def run_request(
     """Run a statement to its end, or prepare a query. Raises ClickHouseError."""
     sql, rest = _read_statement(request.source, {**session.context.settings, **request.settings})
     data = request.client_blocks if request.client_blocks and _is_blank(rest) else rest
+    known = ContextChange(request.database, request.settings).applied_to(session.context)
+    request.progress.received(sql, replace(known, user=request.user, query_id=request.query_id))
     request.observer.received(sql)
     try:
         return _run(request, sql, Dispatcher(servers, session, data, cancellation or Cancellation()))
     except ClickHouseError as error:
-        if sql[:6].upper() == "INSERT":
+        if is_insert(sql):
             request.on_failed_insert(type(error)(error.message))  # a traceback would keep the data in memory
         raise
 
@@ -105,6 +99,7 @@ def run_request(
 def _run(request: Request, sql: str, dispatcher: Dispatcher) -> Response:
     change = ContextChange(request.database, checked_settings(request.settings), request.parameters)
     context = replace(change.applied_to(dispatcher.session.context), user=request.user, query_id=request.query_id)
+    context = replace(context, functions=partial(stored_functions, dispatcher.servers))
     parsed = parse_statement(StatementText(sql), context)
     if (request.readonly or context.is_on("readonly")) and not is_read_only(parsed):
         advice = ". For queries over HTTP, method GET implies readonly: use POST" * request.readonly
@@ -112,7 +107,8 @@ def _run(request: Request, sql: str, dispatcher: Dispatcher) -> Response:
     parsed = dispatcher.with_listed_cluster(parsed)  # an observer must see only the servers that run the statement
     dispatcher = replace(dispatcher, servers=request.observer.parsed(parsed, dispatcher.servers))
     dispatcher.require_database(request.database or "default")
-    summary, rows = Summary(), None
+    request.progress.started(parsed)
+    summary, rows = request.progress.summary, None
     with closing(dispatcher.execute(parsed)) as results:
         for result in results:
             if isinstance(result, PendingInsert):
@@ -166,9 +162,7 @@ def _send(summary: Summary, cancellation: Cancellation, sink: BlockSink, block: 
     cancellation.check()
     if error := sink.send(block).failure():
         raise error
-    # As in ClickHouse, rows count as written even if they are deduplicated.
-    summary.read_rows = summary.result_rows = summary.written_rows = summary.written_rows + block.num_rows
-    summary.read_bytes = summary.written_bytes = summary.written_bytes + block.nbytes
+    summary.add_written(block)
 
 
 def _host_statuses(result: ExecutedOnCluster, servers: Servers, context: Context) -> QueryResult | None:

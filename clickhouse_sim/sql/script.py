@@ -10,6 +10,7 @@ import re
 import textwrap
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from itertools import accumulate, pairwise
 
 from replica.api.errors import BadQueryParameter, SqlSyntaxError, UnknownQueryParameter
 from replica.protocol.quoting import backquote
@@ -28,6 +29,8 @@ _BEFORE_DATA = re.compile(r"[ \t\r]*\n?")
 _JSON_DATA = re.compile(r'(?:[^";]++|"(?:[^"\\]++|\\.)*+"?)*+', re.DOTALL)
 _BEFORE_NAME = ("INTO", "TABLE", ".")
 _BEGINNING = 40
+_CREATE_VIEW = re.compile(r"CREATE (OR REPLACE )?VIEW ")
+_IDENTIFIER_TYPE = re.compile(r":\s*IDENTIFIER\s*\}$")
 
 _SETTING_VALUE = re.compile(r"(^SET|\bSETTINGS?)\s+(\w+\s*=\s*('([^'\\]|\\.)*+'|[\w.+-]+)\s*,\s*)*\w+\s*=\s*$", re.I)
 
@@ -98,6 +101,12 @@ def next_statement(text: str, position: int = 0) -> tuple[str, int, str]:
     return text[start:end], len(text), ""
 
 
+def is_insert(sql: str) -> bool:
+    if sql[:4].upper() != "WITH":
+        return sql[:6].upper() == "INSERT"
+    return ("INSERT", "INTO") in pairwise(token[0].upper() for token in tokens(sql))
+
+
 def split_script(text: str) -> list[StatementText]:
     """Return the statements. Values and JSON data end at a semicolon; other data extends to the end of the text."""
     statements, position = [], 0
@@ -121,14 +130,32 @@ def _end_of_data(text: str, position: int, data_format: str) -> int:
 
 
 def substitute(sql: str, parameters: Mapping[str, str]) -> str:
-    """Return the statement without placeholders. Raises UnknownQueryParameter and BadQueryParameter."""
+    """Replace the placeholders, except a view's parameters. Raises UnknownQueryParameter and BadQueryParameter."""
     result, position = "", 0
-    for token in tokens(sql) if "{" in sql else ():
-        if token["parameter"]:
+    found = list(tokens(sql)) if "{" in sql else []
+    kept = _view_parameters([token[0].upper() for token in found])
+    for number, token in enumerate(found):
+        if token["parameter"] and number not in kept:
             result += sql[position : token.start()]
             result += _literal(token[0], parameters, is_setting=bool(_SETTING_VALUE.search(result)))
             position = token.end()
     return result + sql[position:]
+
+
+def _view_parameters(words: list[str]) -> set[int]:
+    """Return the positions in the SELECT of a CREATE VIEW, except those of table names, which must be known."""
+    if not _CREATE_VIEW.match(" ".join(words[:5])):
+        return set()
+    depths = accumulate((word == "(") - (word == ")") for word in words)
+    start = next((at for at, pair in enumerate(zip(depths, words, strict=True)) if pair == (0, "AS")), len(words))
+    return {
+        at
+        for at in range(start, len(words))
+        if not (
+            _IDENTIFIER_TYPE.search(words[at])
+            and (words[at - 1] in ("FROM", "JOIN", ".") or words[at + 1 : at + 2] == ["."])
+        )
+    }
 
 
 def _literal(placeholder: str, parameters: Mapping[str, str], *, is_setting: bool) -> str:

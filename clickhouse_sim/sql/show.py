@@ -6,7 +6,14 @@ import re
 from dataclasses import dataclass
 
 from clickhouse_sim.sql.context import Context, name_at
-from clickhouse_sim.sql.query.system_views import CLUSTERS, ENGINE_TABLES, FIXED_TABLES, SETTINGS, constant_select
+from clickhouse_sim.sql.query.system_views import (
+    CLUSTERS,
+    ENGINE_TABLES,
+    FIXED_TABLES,
+    FUNCTIONS,
+    SETTINGS,
+    constant_select,
+)
 from clickhouse_sim.sql.query_settings import canonical_name, require_default
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.select import Query, query_of
@@ -89,7 +96,13 @@ def parse_object_query(tree: Node, context: Context) -> Question:
         return DescribeQuery(to_sql(select))
     database, name = [name_at(tree, "database") or context.database, *name_parts(named)][-2:]
     match tree["keywords"]:
-        case "DESCRIBE TABLE" if TableName(database, name) in (*ENGINE_TABLES, *FIXED_TABLES, CLUSTERS, SETTINGS):
+        case "DESCRIBE TABLE" if TableName(database, name) in (
+            *ENGINE_TABLES,
+            *FIXED_TABLES,
+            CLUSTERS,
+            SETTINGS,
+            FUNCTIONS,
+        ):
             return DescribeQuery(to_sql(select))
         case "DESCRIBE TABLE":
             return DescribeTable(database, name)

@@ -10,7 +10,7 @@ import socket
 import threading
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Self, TypeVar
 
@@ -26,7 +26,9 @@ from clickhouse_sim.endpoints.running_queries import RunningQueries
 from clickhouse_sim.endpoints.servers import LocalReplica
 from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.sql.context import CLI, network_profile
+from clickhouse_sim.sql.ddl.functions import stored_functions
 from clickhouse_sim.sql.dispatch import Dispatcher
+from clickhouse_sim.sql.progress import Progress, Summary, reported
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.request import StatementObserver
 from clickhouse_sim.sql.results import ExecutedOnCluster, PendingInsert
@@ -126,7 +128,7 @@ class ThrowawayCluster:
 
         Without `replica`, DDL runs on all running replicas, and other statements on the one behind `url`.
         """
-        return run_script(text, partial(self.servers, replica), pinned=replica is not None)
+        return run_script(text, partial(self.servers, replica), pinned=replica is not None, is_logged=True)
 
     def inject(
         self, fault: str, *, replica: str | None = None, table: str = "", skip: int = 0, seconds: float = 5.0
@@ -223,7 +225,7 @@ class ThrowawayCluster:
             self._services[host] = Service(
                 _Servers(self.replicas, host),
                 _AnyCredentials(),
-                RunningQueries(self._settings.max_concurrent_queries),
+                RunningQueries(self._settings.max_concurrent_queries, host.server.queries),
                 host.on_loop,
                 network_profile(self._settings.clickhouse_version),
                 self.failed_inserts.append,
@@ -286,21 +288,31 @@ def _url(listener: socket.socket) -> str:
     return f"http://{LOOPBACK}:{listener.getsockname()[1]}"
 
 
-def run_script(text: str, servers: Callable[[], Servers], *, pinned: bool) -> list[tuple[Any, ...]]:
-    """Run statements in one session and return the rows of the last query. `servers` routes each statement."""
+def run_script(
+    text: str, servers: Callable[[], Servers], *, pinned: bool, is_logged: bool = False
+) -> list[tuple[Any, ...]]:
+    """Run statements in one session and return the rows of the last query. `servers` routes each statement.
+
+    `is_logged` adds the statements to system.processes and system.query_log, which takes a thread.
+    """
     session, rows = Session(CLI), []
-    for parsed in parse_script(text, session.context):
-        with closing(Dispatcher(servers(), session, io.BytesIO(), pinned=pinned).execute(parsed)) as results:
-            for result in results:
-                if isinstance(result, QueryResult):
-                    rows = list(result.answer().rows)
-                elif isinstance(result, PendingInsert):
-                    result.run(_send)
-                elif isinstance(result, ExecutedOnCluster):
-                    result.check()
+    for parsed in parse_script(text, replace(session.context, functions=lambda: stored_functions(servers()))):
+        routed = servers()
+        with reported(parsed, routed) if is_logged else nullcontext((parsed, Progress())) as (statement, progress):
+            dispatcher = Dispatcher(routed, session, io.BytesIO(), progress.cancellation, pinned=pinned)
+            with closing(dispatcher.execute(statement)) as results:
+                for result in results:
+                    if isinstance(result, QueryResult):
+                        rows = list(result.answer().rows)
+                        progress.summary.result_rows = len(rows)
+                    elif isinstance(result, PendingInsert):
+                        result.run(partial(_send, progress.summary))
+                    elif isinstance(result, ExecutedOnCluster):
+                        result.check()
     return rows
 
 
-def _send(sink: BlockSink, block: pa.Table) -> None:
+def _send(summary: Summary, sink: BlockSink, block: pa.Table) -> None:
     if error := sink.send(block).failure():
         raise error
+    summary.add_written(block)

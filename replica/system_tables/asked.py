@@ -11,6 +11,7 @@ from replica.state.memory import MemoryTable
 from replica.state.replicated import TableState
 from replica.state.stored_table import ServerShare, StoredTable
 from replica.system_tables.columns import Columns, Row
+from replica.telemetry.query_log import QueryLog
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +30,7 @@ class Asked:
     dependents: Sequence[tuple[Dependent, Sequence[ColumnDefinition]]] = ()
     memory: Sequence[MemoryTable] = ()
     databases: Sequence[CreateDatabase] = ()
+    queries: QueryLog | None = None
     detached: Sequence[tuple[Definition, bool]] = ()  # each with whether it is permanent
     columns: Sequence[str] | None = None  # those that the query reads; None is all
     modified: Mapping[tuple[str, str], int] = field(default_factory=dict)  # see DefinitionTimes

@@ -30,8 +30,10 @@ from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.sql.context import CLI
+from clickhouse_sim.sql.ddl.functions import stored_functions
 from clickhouse_sim.sql.dispatch import Dispatcher, Logged
 from clickhouse_sim.sql.insert import InsertStatement
+from clickhouse_sim.sql.progress import Progress, Summary, reported
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.results import Executed, ExecutedOnCluster, PendingInsert
 from clickhouse_sim.sql.run import OPTIMIZE_COLUMNS
@@ -54,6 +56,7 @@ from replica.api.commands import (
     OptimizeTable,
     SyncReplica,
 )
+from replica.api.commands.entities import CreateEntities, DropEntities
 
 _SYNCING = "Still waiting for the queue of {}: run chsim queue to see the pending entries and their postpone reasons."
 _NO_ROWS = "The query returned no rows."
@@ -77,51 +80,59 @@ class SqlClient:
 
     def run(self, text: str) -> None:
         """Parse all statements, then run them in order until one fails."""
-        script = parse_script(text, self.session.context)
+        script = parse_script(text, replace(self.session.context, functions=self._functions))
         for number, parsed in enumerate(script, start=1):
             try:
                 with (
                     blaming_the_coordinator(self.cluster),
                     closing(FlightServers(self.cluster, self.replica)) as servers,
+                    reported(parsed, servers) as (statement, progress),
                 ):
-                    self._run(parsed, servers)
+                    self._run(statement, servers, progress)
             except BaseException:
                 if len(script) > 1:
                     narrate(_which_failed(text, number))
                 raise
 
-    def _run(self, parsed: Parsed, servers: FlightServers) -> None:
+    def _functions(self) -> dict[str, str]:
+        with closing(FlightServers(self.cluster, self.replica)) as servers:
+            return stored_functions(servers)
+
+    def _run(self, parsed: Parsed, servers: FlightServers, progress: Progress) -> None:
         local = servers.local()
         needs_data = any(isinstance(step, InsertStatement) for step in parsed.steps)
         data = self._data() if needs_data else io.BytesIO()
-        dispatcher = Dispatcher(servers, self.session, data, pinned=self.replica is not None)
+        dispatcher = Dispatcher(servers, self.session, data, progress.cancellation, pinned=self.replica is not None)
         syncs = any(isinstance(step, SyncReplica) for step in parsed.steps)
         waiting = told_if_slow(_SYNCING.format(local.name)) if syncs else nullcontext()
         with waiting, closing(dispatcher.execute(parsed)) as results:
             for result in results:
                 match result:
                     case QueryResult():
-                        self._show_rows(result, parsed.format)
+                        self._show_rows(result, parsed.format, progress.summary)
                     case PendingInsert():
-                        self._insert(result, local)
+                        self._insert(result, local, progress)
                     case ExecutedOnCluster():
                         self._show_outcomes(result, parsed)
                     case Executed():
                         self._show_executed(result, local)
 
-    def _show_rows(self, result: QueryResult, clickhouse_format: str) -> None:
+    def _show_rows(self, result: QueryResult, clickhouse_format: str, summary: Summary) -> None:
         if not clickhouse_format:
             answer = result.answer()
+            summary.result_rows = len(answer.rows)
             self.renderer.listing(Listing(answer.columns, answer.rows, null="NULL", when_empty=_NO_ROWS))
             return
         with closing(result.formatted(clickhouse_format)) as outputs:
             for output in outputs:
+                summary.result_rows += output.rows
                 write(printable(output.text) if sys.stdout.isatty() else output.data)
 
-    def _insert(self, insert: PendingInsert, local: Member) -> None:
+    def _insert(self, insert: PendingInsert, local: Member, progress: Progress) -> None:
         outcomes: list[BlockOutcome] = []
 
         def send(sink: BlockSink, block: pa.Table) -> None:
+            progress.cancellation.check()
             try:
                 with (
                     told_if_unanswered(len(outcomes), block.num_rows, self.renderer.record),
@@ -133,6 +144,7 @@ class SqlClient:
                 raise
             show_outcome(outcomes[-1], self.renderer.record)
             refuse_unstored(insert.options, outcomes[-1])
+            progress.summary.add_written(block)
 
         insert.run(send)
         if outcomes:
@@ -167,7 +179,8 @@ class SqlClient:
         errors = {each.replica: each.error.message for each in result.outcomes if each.error is not None}
         rows = [(each.replica, database, table, errors.get(each.replica, "")) for each in result.outcomes]
         self.renderer.listing(Listing(("replica", "database", "table", "error"), rows))
-        not_done = f"{table or database or 'The server'} was not {_participle(result.command)}"
+        name = table or database or ", ".join(getattr(result.command, "names", ())) or "The server"
+        not_done = f"{name} was not {_participle(result.command)}"
         if errors:
             raise ClusterError(f"{not_done} on {', '.join(errors)}: {next(iter(errors.values()))}")
         for name in result.absent:
@@ -178,9 +191,9 @@ class SqlClient:
 
 
 def _participle(command: Command) -> str:
-    if isinstance(command, Definition | CreateDatabase):
+    if isinstance(command, Definition | CreateDatabase | CreateEntities):
         return "created"
-    return "dropped" if isinstance(command, DropTable | DropDatabase) else "altered"
+    return "dropped" if isinstance(command, DropTable | DropDatabase | DropEntities) else "altered"
 
 
 def _which_failed(text: str, number: int) -> str:

@@ -11,11 +11,12 @@ from aiohttp import BodyPartReader, web
 from aiohttp.http import HttpProcessingError
 
 from clickhouse_sim.access.credentials import DEFAULT_USER, Credentials
+from clickhouse_sim.sql.script import tokens
+from clickhouse_sim.sql.temporary.external import ExternalTable
 from replica.api.errors import (
     AuthenticationFailed,
     BadArguments,
     ClickHouseError,
-    NotImplementedInModel,
     UnknownSetting,
 )
 
@@ -37,6 +38,7 @@ class Parameters:
 
     def __init__(self, request: web.BaseRequest) -> None:
         self._request = request
+        self._files: dict[str, bytes] = {}
         self._values = {"query_id": request.headers.get("X-ClickHouse-Query-Id", "")}
         self._values.update(parse_qsl(request.raw_path.partition("?")[2], True, errors="surrogateescape"))
 
@@ -56,7 +58,8 @@ class Parameters:
     @property
     def settings(self) -> dict[str, str]:
         """Raises UnknownSetting, without the name, for one such as `password%3D…`."""
-        names = [name for name in self._values if name not in _NOT_SETTINGS and not name.startswith(_PREFIX)]
+        others = _NOT_SETTINGS | {f"{file}_{key}" for file in self._files for key in ("structure", "types", "format")}
+        names = [name for name in self._values if name not in others and not name.startswith(_PREFIX)]
         if not all(name.isascii() and name.isidentifier() for name in names):
             raise UnknownSetting("The URL has a malformed parameter name: write name=value and encode only the value")
         return {name: self._values[name] for name in names}
@@ -64,6 +67,16 @@ class Parameters:
     @property
     def substitutions(self) -> dict[str, str]:
         return {n.removeprefix(_PREFIX): value for n, value in self._values.items() if n.startswith(_PREFIX)}
+
+    def external_tables(self) -> list[ExternalTable]:
+        """Return the files of the form. Raises BadArguments."""
+        tables = []
+        for name, data in self._files.items():
+            structure = self.text(f"{name}_structure") or _numbered(self.text(f"{name}_types"))
+            if not structure:
+                raise BadArguments(f"External table {name} needs the parameter {name}_structure or {name}_types")
+            tables.append(ExternalTable(name, structure, data, self.text(f"{name}_format") or "TabSeparated"))
+        return tables
 
     def credentials(self) -> Credentials:
         """Raises AuthenticationFailed if they are malformed or given in more than one way."""
@@ -82,21 +95,40 @@ class Parameters:
         return Credentials(user or DEFAULT_USER, password)
 
     async def read_form(self) -> None:
-        """Add the fields of a multipart body. Raises BadArguments, and NotImplementedInModel for a file."""
+        """Add the fields and files of a multipart body. Raises BadArguments."""
         size = 0
         try:
             async for part in await self._request.multipart():
-                if not isinstance(part, BodyPartReader) or part.filename:
-                    raise NotImplementedInModel("External data is not supported: insert it into a Memory table")
+                if not isinstance(part, BodyPartReader):
+                    raise BadArguments("A form cannot contain another form")
                 name, value = part.name or "", await part.read()
-                if (size := size + len(name) + len(value)) > MAX_FORM_BYTES or len(self._values) > _MAX_FORM_FIELDS:
+                if (size := size + len(name) + len(value)) > MAX_FORM_BYTES or len(self._values) + len(
+                    self._files
+                ) > _MAX_FORM_FIELDS:
                     raise BadArguments(f"A form may have {MAX_FORM_BYTES:,} bytes and {_MAX_FORM_FIELDS:,} fields")
+                if part.filename:
+                    if (name := name or "_data") in self._files:
+                        raise BadArguments(f"Two external tables are named {name}: rename one")
+                    self._files[name] = bytes(value)
+                    continue
                 earlier = self.text(name) if name == "query" else ""
                 self._values[name] = earlier + value.decode(errors="surrogateescape")
         except (ValueError, HttpProcessingError, web.RequestPayloadError, web.HTTPRequestEntityTooLarge):
             raise BadArguments(  # without aiohttp's text, which quotes headers
                 f"Cannot read the multipart form: check its boundary, and the limit of {MAX_FORM_BYTES:,} bytes"
             ) from None
+
+
+def _numbered(types: str) -> str:
+    """Return the structure for a list of types, whose columns are named _1, _2, …"""
+    found, depth = [""], 0
+    for word in (token[0] for token in tokens(types)):
+        depth += (word == "(") - (word == ")")
+        if (word, depth) == (",", 0):
+            found.append("")
+        else:
+            found[-1] += f" {word}"
+    return ", ".join(f"_{number}{each}" for number, each in enumerate(found, start=1) if each)
 
 
 def _basic(authorization: str) -> tuple[str, str]:

@@ -28,10 +28,12 @@ from clickhouse_sim.formats.chunked_file import as_file, chunks_of
 from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.formats.native.revisions import LAST_COMPATIBLE_REVISION, OLDEST_REVISION, REVISION
 from clickhouse_sim.sql.cancellation import Cancellation
+from clickhouse_sim.sql.progress import HTTP, Progress, Summary
 from clickhouse_sim.sql.query.native_blocks import native_blocks
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.request import Request, Response, StatementObserver, Summary, run_request
+from clickhouse_sim.sql.request import Request, Response, StatementObserver, run_request
 from clickhouse_sim.sql.session import ContextChange, Session
+from clickhouse_sim.sql.temporary.external import external_tables
 from replica.api.errors import ClickHouseError, InvalidSessionTimeout, LimitExceeded, NotImplementedInModel
 from replica.api.fault_points import ConnectionDropped
 from replica.sql_engine.engine import connect
@@ -51,6 +53,7 @@ class HttpQuery:
         self._id = _printable(parameters.text("query_id")) or str(uuid.uuid4())
         self._tag = secrets.token_hex(8)
         self._cancellation = Cancellation()
+        self._progress = Progress()
         self._is_abandoned = self._is_read_only = self._has_inserted = False
         self._headers = {
             "X-ClickHouse-Server-Display-Name": _printable(service.servers.local().name),
@@ -67,8 +70,15 @@ class HttpQuery:
             timeout = 0 if given.flag("close_session") else timeout
             with (
                 sessions.use(given.text("session_id"), timeout, must_exist=given.flag("session_check")) as session,
-                service.queries.register(self._id, self._cancellation, replace=given.flag("replace_running_query")),
+                service.queries.register(
+                    self._id,
+                    self._cancellation,
+                    replace=given.flag("replace_running_query"),
+                    interface=HTTP,
+                    user_agent=self._client.request.headers.get("User-Agent", ""),
+                ) as self._progress,
                 service.observer() as observer,
+                external_tables(given.external_tables(), session, given.settings),
             ):
                 output = self._output(session)  # before the statement, which a bad parameter must not let run
                 result = run_request(self._request(observer), session, service.servers, self._cancellation)
@@ -106,6 +116,7 @@ class HttpQuery:
             user=self._service.credentials.user,
             on_failed_insert=self._service.on_failed_insert,
             observer=observer,
+            progress=self._progress,
         )
 
     def _input(self) -> Iterator[bytes]:
@@ -148,6 +159,7 @@ class HttpQuery:
             yield from chunks
             self.is_complete = True
         except ClickHouseError as error:
+            self._progress.error = error
             yield error_trailer(error, self._tag)
 
     def _result_headers(self, result: Response) -> dict[str, str]:

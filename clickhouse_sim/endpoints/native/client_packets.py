@@ -59,14 +59,15 @@ def read_query(reader: Reader, revision: int) -> Query:
     return Query(query_id, settings, is_partial, bool(compression), text, parameters, is_forwarded, shares_reading)
 
 
-def read_data(reader: Reader, revision: int, memory: Reservation, *, is_compressed: bool) -> Block:
-    reader.string()  # the name of an external table or scalar
+def read_data(reader: Reader, revision: int, memory: Reservation, *, is_compressed: bool) -> tuple[str, Block]:
+    """Return the name of an external table or scalar, and the block."""
+    name = reader.string()
     source = Reader(decompress_blocks(reader)) if is_compressed else reader
     source.reserve = memory.hold_block
     block = read_block(source, revision)
     if is_compressed and source.available:
         raise IncorrectData(f"The compressed data has {source.available:,} bytes after the end of its block")
-    return block
+    return name, block
 
 
 def _read_client_info(reader: Reader, revision: int) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import time
 import uuid
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import closing
 from functools import partial
 
@@ -18,11 +18,13 @@ from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.insert import ClientBlocks
+from clickhouse_sim.sql.progress import NATIVE, Progress, Summary
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.request import Request, StatementObserver, Summary, run_request
+from clickhouse_sim.sql.request import Request, StatementObserver, run_request
 from clickhouse_sim.sql.script import next_statement
 from clickhouse_sim.sql.session import Session
-from replica.api.errors import ClickHouseError, IncompatibleColumns, NotImplementedInModel, QueryWasCancelled
+from clickhouse_sim.sql.temporary.external import ExternalTable, external_tables
+from replica.api.errors import ClickHouseError, IncompatibleColumns, QueryWasCancelled
 from replica.api.fault_points import ConnectionDropped
 from replica.runtime.insert_memory import INSERT_MEMORY, Reservation
 from replica.schema import TableSchema
@@ -73,20 +75,28 @@ class NativeQuery:
 
     def _execute(self) -> bytes:
         """Return the packets that precede EndOfStream."""
+        external: dict[str, list[Block]] = {}
         with INSERT_MEMORY.reservation() as memory:
-            if sum(1 for _ in self._received_blocks(memory)):
-                raise NotImplementedInModel("External data is not supported: insert it into a Memory table")
+            for name, block in self._received_blocks(memory):
+                memory.add_data(sum(len(column.data) for column in block.columns))
+                external.setdefault(name or "_data", []).append(block)
+        tables = [ExternalTable.of_blocks(*each) for each in external.items()]
         forwarded.require_complete(self._query)
         if self._query.is_forwarded:
             forwarded.require_independent(next_statement(self._query.text.decode(errors="surrogateescape"))[0])
         with (
-            self._service.queries.register(self._id, self.cancellation, replace=self._replaces),
+            self._service.queries.register(
+                self._id, self.cancellation, replace=self._replaces, interface=NATIVE
+            ) as progress,
             self._service.observer() as observer,
+            external_tables(tables, self._session, self._settings()),
         ):
-            response = run_request(self._request(observer), self._session, self._service.servers, self.cancellation)
+            response = run_request(
+                self._request(observer, progress), self._session, self._service.servers, self.cancellation
+            )
             self._is_read_only = response.is_read_only
             if response.rows is not None:
-                return self._send_rows(response.rows)
+                return self._send_rows(response.rows, response.summary)
             if response.summary.written_rows and self._channel.peek() in (b"", _CANCEL):
                 self._service.on_abandoned_insert()
         if not self._takes_blocks:
@@ -98,23 +108,27 @@ class NativeQuery:
         """Old clients and forwarding servers (`RemoteInserter.cpp`) accept neither events nor progress."""
         return b"" if self._query.is_forwarded else server_packets.insert_events(self._revision)
 
-    def _request(self, observer: StatementObserver) -> Request:
+    def _settings(self) -> Mapping[str, str]:
+        return forwarded.own_settings(self._query) if self._query.is_forwarded else self._query.settings
+
+    def _request(self, observer: StatementObserver, progress: Progress) -> Request:
         return Request(
             source=io.BytesIO(self._query.text),
-            settings=forwarded.own_settings(self._query) if self._query.is_forwarded else self._query.settings,
+            settings=self._settings(),
             parameters=self._query.parameters,
             query_id=self._id,
             user=self._service.credentials.user,
             on_failed_insert=self._service.on_failed_insert,
             client_blocks=ClientBlocks(self._request_blocks),
             observer=observer,
+            progress=progress,
         )
 
     def _request_blocks(self, listed: TableSchema, table: TableSchema, memory: Reservation) -> Iterator[Block]:
         self._takes_blocks = self._expects_data = True
         header = insert_header(listed)
         self._channel.send(server_packets.table_columns(table, self._revision), self._data(header))
-        for block in self._received_blocks(memory):
+        for _, block in self._received_blocks(memory):
             if sorted(column.name for column in block.columns) != sorted(listed.names):
                 raise IncompatibleColumns(
                     f"Each block must have the columns of the INSERT: {', '.join(listed.names)}"
@@ -123,18 +137,18 @@ class NativeQuery:
             if block.rows:
                 yield block
 
-    def _received_blocks(self, memory: Reservation) -> Iterator[Block]:
-        """Yield blocks up to the one without columns. Raises QueryWasCancelled and the errors of bad packets."""
+    def _received_blocks(self, memory: Reservation) -> Iterator[tuple[str, Block]]:
+        """Yield named blocks up to the one without columns. Raises QueryWasCancelled, and for bad packets."""
         read = partial(
             read_data, self._channel.reader, self._revision, memory, is_compressed=self._query.is_compressed
         )
         while self._expects_data:
             match self._channel.next_packet():
                 case ClientPacket.DATA:
-                    block = read()
+                    name, block = read()
                     self._expects_data = bool(block.columns)
                     if block.columns:
-                        yield block
+                        yield name, block
                 case ClientPacket.SCALAR if self._query.is_forwarded:  # `require_independent` refuses their use
                     read()
                 case ClientPacket.PING:
@@ -145,23 +159,26 @@ class NativeQuery:
                 case other:
                     raise unexpected_packet(other, "Data")
 
-    def _send_rows(self, result: QueryResult) -> bytes:
+    def _send_rows(self, result: QueryResult, summary: Summary) -> bytes:
         if self._query.is_forwarded:
             forwarded.require_no_positions(result.tree())
-        rows = blocks = size = 0
+        blocks = size = 0
         with closing(result_blocks(result, self._check_result)) as items:
             for item in items:
                 self.check_client()
                 self.cancellation.check()
                 if isinstance(item, Summary):
+                    summary.read_rows += item.read_rows
+                    summary.read_bytes += item.read_bytes
                     self._channel.send(self._progress(item))
                     continue
                 kind, block = item
                 self._channel.send(self._data(block, kind))
                 if kind is ServerPacket.DATA and block.rows:
-                    rows, blocks = rows + block.rows, blocks + 1
+                    summary.result_rows += block.rows
+                    blocks += 1
                     size += sum(len(column.data) for column in block.columns)
-        return server_packets.profile_info(rows, blocks, size) + self._data(Block())
+        return server_packets.profile_info(summary.result_rows, blocks, size) + self._data(Block())
 
     def _check_result(self, sql: str, header: Block) -> None:
         if self._query.is_forwarded:

@@ -9,9 +9,9 @@ from functools import lru_cache
 from clickhouse_sim.endpoints.native.protocol import ServerPacket
 from clickhouse_sim.formats.native.aggregate_states import without_state_versions
 from clickhouse_sim.formats.native.block import Block, blocks_in
+from clickhouse_sim.sql.progress import Summary
 from clickhouse_sim.sql.query.native_blocks import native_blocks, with_header
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.request import Summary
 from replica.schema import DataType, Kind, TableSchema
 from replica.sql_engine.engine import connect
 from replica.sql_engine.port import Connection

@@ -10,7 +10,7 @@ from clickhouse_sim.endpoints.native.protocol import ServerPacket
 from clickhouse_sim.formats.native.binary import strings, varints
 from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.formats.native.revisions import REVISION, Since
-from clickhouse_sim.sql.request import Summary
+from clickhouse_sim.sql.progress import Summary
 from replica.api.errors import ClickHouseError
 from replica.schema import TableSchema
 from replica.sql_engine.engine import connect

@@ -7,9 +7,10 @@ from dataclasses import dataclass, replace
 from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.ddl.dictionaries import parse_dictionary
+from clickhouse_sim.sql.ddl.parameterized import is_parameterized, parse_parameterized_view
+from clickhouse_sim.sql.ddl.refresh import with_refresh
 from clickhouse_sim.sql.ddl.special import merged_columns
 from clickhouse_sim.sql.ddl.tables import copy_structure, merge_table, parse_table, set_columns
-from clickhouse_sim.sql.ddl.parameterized import is_parameterized, parse_parameterized_view
 from clickhouse_sim.sql.ddl.views import apply_aliases, parse_materialized_view, parse_plain_view, target_of
 from clickhouse_sim.sql.references import Reference, identifier, qualify, references
 from clickhouse_sim.sql.servers import Replica

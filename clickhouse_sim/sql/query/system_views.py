@@ -15,7 +15,7 @@ from replica.protocol.quoting import string_literal
 ENGINE_TABLES = frozenset(
     TableName(SYSTEM, name)
     for name in (
-        *("one", "numbers", "numbers_mt", "zeros", "zeros_mt", "primes", "functions", "formats", "time_zones"),
+        *("one", "numbers", "numbers_mt", "zeros", "zeros_mt", "primes", "formats", "time_zones"),
         *("keywords", "collations", "codecs", "data_type_families", "aggregate_function_combinators"),
         *("settings_changes", "build_options", "contributors", "licenses", "table_engines", "table_functions"),
     )
@@ -24,6 +24,7 @@ ENGINE_TABLES = frozenset(
 
 CLUSTERS = TableName(SYSTEM, "clusters")
 SETTINGS = TableName(SYSTEM, "settings")
+FUNCTIONS = TableName(SYSTEM, "functions")
 
 _CLUSTER_COLUMNS = (
     "cluster String, shard_num UInt32, shard_weight UInt32, internal_replication UInt8, replica_num UInt32, "
@@ -93,7 +94,9 @@ _INFORMATION_SCHEMA = {
 
 def is_built_in(name: TableName) -> bool:
     """Return whether this module defines the table."""
-    return name in (*ENGINE_TABLES, *FIXED_TABLES, CLUSTERS, SETTINGS) or bool(information_schema_select(name))
+    return name in (*ENGINE_TABLES, *FIXED_TABLES, CLUSTERS, SETTINGS, FUNCTIONS) or bool(
+        information_schema_select(name)
+    )
 
 
 def constant_select(columns: str, rows: Iterable[Sequence[object]]) -> str:
@@ -115,6 +118,15 @@ def clusters_select(servers: Servers) -> str:
         for number, each in enumerate(members, start=1)
     ]
     return constant_select(_CLUSTER_COLUMNS, rows)
+
+
+def functions_select(defined: str) -> str:
+    """Return the engine's functions and those that the SELECT `defined` lists."""
+    own = "own.name AS name, own.create_query AS create_query, CAST('SQLUserDefined', toTypeName(f.origin)) AS origin"
+    return (
+        f"SELECT * FROM system.functions UNION ALL SELECT f.* REPLACE ({own}) "
+        f"FROM ({defined}) AS own LEFT JOIN (SELECT * FROM system.functions LIMIT 0) AS f ON own.name = f.name"
+    )
 
 
 def settings_select(context: Context) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from itertools import count
 from typing import Any
@@ -72,6 +72,15 @@ class TemporaryTables:
     @property
     def names(self) -> frozenset[str]:
         return frozenset(self._tables)
+
+    @contextmanager
+    def hidden(self, names: Sequence[str]) -> Iterator[None]:
+        """Free the names during the block. Tables that get them meanwhile are dropped at its end."""
+        earlier = {name: self._tables.pop(name) for name in names if name in self._tables}
+        try:
+            yield
+        finally:
+            self._tables = {name: each for name, each in self._tables.items() if name not in names} | earlier
 
     def execute(self, command: Command) -> list[dict[str, Any]]:
         match command:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+REPORT_SECONDS = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,4 +24,34 @@ class UseCluster:
     name: str
 
 
-ClientCommand = ListClusters | UseCluster
+@dataclass(frozen=True, slots=True)
+class ReportQuery:
+    """The state of a client's query. Returns one row: `is_cancelled`.
+
+    `type` is that of system.query_log, and the texts have no passwords. A client that runs queries itself repeats
+    QueryStart every `REPORT_SECONDS`, since the server cannot see it crash. `counts` holds the progress by column,
+    as far as it is measured.
+    """
+
+    type: str
+    query_id: str
+    query: str
+    query_kind: str
+    user: str
+    current_database: str
+    settings: Mapping[str, str] = field(default_factory=dict)
+    counts: Mapping[str, int] = field(default_factory=dict)
+    interface: int = 0  # 1 is native and 2 is HTTP
+    http_user_agent: str = ""
+    exception_code: int = 0
+    exception: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class KillQuery:
+    """Cancel a query. It stays in system.processes until it has ended. Returns no rows."""
+
+    query_id: str
+
+
+ClientCommand = ListClusters | UseCluster | ReportQuery | KillQuery

@@ -145,7 +145,7 @@ def test_http_on_the_native_port_is_explained(cluster):
 def test_a_compressed_block_may_span_frames_and_detects_any_changed_byte(codec):
     data = text_block("a", "b").encoded(REVISION)
     packet = strings("") + b"".join(compress_blocks([data[:12], data[12:]], codec))
-    assert read_data(Reader([packet]), REVISION, Reservation(), is_compressed=True) == text_block("a", "b")
+    assert read_data(Reader([packet]), REVISION, Reservation(), is_compressed=True) == ("", text_block("a", "b"))
     for at, byte in enumerate(packet):
         with pytest.raises(ClickHouseError):
             read_data(
