@@ -55,6 +55,7 @@ class Context:
     query_id: str = ""
     warn: Callable[[str], None] = field(default=lambda message: None, compare=False)
     temporary_tables: frozenset[str] = frozenset()
+    functions: Callable[[], Mapping[str, str]] = field(default=dict, compare=False)  # see ddl/functions.py
 
     @property
     def changed_settings(self) -> dict[str, str]:

@@ -49,6 +49,7 @@ from replica.api.commands import (
     InsertOptions,
     ListTables,
     ModifyQuery,
+    ModifyRefresh,
     Mutate,
     NameCommand,
     OptimizeTable,
@@ -56,6 +57,7 @@ from replica.api.commands import (
     ShowCreateTable,
     TableDefinition,
 )
+from replica.api.commands.entities import EntityCommand
 from replica.api.errors import (
     CannotAssignOptimize,
     NetworkError,
@@ -70,7 +72,16 @@ from replica.schema import TableSchema
 from replica.sql_engine.syntax import parse
 
 CatalogChange = (
-    Definition | DropTable | AlterSettings | AlterTable | ModifyQuery | CreateDatabase | DropDatabase | NameCommand
+    Definition
+    | DropTable
+    | AlterSettings
+    | AlterTable
+    | ModifyQuery
+    | ModifyRefresh
+    | CreateDatabase
+    | DropDatabase
+    | NameCommand
+    | EntityCommand
 )
 """Commands that change one server's catalog. Only an AlterTable can also be replicated."""
 

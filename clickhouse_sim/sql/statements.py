@@ -11,6 +11,8 @@ from clickhouse_sim.sql.alter_partition import with_partition_in_tuple
 from clickhouse_sim.sql.context import CLI, Context, name_at
 from clickhouse_sim.sql.ddl.create import DerivedCreate, parse_create
 from clickhouse_sim.sql.ddl.drop import parse_drop
+from clickhouse_sim.sql.ddl.entities import entity_tree, parse_entity
+from clickhouse_sim.sql.ddl.functions import expand_functions, functions_after, parse_function
 from clickhouse_sim.sql.ddl.lenient import parse_leniently
 from clickhouse_sim.sql.insert import InsertStatement, parse_insert
 from clickhouse_sim.sql.kill_query import KillQueries, parse_kill_query
@@ -26,6 +28,7 @@ from clickhouse_sim.sql.table_name import parse_table_name
 from clickhouse_sim.sql.table_statements import parse_attach, parse_check, parse_detach, parse_rename
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE, bind_temporary
 from replica.api.commands import Command, CreateMemoryTable, DropTable
+from replica.api.commands.entities import CreateEntities, DropEntities
 from replica.api.errors import BadArguments, ClickHouseError, NotImplementedInModel, SqlSyntaxError
 from replica.sql_engine.guard import check_access
 from replica.sql_engine.syntax import Node, check_nesting, children, name_parts, parse, to_sql
@@ -96,6 +99,8 @@ def parse_script(text: str, context: Context) -> list[Parsed]:
 def _context_after(step: Statement, context: Context) -> Context:
     if isinstance(step, ContextChange):
         return step.applied_to(context)
+    if isinstance(step, CreateEntities | DropEntities):
+        return replace(context, functions=functions_after(step, context.functions))
     if isinstance(step, DerivedCreate):
         database, table = context.table_of(step.tree)
     elif isinstance(step, CreateMemoryTable | DropTable):
@@ -118,8 +123,9 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
             raise
         tree = parse(with_partition_in_tuple(sql))
     except BadArguments:
-        tree = object_query_tree(sql)
+        tree = entity_tree(sql) or object_query_tree(sql)
     check_nesting(tree)
+    expand_functions(tree, context.functions)
     check_access(tree)
     context = parse_change(tree.pop("settings_ast", {})).applied_to(context)
     output_format = tree.pop("format_ast", {}).get("name", "")
@@ -142,6 +148,10 @@ def _steps(tree: Node, context: Context, data: str | None) -> Sequence[Statement
             return [parse_attach(tree, context)]
         case "DropQuery" if tree["kind"] == "Detach":
             return [parse_detach(tree, context)]
+        case "CreateSQLFunctionQuery":
+            return [parse_function(tree)]
+        case "EntityQuery":
+            return [parse_entity(tree, context.database, context.user)]
         case "RenameQuery":
             return [parse_rename(tree, context)]
         case "CheckTableQuery":

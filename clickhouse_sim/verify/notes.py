@@ -23,6 +23,11 @@ def notes_on_clean_run(clean: Observation) -> Iterator[str]:
         if table in written - is_read and not (each.unmerged or each).rows:
             yield f"{table} is empty when the program ends, so the rows that passed through it were not compared."
     yield from _repeated_batches(clean.attempts)
+    if declared := clean.tables.without_effect:
+        names = ", ".join(declared[:_NAMED]) + f" and {len(declared) - _NAMED} more" * (len(declared) > _NAMED)
+        yield f"Declared, but without effect: {names}. No rights or limits were checked, and no broker was contacted."
+    for table in clean.tables.keeper_maps:
+        yield f"{table} is a KeeperMap table, and its rows were not compared. Use --assert to check them."
     for table in clean.tables.distributed:
         yield (
             f"{table} is a Distributed table, and there is one shard. With several, ClickHouse queues inserts "

@@ -1,6 +1,7 @@
 """The definitions of a server's databases, tables and views, stored in `metadata/<database>/`.
 
     .database.json    the database, unless it is built in
+    .entities.json    in `system`: all SQL functions, users, roles and other entities
     <table>.json      a table or view
     <table>.dropped   a dropped table whose data or znodes are still to be removed
     <hash>.delayed    a dropped table whose znodes are removed after a delay; its name is free
@@ -18,9 +19,16 @@ from hashlib import sha256
 from urllib.parse import unquote
 
 from replica.api.commands import CreateDatabase, CreateSpecialTable, CreateTable, Definition
+from replica.api.commands.entities import Entity
 from replica.api.errors import CorruptedData
 from replica.runtime.environment import Disk
-from replica.service.catalog_format import Entry, decode_definition, encode_definition
+from replica.service.catalog_format import (
+    Entry,
+    decode_definition,
+    decode_entities,
+    encode_definition,
+    encode_entities,
+)
 from replica.state.failed import unreadable_definition
 from replica.storage.file_names import escape_for_file_name, make_durable_folder, table_folder
 
@@ -30,6 +38,7 @@ _DROPPED_SUFFIX = ".dropped"
 _DELAYED_SUFFIX = ".delayed"
 _STAGED_SUFFIX = ".new.json"
 _DETACHED_SUFFIX = ".detached"
+_ENTITIES = f"{_FOLDER}/system/.entities.json"
 WithData = CreateTable | CreateSpecialTable
 """Definitions that may leave files or znodes to remove after a DROP."""
 
@@ -46,6 +55,7 @@ class Contents:
     dropped: list[WithData] = field(default_factory=list)
     detached: list[Definition] = field(default_factory=list)
     is_renaming: bool = False
+    entities: list[Entity] | None = None  # None until a statement has changed them
     delayed: list[WithData] = field(default_factory=list)
     corrupted: list[CorruptedData] = field(default_factory=list)  # one for each `unreadable_definition` above
 
@@ -78,6 +88,9 @@ class Catalog:
             for file_name in (files := await self._disk.list(f"{_FOLDER}/{database}")):
                 found.is_renaming |= f"{_FOLDER}/{database}/{file_name}" in RENAME_JOURNALS
                 if not file_name.endswith((_SUFFIX, _DROPPED_SUFFIX, _DELAYED_SUFFIX)):
+                    continue
+                if f"{_FOLDER}/{database}/{file_name}" == _ENTITIES:
+                    found.entities = decode_entities(await self._disk.read(_ENTITIES), _ENTITIES)
                     continue
                 try:
                     entry = await self._read(f"{_FOLDER}/{database}/{file_name}")
@@ -119,10 +132,15 @@ class Catalog:
             await self._disk.remove(path)
             await self._disk.fsync_folder(_folder(definition))
 
+    async def save_entities(self, entities: list[Entity]) -> None:
+        await self._write_file(_ENTITIES, encode_entities(entities))
+
     async def _write(self, definition: Entry, suffix: str) -> None:
-        folder, path = _folder(definition), f"{_stem(definition)}{suffix}"
-        await make_durable_folder(self._disk, folder)
-        await self._disk.write(f"{path}.tmp", encode_definition(definition))
+        await self._write_file(f"{_stem(definition)}{suffix}", encode_definition(definition))
+
+    async def _write_file(self, path: str, data: bytes) -> None:
+        await make_durable_folder(self._disk, path.rpartition("/")[0])
+        await self._disk.write(f"{path}.tmp", data)
         await self._disk.fsync(f"{path}.tmp")
         await self._disk.rename(f"{path}.tmp", path, fsync=True)
 

@@ -6,6 +6,8 @@ Version 2 added kinds and keys; a key that version 1 lacks gets its default.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import asdict
 
 from replica.api.commands import (
@@ -20,6 +22,7 @@ from replica.api.commands import (
     CreateView,
     Definition,
 )
+from replica.api.commands.entities import Entity
 from replica.api.commands.serialization import from_record
 from replica.api.errors import CorruptedData, UnknownFormatVersion
 from replica.storage import versioned_json
@@ -28,6 +31,7 @@ FORMAT_VERSION = 2
 
 Entry = Definition | CreateDatabase
 
+_ENTITY = ("kind", "name", "clauses", "rights", "uuid")
 _DATABASE = ("database", "if_not_exists", "uuid", "comment")
 _COMMON = (*_DATABASE, "table", "or_replace", "must_exist")
 _TARGET = ("target_database", "target_table")
@@ -62,12 +66,29 @@ def encode_definition(definition: Entry) -> bytes:
     return versioned_json.encode({"kind": kind, **{key: values[key] for key in keys}}, FORMAT_VERSION)
 
 
+def encode_entities(entities: list[Entity]) -> bytes:
+    listed = [{key: values[key] for key in _ENTITY} for values in map(asdict, entities)]
+    return versioned_json.encode({"kind": "Entities", "entities": listed}, FORMAT_VERSION)
+
+
+def decode_entities(data: bytes, path: str) -> list[Entity]:
+    """Raises as `decode_definition`."""
+    with _reading(path):
+        return [from_record(Entity, each) for each in versioned_json.decode(data, FORMAT_VERSION)["entities"]]
+
+
 def decode_definition(data: bytes, path: str) -> Entry:
     """Parse the file at `path`. Raises UnknownFormatVersion and CorruptedData."""
-    try:
+    with _reading(path):
         record = versioned_json.decode(data, FORMAT_VERSION)
         cls, _ = _KINDS[record.pop("kind")]
         return from_record(cls, record)
+
+
+@contextmanager
+def _reading(path: str) -> Iterator[None]:
+    try:
+        yield
     except versioned_json.NewerFormat as problem:
         raise UnknownFormatVersion(f"{path} {problem}") from None
     except (ValueError, KeyError, TypeError, AttributeError) as problem:

@@ -20,6 +20,7 @@ from replica.api.commands import (
     BlockOutcome,
     CheckTable,
     Command,
+    ControlView,
     CreateDatabase,
     CreateDistributed,
     DatabaseCommand,
@@ -41,6 +42,7 @@ from replica.api.commands import (
     ListParts,
     ListTables,
     ModifyQuery,
+    ModifyRefresh,
     Mutate,
     NameCommand,
     OptimizeTable,
@@ -57,6 +59,7 @@ from replica.api.commands import (
     SyncReplica,
     UseCluster,
 )
+from replica.api.commands.entities import EntityCommand
 from replica.api.errors import (
     Aborted,
     BadArguments,
@@ -89,12 +92,14 @@ from replica.service.cluster_names import ClusterNames
 from replica.service.ddl import Ddl
 from replica.service.drop_replica import drop_replicas
 from replica.service.drop_table import Drops
+from replica.service.entities import Entities
 from replica.service.identity import (
     SERVER_UUID_FILE,
     ServerConfig,
     load_server_uuid,
 )
 from replica.service.lifecycle import TableLifecycle
+from replica.service.refreshes import Refreshes
 from replica.service.registry import DEFAULT_DATABASE, SYSTEM_DATABASE, TableRegistry
 from replica.service.rename_journal import complete_renames
 from replica.service.table_names import TableNames
@@ -151,6 +156,7 @@ class Server:
         if contents.is_renaming:
             await complete_renames(environment.disk)
             contents = await catalog.contents()
+        self._entities = Entities(environment, contents.entities)
         server_uuid = await load_server_uuid(environment)
         sessions = SessionKeeper(environment.coordinator, server_uuid, ZooKeeperLog(environment.clock))
         self._share = ServerShare(
@@ -175,6 +181,7 @@ class Server:
                 drops = Drops(self._share, catalog, self._config.macros, tasks)
                 self._ddl = Ddl(environment, self._registry, self._lifecycle, drops)
                 self._names = TableNames(environment.disk, self._registry, self._lifecycle, drops)
+                self._refreshes = Refreshes(self._share, self._registry, self._ddl, self._names, tasks)
                 await self._ddl.start(contents)
                 self._catalog_changed()
                 self.started.set()
@@ -204,7 +211,10 @@ class Server:
         """
         try:
             with reporting_full_disk():
-                return await self._execute_in_turn(command)
+                rows = await self._execute_in_turn(command)
+            if isinstance(command, Definition | DropTable | DropDatabase | NameCommand):
+                await self._refreshes.wait_for_ended()
+            return rows
         finally:
             if self.started.is_set() and not isinstance(command, Question):
                 self._catalog_changed()
@@ -212,6 +222,7 @@ class Server:
     def _catalog_changed(self) -> None:
         if self._registry.names_are_stable.is_set():
             self._note_definitions()
+            self._refreshes.follow_catalog()
 
     async def _execute_in_turn(self, command: Command) -> list[dict[str, Any]]:
         await self._registry.names_are_stable.wait()
@@ -263,6 +274,14 @@ class Server:
                 await self.started.wait()
                 await self._alters.modify_query(command)
                 return []
+            case ModifyRefresh():
+                await self.started.wait()
+                await self._refreshes.modify(command)
+                return []
+            case ControlView():
+                await self.started.wait()
+                await self._refreshes.control(command)
+                return []
             case SwitchAction():
                 for table in self._meant(command):
                     table.state.switch(command.action, stop=command.stop)
@@ -289,6 +308,10 @@ class Server:
                 for name in tables:
                     self.views.schema(name)
                 await self._async_inserts.flush(lambda shape: not tables or (shape.database, shape.table) in tables)
+                return []
+            case _ if isinstance(command, EntityCommand):
+                await self.started.wait()
+                await to_the_end(self._entities.execute(command))
                 return []
             case ReloadDictionaries():
                 await self._registry.reload_dictionaries(command, self._reads)
@@ -449,7 +472,9 @@ class Server:
             self._async_inserts,
             paths,
             dependents,
+            entities=self._entities.all,
             memory=list(self._registry.memory.values()),
+            refreshes=list(self._refreshes.tasks.values()),
             modified=self._note_definitions(),
             databases=[each for _, each in sorted(self._registry.databases.items())],
             queries=self.queries,

@@ -12,6 +12,7 @@ from replica.system_tables.data_skipping_indices import DATA_SKIPPING_INDICES
 from replica.system_tables.databases import DATABASES
 from replica.system_tables.detached_parts import DETACHED_PARTS
 from replica.system_tables.dictionaries import DICTIONARIES
+from replica.system_tables.entities import ENTITY_TABLES
 from replica.system_tables.events import EVENTS
 from replica.system_tables.macros import MACROS
 from replica.system_tables.merge_tree_settings import MERGE_TREE_SETTINGS
@@ -26,6 +27,7 @@ from replica.system_tables.replicated_fetches import REPLICATED_FETCHES
 from replica.system_tables.replication_queue import REPLICATION_QUEUE
 from replica.system_tables.table_columns import COLUMNS
 from replica.system_tables.tables import DETACHED_TABLES, TABLES
+from replica.system_tables.view_refreshes import VIEW_REFRESHES
 from replica.system_tables.zookeeper import ZOOKEEPER
 from replica.system_tables.zookeeper_log import ZOOKEEPER_LOG
 
@@ -39,6 +41,7 @@ SYSTEM_TABLES: dict[str, SystemTable] = {
     "columns": COLUMNS,
     "data_skipping_indices": DATA_SKIPPING_INDICES,
     "databases": DATABASES,
+    **ENTITY_TABLES,
     "dictionaries": DICTIONARIES,
     "macros": MACROS,
     "events": EVENTS,
@@ -55,6 +58,7 @@ SYSTEM_TABLES: dict[str, SystemTable] = {
     "replicated_merge_tree_settings": MERGE_TREE_SETTINGS,
     "replication_queue": REPLICATION_QUEUE,
     "tables": TABLES,
+    "view_refreshes": VIEW_REFRESHES,
     "zookeeper": ZOOKEEPER,
     "zookeeper_log": ZOOKEEPER_LOG,
 }

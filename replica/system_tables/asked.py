@@ -6,7 +6,9 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from replica.api.commands import ColumnDefinition, CreateDatabase, Definition, Dependent
+from replica.api.commands.entities import Entity
 from replica.async_insert.queue import AsyncInserts
+from replica.refresh.task import RefreshTask
 from replica.state.memory import MemoryTable
 from replica.state.replicated import TableState
 from replica.state.stored_table import ServerShare, StoredTable
@@ -32,8 +34,10 @@ class Asked:
     databases: Sequence[CreateDatabase] = ()
     queries: QueryLog | None = None
     detached: Sequence[tuple[Definition, bool]] = ()  # each with whether it is permanent
+    refreshes: Sequence[RefreshTask] = ()
     columns: Sequence[str] | None = None  # those that the query reads; None is all
     modified: Mapping[tuple[str, str], int] = field(default_factory=dict)  # see DefinitionTimes
+    entities: Sequence[Entity] = ()
 
     @property
     def replicated(self) -> list[TableState]:

@@ -18,6 +18,7 @@ from greenlet import getcurrent, greenlet
 
 from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
+from clickhouse_sim.sql.ddl.functions import stored_functions
 from clickhouse_sim.sql.dispatch import Dispatcher
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.results import ExecutedOnCluster, PendingInsert
@@ -58,7 +59,7 @@ class Link:
     def _run(self, sql: str, session: Session, pinned: bool) -> BlockOutcome | str | None:
         last: BlockOutcome | str | None = None
         dispatcher = Dispatcher(self, session, io.BytesIO(), pinned=pinned, new_uuid=self.witness.new_uuid)
-        for parsed in parse_script(sql, session.context):
+        for parsed in parse_script(sql, replace(session.context, functions=lambda: stored_functions(self))):
             with closing(dispatcher.execute(parsed)) as results:
                 for result in results:
                     last = None

@@ -15,7 +15,7 @@ from clickhouse_sim.sql.ddl.views import apply_aliases, parse_materialized_view,
 from clickhouse_sim.sql.references import Reference, identifier, qualify, references
 from clickhouse_sim.sql.servers import Replica
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
-from replica.api.commands import CreateDatabase, Definition, ListTables
+from replica.api.commands import CreateDatabase, CreateView, Definition, ListTables
 from replica.api.errors import IncorrectQuery, NotImplementedInModel, UnknownDatabaseEngine
 from replica.metadata.table_syntax import comment_of
 from replica.sql_engine.syntax import Node, children, copied, name_parts, to_sql
@@ -24,7 +24,6 @@ _UNSUPPORTED = {
     "is_window_view": "WINDOW VIEW is not supported: use a materialized view",
     "is_clone_as": "CLONE AS is not supported: use CREATE TABLE … AS, then ATTACH PARTITION … FROM",
     "as_table_function": "CREATE TABLE … AS a table function is not supported: use CREATE VIEW",
-    "refresh_strategy": "REFRESH is not supported in a materialized view: use INSERT … SELECT",
 }
 
 
@@ -102,7 +101,8 @@ def _ambiguous_names(tree: Node, context: Context) -> list[Reference]:
 
 def _definition(tree: Node, context: Context) -> Definition:
     parse = parse_materialized_view if tree.get("is_materialized_view") else parse_table
-    return _with_options(parse(tree, context), tree)
+    found = parse(tree, context)
+    return _with_options(with_refresh(found, tree) if isinstance(found, CreateView) else found, tree)
 
 
 def _with_options(definition: Definition, tree: Node) -> Definition:

@@ -32,9 +32,9 @@ def parse_materialized_view(tree: Node, context: Context) -> CreateView:
 def source_tables(tree: Node, context: Context) -> tuple[tuple[str, str], ...]:
     """Return the tables that a materialized view reads, the source first."""
     tables = _tables(tree, context)
-    if not tables:
+    if not tables and tree["type"] == "CreateQuery" and "refresh_strategy" not in tree:
         raise NotImplementedInModel("The SELECT of a materialized view must read a table: use CREATE VIEW instead")
-    return tables
+    return tables or (("", ""),)
 
 
 def parse_plain_view(tree: Node, context: Context, selected: tuple[ColumnDefinition, ...]) -> CreatePlainView:

@@ -214,6 +214,9 @@ class _Plan:
             return system_views.settings_select(self._context)
         if name in system_views.FIXED_TABLES:
             return system_views.constant_select(*system_views.FIXED_TABLES[name])
+        if name == system_views.FUNCTIONS:
+            defined = self._select(parse("SELECT name, create_query FROM system.user_defined_functions"))
+            return system_views.functions_select(to_sql(defined))
         if name == system_views.CLUSTERS:
             return system_views.clusters_select(self._source.servers)
         select = system_views.information_schema_select(name)

@@ -11,10 +11,11 @@ import pyarrow as pa
 
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.query.sources import ClusterSource, Source, Storage
+from clickhouse_sim.sql.query.sources import ClusterSource, GivenSource, Source, Storage
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.tables.column_roles import Roles, column_roles, mentions
+from replica.api.commands import QUEUE_ENGINES
 from replica.protocol.quoting import backquote
 from replica.schema import TableSchema
 from replica.schema.virtual_columns import with_part
@@ -61,12 +62,15 @@ class Tables:
     """`contents` is by table name. An inner table has the name of its view, since its own differs between runs.
 
     `distributed` names the Distributed tables, and `partition_columns` the columns in each table's partition key.
+    `without_effect` describes what was declared but does nothing here, and `keeper_maps` are not compared.
     """
 
     contents: Mapping[str, Contents]
     views: Mapping[str, str]
     distributed: tuple[str, ...] = ()
     partition_columns: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    without_effect: tuple[str, ...] = ()
+    keeper_maps: tuple[str, ...] = ()
 
     def shown(self, table: str) -> str:
         return self.views.get(table, table)
@@ -77,17 +81,24 @@ def read_tables(cluster: ThrowawayCluster) -> Tables:
     views: dict[str, str] = {}
     distributed: set[str] = set()
     partition_columns: dict[str, tuple[str, ...]] = {}
-    reader = _Reader()
+    reader, without_effect, keeper_maps = _Reader(), set[str](), set[str]()
     for replica in cluster.urls:
         source = ClusterSource(cluster.servers(replica))
+        without_effect.update(_entities(source))
         for name, shown, engine, partition_key in _tables(source):
+            if engine in QUEUE_ENGINES:
+                without_effect.add(f"{engine} table {shown}")
+                continue
+            if engine == "KeeperMap":
+                keeper_maps.add(shown)
+                continue
             if engine == "Distributed":
                 distributed.add(shown)
                 continue
             views[str(name)] = shown
             storage = source.describe(name)
             schema, roles, unmerged = storage.schema.stored, Roles(), None
-            if final := engine.removeprefix("Replicated") not in ("MergeTree", "Memory"):
+            if final := engine.removeprefix("Replicated") not in ("MergeTree", "Memory", "Join", "Set"):
                 stored = cluster.replicas.host(replica).server.table(name.database, name.table)
                 roles = column_roles(stored.state.definition, schema)
                 unmerged = Contents(schema.names, {}, roles)
@@ -98,7 +109,8 @@ def read_tables(cluster: ThrowawayCluster) -> Tables:
             if table.unmerged:
                 rows = reader.rows(source, name, storage, roles, final=False)
                 table.unmerged.copies.setdefault(copy, Counter()).update(rows)
-    return Tables(contents, views, tuple(sorted(distributed)), partition_columns)
+    others = (tuple(sorted(each)) for each in (without_effect, keeper_maps))
+    return Tables(contents, views, tuple(sorted(distributed)), partition_columns, *others)
 
 
 class _Reader:
@@ -112,10 +124,18 @@ class _Reader:
         stored = source.scan(name, with_part(schema) if final else schema, (), None)
         if not stored.num_rows:
             return Counter()
+        if storage.clauses["engine"] in ("Join", "Set"):  # SELECT cannot read all of them
+            source = GivenSource({name: (stored, schema)})
         known = self._known.get((name, final))
         if not (known and known[0] == storage and known[1].equals(stored)):
             known = self._known[name, final] = storage, stored, read_rows(source, name, schema, roles, final=final)
         return known[2]
+
+
+def _entities(source: ClusterSource) -> list[str]:
+    with source.servers.connect(source.servers.local()) as server:
+        rows = server.scan("system", "declarations", ["kind", "name"]).to_pylist()
+    return [f"{r['kind'].lower()} {r['name']}" for r in rows if r["kind"] != "FUNCTION" and r["name"] != "default"]
 
 
 def _tables(source: ClusterSource) -> Iterator[tuple[TableName, str, str, str]]:
@@ -123,7 +143,9 @@ def _tables(source: ClusterSource) -> Iterator[tuple[TableName, str, str, str]]:
         tables = server.scan("system", "tables", ["database", "name", "engine", "uuid", "partition_key"]).to_pylist()
     owners = {f"{_INNER}{each['uuid']}": each["name"] for each in tables}
     for each in tables:
-        if each["engine"].endswith(("MergeTree", "Memory", "Distributed")):
+        if each["engine"].endswith(
+            ("MergeTree", "Memory", "Distributed", "Join", "Set", "KeeperMap", *QUEUE_ENGINES)
+        ):
             shown = f"{each['database']}.{owners.get(each['name'], each['name'])}"
             yield TableName(each["database"], each["name"]), shown, each["engine"], each["partition_key"]
 

@@ -11,6 +11,7 @@ from types import NoneType, UnionType
 from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
 from replica.api.commands.alter import AlterTable, ModifyQuery
+from replica.api.commands.entities import EntityCommand
 from replica.api.commands.faults import FaultCommand
 from replica.api.commands.inserts import BlockOutcome, InsertOptions
 from replica.api.commands.mutations import KillMutation, Mutate
@@ -39,6 +40,7 @@ Command = (
     | FaultCommand
     | NameCommand
     | CheckTable
+    | EntityCommand
 )
 
 T = TypeVar("T")

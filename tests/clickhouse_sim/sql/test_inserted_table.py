@@ -110,7 +110,7 @@ def test_words_of_the_grammar_are_fine_names_of_columns() -> None:
 @pytest.mark.parametrize(
     ("text", "name", "part"),
     [
-        ("CREATE TABLE t (a Int8) ENGINE = Set", "UNKNOWN_STORAGE", "Set"),
+        ("CREATE TABLE t (a Int8) ENGINE = Buffer", "UNKNOWN_STORAGE", "Buffer"),
         ("CREATE TABLE t (a Int8) ENGINE = MergeTree ORDER BY a ORDER BY a", "SYNTAX_ERROR", "(ORDER)"),
         ("CREATE TABLE t (a Int8) ENGINE = MergeTree nonsense", "SYNTAX_ERROR", "nonsense"),
         ("CREATE TABLE t (a Int8, a Int8) ENGINE = MergeTree", "DUPLICATE_COLUMN", "a"),

@@ -1,0 +1,165 @@
+"""SQL functions: CREATE FUNCTION, and the replacement of their calls (UserDefinedSQLFunctionVisitor.cpp).
+
+The engine never holds them, because several replicas share it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from functools import cache
+
+from clickhouse_sim.sql.query.server_functions import replace_call
+from clickhouse_sim.sql.servers import Servers
+from replica.api.commands.entities import CreateEntities, DropEntities
+from replica.api.errors import BadArguments, NumberOfArgumentsDoesntMatch, error_class
+from replica.sql_engine.engine import connect
+from replica.sql_engine.syntax import (
+    Node,
+    children,
+    copied,
+    name_parts,
+    parse,
+    string_node,
+    subtrees,
+    to_sql,
+    walk,
+)
+
+Functions = Callable[[], Mapping[str, str]]
+"""Returns the CREATE statement of each function. It is called only for a statement that may need one."""
+
+_RECURSIVE = error_class(611, "CANNOT_CREATE_RECURSIVE_FUNCTION")
+_NOT_CALLS = ("engine", "codec", "statistics_desc", "index_type", "table_function", "as_table_function", "data_type")
+_SYNTAX = ("lambda", "exists", "grouping", "untuple", "view", "REGEXP")
+
+
+def stored_functions(servers: Servers) -> dict[str, str]:
+    with servers.connect(servers.local()) as replica:
+        rows = replica.scan("system", "user_defined_functions").to_pylist()
+    return {row["name"]: row["create_query"] for row in rows}
+
+
+def functions_after(step: CreateEntities | DropEntities, earlier: Functions) -> Functions:
+    """Return the functions that a later statement of the same script will see."""
+
+    def functions() -> Mapping[str, str]:
+        found = dict(earlier())
+        for name in step.names:
+            if isinstance(step, DropEntities):
+                found.pop(name, None)
+            elif name not in found or not step.if_not_exists:
+                found[name] = f"CREATE FUNCTION f AS {step.clauses['AS']}"
+        return found
+
+    return functions if step.kind == "FUNCTION" else earlier
+
+
+def parse_function(tree: Node) -> CreateEntities:
+    """Raises FUNCTION_ALREADY_EXISTS for a built-in name, CANNOT_CREATE_RECURSIVE_FUNCTION and BadArguments."""
+    name, core = tree["function_name"]["name"], tree["function_core"]
+    if _is_built_in(name):
+        raise error_class(609, "FUNCTION_ALREADY_EXISTS")(f"The function {name} is built in: choose another name")
+    if (core["type"], core.get("name")) != ("Function", "lambda"):
+        raise BadArguments("The body of a function must be a lambda, as in (x) -> x + 1")
+    parameters = _parameters(core)
+    if len(set(parameters)) < len(children(children(core, "arguments")[0], "arguments")):
+        raise BadArguments("The parameters of a function must be distinct names")
+    if any(call["name"] == name for call in _calls(core)):
+        raise _RECURSIVE(f"Function {name} cannot call itself")
+    return CreateEntities("FUNCTION", (name,), {"AS": to_sql(core)}, tree["if_not_exists"], tree["or_replace"])
+
+
+def expand_functions(tree: Node, functions: Functions) -> None:
+    """Replace the calls of SQL functions, in place. A result column keeps its name, except in a definition."""
+    if tree["type"] == "CreateSQLFunctionQuery" or not (names := {call["name"] for call in _calls(tree)}):
+        return
+    names -= {node["alias"] for node in walk(tree) if "alias" in node}  # WITH (x -> …) AS name
+    if not names or not (defined := functions()).keys() & names:
+        return
+    selects = [node for node in walk(tree) if node["type"] == "SelectQuery"]
+    for column in (each for select in selects for each in children(select, "select")):
+        if "alias" not in column and any(call["name"] in defined for call in _calls(column)):
+            column["alias"] = _column_name(column)
+    _expand(tree, defined, names, ())
+
+
+def _expand(tree: Node, defined: Mapping[str, str], names: set[str], trail: tuple[str, ...]) -> None:
+    for call in reversed(list(_calls(tree))):  # arguments first
+        if (name := call["name"]) not in defined or not (trail or name in names):
+            continue
+        if name in trail:
+            raise _RECURSIVE(f"Function {name} calls itself through {trail[-1]}: replace one of them")
+        core, arguments = parse(defined[name])["function_core"], children(call, "arguments")
+        parameters, body = _parameters(core), children(core, "arguments")[1]
+        if len(parameters) != len(arguments):
+            raise NumberOfArgumentsDoesntMatch(f"Function {name} takes {len(parameters)} arguments")
+        _expand(body, defined, names, (*trail, name))
+        _bind(body, dict(zip(parameters, arguments, strict=True)))
+        replace_call(call, body)
+
+
+def _bind(node: Node, values: Mapping[str, Node]) -> None:
+    """Replace names by their values. A lambda's parameter hides a name, and is renamed if a value uses it."""
+    if node.get("type") == "Identifier" and name_parts(node)[0] in values:
+        first, *fields = name_parts(node)
+        value = copied(values[first])
+        for field in fields:
+            arguments = {"type": "ExpressionList", "children": [value, string_node(field)]}
+            value = {"type": "Function", "name": "tupleElement", "arguments": arguments}
+        replace_call(node, value)
+        return
+    if (node.get("type"), node.get("name")) == ("Function", "lambda"):
+        used = {name_parts(n)[0] for value in values.values() for n in walk(value) if n["type"] == "Identifier"}
+        present = used | {each["name"] for each in walk(node) if each["type"] == "Identifier"}
+        values = dict(values)
+        for name in _parameters(node):
+            new = name
+            while name in used and new in present:
+                new += "_"
+            present.add(new)
+            values[name] = {"type": "Identifier", "name": new}
+    for each in subtrees(node):
+        _bind(each, values)
+
+
+def _parameters(core: Node) -> list[str]:
+    listed = children(children(core, "arguments")[0], "arguments")
+    return [each["name"] for each in listed if each["type"] == "Identifier"]
+
+
+def _column_name(column: Node) -> str:
+    """ClickHouse names a column by its expression, with operators as functions."""
+    if column["type"] != "Function" or column["name"] == "lambda" or column.keys() & {"parameters", "window_name"}:
+        return column["name"] if column["type"] == "Identifier" else to_sql(column)
+    return f"{column['name']}({', '.join(map(_column_name, children(column, 'arguments')))})"
+
+
+def _calls(tree: Node) -> Iterator[Node]:
+    """Yield the calls of functions that are not built in, outer ones first."""
+    skipped: set[int] = set()
+    for node in walk(tree):
+        for key in node.keys() & _NOT_CALLS:
+            skipped |= {id(node[key])} if key.endswith("function") else set(map(id, walk(node[key])))
+        if node["type"] == "Function" and id(node) not in skipped and not _is_built_in(node["name"]):
+            yield node
+
+
+def _is_built_in(name: str) -> bool:
+    exact, any_case, aggregate = _built_in()
+    return name in exact or name.lower() in any_case or bool(aggregate.fullmatch(name))
+
+
+@cache
+def _built_in() -> tuple[frozenset[str], frozenset[str], re.Pattern[str]]:
+    def listed(column: str, rows: str) -> list[str]:
+        with connect() as connection:
+            return connection.query(f"SELECT {column} FROM system.{rows}").text.split()
+
+    aggregates = "|".join(listed("name", "functions WHERE is_aggregate"))
+    combinators = "|".join(listed("name", "aggregate_function_combinators"))
+    return (
+        frozenset((*listed("name", "functions"), *_SYNTAX)),
+        frozenset(listed("lower(name)", "functions WHERE case_insensitive")),
+        re.compile(f"(?i:{aggregates})(?:{combinators})+"),
+    )
