@@ -8,11 +8,12 @@ from itertools import groupby
 
 from clickhouse_sim.sql.alter_partition import alter_sync, parse_partition_action
 from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.ddl.refresh import parse_refresh
 from clickhouse_sim.sql.ddl.tables import apply_column_settings, validation_settings
 from clickhouse_sim.sql.ddl.views import source_tables
 from clickhouse_sim.sql.mutations import parse_mutation
 from clickhouse_sim.sql.references import qualify
-from replica.api.commands import AlterSettings, AlterTable, Command, DropPartition, ModifyQuery
+from replica.api.commands import AlterSettings, AlterTable, Command, DropPartition, ModifyQuery, ModifyRefresh
 from replica.api.errors import IncorrectQuery, NotImplementedInModel
 from replica.metadata.alter_actions import (
     changes_definition,
@@ -45,6 +46,8 @@ def parse_alter(tree: Node, context: Context) -> list[Command]:
 def _command(action: Node, name: tuple[str, str], context: Context) -> Command:
     if action["command_type"] == "MODIFY_QUERY":
         return parse_modify_query(action, name, context)
+    if action["command_type"] == "MODIFY_REFRESH":
+        return ModifyRefresh(*name, parse_refresh(action["refresh"], name[0]))
     if command := parse_partition_action(action, name, context):
         return command
     raise NotImplementedInModel(f"ALTER TABLE … {action['command_type'].replace('_', ' ')} is not supported")

@@ -8,6 +8,7 @@ from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.query_settings import amount
 from replica.api.commands import (
     Action,
+    ControlView,
     DropReplica,
     FlushAsyncInserts,
     ReloadDictionaries,
@@ -17,6 +18,7 @@ from replica.api.commands import (
     SyncMode,
     SyncReplica,
     SystemCommand,
+    ViewAction,
 )
 from replica.api.errors import BadArguments, NotImplementedInModel, SqlSyntaxError
 from replica.sql_engine.syntax import Node
@@ -38,6 +40,8 @@ def parse_system(tree: Node, context: Context) -> list[SystemCommand]:
 def _command(kind: str, tree: Node, context: Context) -> SystemCommand:
     database, table = context.table_of(tree)
     match kind.split(" ", 1):
+        case [verb, "VIEW" | "VIEWS"] if verb in list(ViewAction):
+            return ControlView(ViewAction(verb), database if table else "", table)
         case ["STOP" | "START" as verb, action]:
             if action not in list(Action) or tree.get("volume"):
                 raise NotImplementedInModel(f"SYSTEM {kind}: supported actions are {', '.join(Action)}, for tables")

@@ -644,6 +644,10 @@ class CannotForgetPartition(ClickHouseError):
     code, name = 716, "CANNOT_FORGET_PARTITION"
 
 
+class RefreshFailed(ClickHouseError):
+    code, name = 730, "REFRESH_FAILED"
+
+
 class TableIsBeingRestarted(ClickHouseError):
     code, name = 733, "TABLE_IS_BEING_RESTARTED"
 

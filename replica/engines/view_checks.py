@@ -13,6 +13,7 @@ from replica.api.commands import (
     CreateAlias,
     CreateDistributed,
     CreatePlainView,
+    CreateRefreshableView,
     CreateView,
     Dependent,
 )
@@ -24,6 +25,7 @@ from replica.api.errors import (
     ThereIsNoColumn,
     TooDeepRecursion,
 )
+from replica.engines.refresh_target import check_target
 from replica.engines.views import Name, Views
 from replica.metadata.clauses import engine_name
 from replica.metadata.table_structure import compile_schema
@@ -93,14 +95,23 @@ async def _checked_view(view: CreateView, views: Views, workers: Workers) -> Cre
     for database, table in _all_read((source, *view.joined), views):
         if database == "system":
             raise NotImplementedInModel(f"A materialized view cannot read system.{table}: copy its rows to a table")
-    source_schema = with_queue_columns(views.storage_schema(source), engine_name(views.definition(source)))
+    if isinstance(view, CreateRefreshableView):
+        check_target(view, views)
+        # An aggregate of no rows may fail, so the SELECT must not run.
+        source, text = view.no_source, f"SELECT * FROM ({view.select}) LIMIT 0"
+        source_schema = TableSchema.from_definitions([ColumnDefinition("dummy", "UInt8")])
+    elif not view.source_table:
+        raise NotImplementedInModel("The SELECT of a materialized view must read a table: use CREATE VIEW instead")
+    else:
+        text = view.select
+        source_schema = with_queue_columns(views.storage_schema(source), engine_name(views.definition(source)))
     if view.inner is None:
         views.storage((view.target_database, view.target_table))
         target = views.storage_schema((view.target_database, view.target_table))
     else:
         target = await workers.run("compile table", partial(compile_schema, view.inner))
     others = {name: views.empty_snapshot(name) for name in view.joined}
-    select = partial(engine.select, view.select, source, _no_rows(source_schema), source_schema, target)
+    select = partial(engine.select, text, source, _no_rows(source_schema), source_schema, target)
     columns = await workers.run("check view", lambda: _columns(view, select(**select_extras(others)).schema, target))
     return replace(view, columns=view.columns or columns)
 

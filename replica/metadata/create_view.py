@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from replica.api.commands import ColumnDefinition, CreatePlainView, CreateView, Dependent
+from replica.api.commands import ColumnDefinition, CreatePlainView, CreateRefreshableView, CreateView, Dependent
 from replica.metadata.clauses import column_text, comment_clause, elements_text, engine_full, qualified, words
 
 
@@ -20,4 +20,5 @@ def create_dependent_query(definition: Dependent, columns: Sequence[ColumnDefini
         target = words("TO", qualified(definition.target_database, definition.target_table), listed)
     else:
         target = f"{elements_text(definition.inner)} ENGINE = {engine_full(definition.inner)}"
-    return words("CREATE MATERIALIZED VIEW", name, target, comment, "AS", definition.select)
+    refresh = definition.refresh.text if isinstance(definition, CreateRefreshableView) else ""
+    return words("CREATE MATERIALIZED VIEW", name, refresh, target, comment, "AS", definition.select)

@@ -15,7 +15,7 @@ from replica.api.commands import (
     NameCommand,
     RenameTable,
 )
-from replica.api.errors import AccessDenied, NotImplementedInModel, TableAlreadyExists, UnknownTable
+from replica.api.errors import Aborted, AccessDenied, NotImplementedInModel, TableAlreadyExists, UnknownTable
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Name
 from replica.metadata.inner_table import inner_name, is_inner
@@ -56,6 +56,13 @@ class TableNames:
         for each in started:
             if isinstance(table := self._registry.tables.get((each.database, each.table)), ReplicatedTable):
                 await table.wait_started()
+
+    async def exchange_rows(self, one: Definition, other: Definition) -> None:
+        """Atomically give two tables each other's rows. Raises Aborted if either no longer has that definition."""
+        async with self._lifecycle.ddl_lock:
+            if any(self._views.find((each.database, each.table)) != each for each in (one, other)):
+                raise Aborted(f"Table {one.database}.{one.table} was altered or dropped meanwhile")
+            await self._rename({(one.database, one.table): other, (other.database, other.table): one})
 
     async def _detach(self, command: DetachTable) -> None:
         name = (command.database, command.table)

@@ -51,7 +51,8 @@ async def scan_parts(
     names = list(schema.names) if columns is None else [schema.column(name).name for name in columns]
     empty = schema.arrow_schema.empty_table().select(names)
     read = [name for name in stored.names if name in names]
-    parts, files = await _files_of_active_parts(table, readable, enough_rows)
+    with table.requests.using_files():
+        parts, files = await _files_of_active_parts(table, readable, enough_rows)
 
     def rows_of(part: PartName, content: PartFiles) -> pa.Table:
         # Masked rows are removed last, because they count in `_part_offset`.

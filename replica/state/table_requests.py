@@ -32,6 +32,12 @@ class TableRequests:
     def insert(self) -> Iterator[None]:
         """An insert runs as long as the `with` block. Raises as `check`."""
         self.check()
+        with self.using_files():
+            yield
+
+    @contextmanager
+    def using_files(self) -> Iterator[None]:
+        """`end` waits for the `with` block, so the table's folder does not move during it."""
         self._inserts += 1
         try:
             yield

@@ -219,6 +219,12 @@ def _gave_up(seen: Observation) -> Cause:
 
 def unfinished(seen: Observation) -> Judgement | None:
     """Return the judgement of a run whose tables cannot be compared."""
+    if views := seen.trial.refreshable_views:
+        return inconclusive(
+            "refreshable-view",
+            f"The view {views[0]} refreshes by the clock and after each restart, so runs cannot be compared.",
+            "Leave it out of the schema and the program. To verify its query, run it as INSERT … SELECT.",
+        )
     if seen.exit.status is None:
         why = f"The program or a process that it started was still running after {seen.exit.seconds:.0f} s."
         if seen.exit.left_running:

@@ -26,7 +26,7 @@ from clickhouse_sim.testing.replica_host import ReplicaHost
 from clickhouse_sim.verify.run.attempts import Attempt
 from clickhouse_sim.verify.run.history import NO_RESPONSE, Statement
 from clickhouse_sim.verify.run.trial import Trial
-from replica.api.commands import BlockOutcome, Command, InsertOptions, InsertStatus
+from replica.api.commands import BlockOutcome, Command, CreateRefreshableView, InsertOptions, InsertStatus
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ConnectionDropped, Point
 from replica.dedup.tokens import SourceToken
@@ -227,6 +227,8 @@ class RecordingServer(Server):
                 attempt.flush_error = error
 
     async def execute(self, command: Command) -> list[dict[str, Any]]:
+        if isinstance(command, CreateRefreshableView):
+            self._trial.refreshable_views.append(f"{command.database}.{command.table}")
         if (statement := _statement()) and not await self._trial.executing(statement, self._config.name, command):
             return []
         return await super().execute(command)

@@ -50,6 +50,7 @@ class Trial:
         self.conditions = conditions
         self.history = History(conditions.vocabulary)
         self.is_recording = False
+        self.refreshable_views: list[str] = []
         self._watches: dict[Statement, asyncio.Task[None]] = {}
 
     async def start(self, replicas: ReplicaSet) -> None:

@@ -1,0 +1,1 @@
+"""Refreshable materialized views: their schedule and its execution."""
