@@ -85,7 +85,8 @@ def query_of(tree: Node, context: Context) -> Query:
         raise NotImplementedInModel("EXPLAIN is supported only for SELECT")
     for last in children(tree, "list_of_selects")[-1:]:
         context = parse_change(last.pop("settings", {})).applied_to(context)
-    inner = [parse_change(node["settings"]).applied_to(context) for node in walk(tree) if "settings" in node]
+    selects = [node for node in walk(tree) if node["type"] == "SelectQuery" and "settings" in node]
+    inner = [parse_change(each["settings"]).applied_to(context) for each in selects]
     znodes = [each for each in references(tree, context.database) if each.name == ZOOKEEPER]
     paths = {string_of(value) for each in znodes for value in path_expressions(each)}
     query = Query(

@@ -171,8 +171,7 @@ def _link(channel: Channel, _connection: Any, _sql: bytes, _format: str, parts: 
             if not os.path.isdir(original):
                 found.append((0, 0))
                 continue
-            shutil.copytree(original, copy, copy_function=_link_or_copy)
-            size = sum(each.stat().st_size for each in Path(copy).rglob("*"))
+            size = _link_folder(original, copy)
             found.append((int(Path(copy, "count.txt").read_text()), size))
     except OSError as problem:
         raise RuntimeError(
@@ -182,11 +181,20 @@ def _link(channel: Channel, _connection: Any, _sql: bytes, _format: str, parts: 
     channel.send({"result": found})
 
 
-def _link_or_copy(original: str, copy: str) -> None:
-    try:
-        os.link(original, copy)
-    except OSError:  # the first version of Landlock forbids links between folders
-        shutil.copyfile(original, copy)
+def _link_folder(original: str, copy: str) -> int:
+    """Return the size of the files."""
+    os.makedirs(copy)
+    size = 0
+    for entry in list(os.scandir(original)):
+        if entry.is_dir():  # a projection
+            size += _link_folder(entry.path, f"{copy}/{entry.name}")
+            continue
+        size += entry.stat().st_size
+        try:
+            os.link(entry.path, f"{copy}/{entry.name}")
+        except OSError:  # the first version of Landlock forbids links between folders
+            shutil.copyfile(entry.path, f"{copy}/{entry.name}")
+    return size
 
 
 def _remove(channel: Channel, _connection: Any, _sql: bytes, _format: str, folders: dict[str, str]) -> None:

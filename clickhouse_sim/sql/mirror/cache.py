@@ -15,7 +15,7 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 
 from clickhouse_sim.sql.mirror.objects import ABSENT, Mirrored
-from clickhouse_sim.sql.mirror.part_folders import PartFolder, attach_statement, batches, write_parts
+from clickhouse_sim.sql.mirror.part_folders import PartFolder, attach_statement, attaching, batches, write_parts
 from clickhouse_sim.sql.references import TableName
 from replica.api.errors import ClickHouseError, TooManySimultaneousQueries
 from replica.protocol.quoting import backquote
@@ -134,7 +134,8 @@ def _replace(
         connection.query(statements.pop(0))
     slot.held, slot.kind, slot.memory_bytes = "", kind, wanted.memory_bytes
     if statements:
-        connection.query("; ".join(statements))
+        with attaching(wanted):
+            connection.query("; ".join(statements))
     if wanted.rows is not None:
         insert_blocks(connection, quoted, [wanted.rows], wanted.schema)
     elif wanted.native:

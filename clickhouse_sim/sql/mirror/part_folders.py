@@ -6,6 +6,7 @@ which virtual columns and FINAL depend on.
 
 from __future__ import annotations
 
+import re
 import uuid
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -16,7 +17,7 @@ import numpy as np
 import pyarrow as pa
 
 from clickhouse_sim.sql.mirror.objects import Mirrored, Part
-from replica.api.errors import CorruptedData
+from replica.api.errors import ClickHouseError
 from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import insert_blocks
 from replica.storage.row_mask import ROW_EXISTS
@@ -24,7 +25,26 @@ from replica.storage.row_mask import ROW_EXISTS
 SCRATCH_DATABASE = "`@chsim`"
 
 _BATCH_ROWS, _BATCH_PARTS = 1_000_000, 1000
+_TRANSIENT = re.compile(r"ABORTED|MEMORY_LIMIT\w+|TIMEOUT\w+|NOT_ENOUGH_SPACE|CANNOT_\w+_FILE\w*|\w+_EXCEPTION|")
 _numbers = count(1)
+
+
+class DefinitionRefused(Exception):
+    """The engine cannot hold a table as it is defined. Release 0.1.0 accepted some that ClickHouse does not."""
+
+    def __init__(self, table: Mirrored) -> None:
+        self.definition = table.definition
+
+
+@contextmanager
+def attaching(table: Mirrored) -> Iterator[None]:
+    """Turn the errors that a MergeTree table's definition causes into DefinitionRefused."""
+    try:
+        yield
+    except ClickHouseError as error:
+        if not table.parts or _TRANSIENT.fullmatch(error.name):
+            raise
+        raise DefinitionRefused(table) from error
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +76,7 @@ def write_parts(
         with _scratch_table(connection, table) as (name, folder):
             insert_blocks(connection, name, [each.select(table.schema.names) for _, each in plain], table.schema)
             written = [f"{folder}/{part.name.partition_id}_{n}_{n}_0" for n, (part, _) in enumerate(plain, 1)]
-            yield from _keep(connection, [part for part, _ in plain], written)
+            yield from _keep(connection, table, [part for part, _ in plain], written)
     for part, each in zip(parts, rows, strict=True):
         if part.is_masked:
             with _scratch_table(connection, table) as (name, folder):
@@ -64,7 +84,7 @@ def write_parts(
                 bits = np.packbits(each[ROW_EXISTS].to_numpy(), bitorder="little").tobytes().hex()
                 byte = f"reinterpretAsUInt8(substring(x'{bits}', intDiv(_part_offset, 8) + 1, 1))"
                 connection.query(f"DELETE FROM {name} WHERE NOT bitTest({byte}, _part_offset % 8)")
-                yield from _keep(connection, [part], [f"{folder}/{part.name.partition_id}_1_1_0_2"])
+                yield from _keep(connection, table, [part], [f"{folder}/{part.name.partition_id}_1_1_0_2"])
 
 
 def attach_statement(connection: Connection, name: str, table: Mirrored, path_of: Callable[[Part], str]) -> str:
@@ -85,20 +105,20 @@ def _attachment(name: str, table: Mirrored) -> tuple[str, str]:
 def _scratch_table(connection: Connection, table: Mirrored) -> Iterator[tuple[str, str]]:
     name = f"{SCRATCH_DATABASE}.`{next(_numbers)}`"
     statement, folder = _attachment(name, table)
-    connection.query(f"CREATE DATABASE IF NOT EXISTS {SCRATCH_DATABASE} ENGINE = Atomic; {statement}")
+    with attaching(table):
+        connection.query(f"CREATE DATABASE IF NOT EXISTS {SCRATCH_DATABASE} ENGINE = Atomic; {statement}")
     try:
         yield name, folder
     finally:
         connection.query(f"DROP TABLE {name}")
 
 
-def _keep(connection: Connection, parts: Sequence[Part], written: Sequence[str]) -> Iterator[tuple[Part, PartFolder]]:
+def _keep(
+    connection: Connection, table: Mirrored, parts: Sequence[Part], written: Sequence[str]
+) -> Iterator[tuple[Part, PartFolder]]:
     paths = [f"parts/{next(_numbers)}" for _ in parts]
     found = connection.link(dict(zip(paths, written, strict=True)))
     for part, path, (rows, size) in zip(parts, paths, found, strict=True):
         if rows != part.rows:
-            raise CorruptedData(
-                f"The SQL engine found {rows} of the {part.rows} rows of part {part.name} in its partition. "
-                "Check that the partition key is deterministic"
-            )
+            raise DefinitionRefused(table)  # the engine puts these rows into other partitions
         yield part, PartFolder(path, size)

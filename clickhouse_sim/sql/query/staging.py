@@ -20,9 +20,16 @@ from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.mirror.cache import MIRRORS
 from clickhouse_sim.sql.mirror.objects import ABSENT, DATABASE, Mirrored
+from clickhouse_sim.sql.mirror.part_folders import DefinitionRefused
 from clickhouse_sim.sql.query import definitions, system_views
 from clickhouse_sim.sql.query.all_replicas import gathered
-from clickhouse_sim.sql.query.server_functions import keep_column_names, replace_server_calls
+from clickhouse_sim.sql.query.server_functions import (
+    is_shard_call,
+    keep_column_names,
+    own_calls,
+    replace_call,
+    replace_server_calls,
+)
 from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, Source, Storage, table_names
 from clickhouse_sim.sql.query.usage import mentioned_names, only_counts, rows_for_limit, takes_all_columns
 from clickhouse_sim.sql.query_settings import select_settings
@@ -41,11 +48,23 @@ from replica.api.errors import (
     UnknownTable,
 )
 from replica.protocol.quoting import backquote, string_literal
-from replica.schema import Column, parse_type
+from replica.schema import Column, TableSchema, parse_type
+from replica.schema.virtual_columns import VIRTUAL_COLUMNS
 from replica.sql_engine.guard import check_access
 from replica.sql_engine.port import PRIVATE_MARK, Connection
 from replica.sql_engine.rows import assignments
-from replica.sql_engine.syntax import Node, children, copied, name_parts, parse, string_node, string_of, to_sql, walk
+from replica.sql_engine.syntax import (
+    Node,
+    children,
+    copied,
+    name_parts,
+    parse,
+    parse_expressions,
+    string_node,
+    string_of,
+    to_sql,
+    walk,
+)
 
 _MAX_DEPTH = 32
 _SHARD_NUM = Column("_shard_num", parse_type("UInt32"), "1", "ALIAS")
@@ -62,12 +81,15 @@ def staged(
         source = replace(source, enough_rows={each.name: rows for each in references(tree, context.database)})
     with ExitStack() as stack:
         lane, failed = stack.enter_context(MIRRORS.lane()), None
+        refused: set[str] = set()
         while True:
-            plan = _Plan(context, source, cancellation, lane)
+            plan = _Plan(context, source, cancellation, lane, refused)
             sql = to_sql(plan.query(copied(tree)))
             try:
                 engine = stack.enter_context(MIRRORS.holding(plan.objects, cancellation.check))
                 break
+            except DefinitionRefused as refusal:
+                refused.add(refusal.definition)
             except NoSuchDataPart:  # merged or dropped since it was listed
                 if failed == (failed := [each.key for each in plan.objects.values() if each.parts]):
                     raise
@@ -81,7 +103,10 @@ def staged(
 class _Plan:
     """The objects of one query, each after those that it reads."""
 
-    def __init__(self, context: Context, source: Source, cancellation: Cancellation, lane: int) -> None:
+    def __init__(
+        self, context: Context, source: Source, cancellation: Cancellation, lane: int, refused: set[str]
+    ) -> None:
+        self._refused = refused
         self._context = context
         self._source = source
         self._cancellation = cancellation
@@ -135,6 +160,10 @@ class _Plan:
             table = gathered(each, mentioned, paths, context, self._source, self._cancellation, staged, whole=whole)
             places[each.name] = self._add_private(each.name, table)
             each.move_to(places[each.name])
+        for each in found:
+            calls = [] if each in remote else own_calls(each.select, is_shard_call)
+            for call in calls if calls and (each.is_remote or self._is_distributed(each)) else ():
+                replace_call(call, parse_expressions("toUInt32(1)")[0])  # there is one shard
         replace_server_calls(tree, self._context, self._source)
         groups: dict[TableName, list[Reference]] = defaultdict(list)
         for each in found:
@@ -159,6 +188,11 @@ class _Plan:
                 self.objects.setdefault(name, ABSENT)
         _requalify(tree, places)
         return tree
+
+    def _is_distributed(self, reference: Reference) -> bool:
+        if not reference.table_expression or system_views.is_built_in(reference.name):
+            return False
+        return self._source.describe(reference.name).clauses.get("own_engine") == "Distributed"
 
     def _referenced(
         self, name: TableName, group: list[Reference], mentioned: frozenset[str], paths: list[str], *, whole: bool
@@ -228,10 +262,14 @@ class _Plan:
         if "mirror_engine" in clauses:
             self._unstored |= dict.fromkeys(clauses.get("unstored_columns", "").split(), name)
             columns = definitions.column_list(schema.columns, clauses.get("mirror_elements", ""))
-            parts = self._source.parts(name, schema.stored)
-            return Mirrored("TABLE", f"{columns} ENGINE = {clauses['mirror_engine']}", schema.stored, parts)
+            if (definition := f"{columns} ENGINE = {clauses['mirror_engine']}") not in self._refused:
+                return Mirrored("TABLE", definition, schema.stored, self._source.parts(name, schema.stored))
+            if not clauses["mirror_engine"].startswith("MergeTree") and self._settings.get("final", "0") != "0":
+                raise NotImplementedInModel(f"FINAL is not supported for {name}: ClickHouse refuses its definition")
+            virtual = [each for each in VIRTUAL_COLUMNS if each.name in self._mentioned and each.name not in schema]
+            schema = TableSchema((*schema.columns, *map(definitions.hidden, virtual)))
         if engine == "View":
-            columns = definitions.column_list(schema.columns) if schema.columns else ""
+            columns = "" if "is_parameterized" in clauses else definitions.column_list(schema.columns)
             return Mirrored("VIEW", f"{columns} AS {to_sql(self._select(parse(clauses['select'])))}")
         if "target_table" in clauses:
             return self._forwarder(engine, storage, TableName(clauses["target_database"], clauses["target_table"]))
@@ -339,7 +377,11 @@ class _Plan:
         """Return the settings with those of the SELECTs around a reference."""
         settings = dict(self._settings)
         for select in walk(tree):
-            if "settings" in select and any(each is reference.select for each in walk(select)):
+            if (
+                select["type"] == "SelectQuery"
+                and "settings" in select
+                and any(each is reference.select for each in walk(select))
+            ):
                 settings |= parse_change(select["settings"]).settings
         return settings
 

@@ -197,3 +197,36 @@ async def test_errors_do_not_show_private_names(sql):
 async def test_a_refusal_names_its_reason(sql, query, reason):
     with pytest.raises(ClickHouseError, match=reason):
         await sql(query)
+
+
+async def test_a_table_that_clickhouse_would_refuse_is_read_all_the_same(sql):
+    await sql("CREATE TABLE old (k UInt8, _row_exists UInt8) ENGINE = ReplicatedMergeTree ORDER BY k")
+    assert await sql("SELECT * FROM old") == ""
+    await sql("INSERT INTO old VALUES (1, 0)")
+    assert await sql("SELECT *, _part FROM old") == "1\t0\tall_0_0_0\n"
+
+
+async def test_a_view_joins_a_table_with_its_indices_or_a_column_named_part(sql):
+    await sql("CREATE TABLE own (k UInt32, _part String) ENGINE = MergeTree ORDER BY k")
+    await sql(
+        "CREATE TABLE texts (s String, INDEX i s TYPE text(tokenizer = ngrams(3))) ENGINE = MergeTree ORDER BY s"
+    )
+    await sql("INSERT INTO own VALUES (5, 'mine')")
+    await sql("INSERT INTO texts VALUES ('anchored')")
+    await sql(
+        "CREATE MATERIALIZED VIEW v ENGINE = Memory AS SELECT own._part AS p, "
+        "(SELECT count() FROM texts WHERE hasAllTokens(s, 'chor')) AS n FROM t JOIN own USING k"
+    )
+    await sql("INSERT INTO t VALUES (5, '')")
+    assert await sql("SELECT * FROM v") == "mine\t1\n"
+
+
+async def test_shard_numbers_and_names_behind_remote_tables(sql):
+    await sql("CREATE TABLE d AS t ENGINE = Distributed(default, default, t)")
+    for table in ("d", "cluster(default, default.t)", "clusterAllReplicas(default, default.t)"):
+        assert await sql(f"SELECT DISTINCT shardNum(), shardCount() FROM {table}") == "1\t1\n"
+        assert await sql(f"SELECT _shard_num, _table, _part FROM {table} WHERE k = 2") == "1\tt\tall_2_2_0\n"
+
+
+async def test_explain_shows_the_parts_that_the_key_selects(sql):
+    assert "Parts: 1/2" in await sql("EXPLAIN indexes = 1 SELECT s FROM t WHERE k = 2")
