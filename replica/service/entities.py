@@ -69,7 +69,7 @@ class Entities:
             self.all = entities
 
     def _create(self, stored: _Stored, command: CreateEntities) -> None:
-        kind = command.kind
+        kind = command.keyword
         for name in command.names:
             if (kind, name) not in stored or command.or_replace:
                 stored[kind, name] = Entity(kind, name, command.clauses, uuid=new_uuid(self._environment.chance))
@@ -91,9 +91,9 @@ def _missing(kind: str, name: str) -> ClickHouseError:
 
 def _named(stored: _Stored, command: AlterEntities | DropEntities) -> list[Entity]:
     for name in command.names:
-        if (command.kind, name) not in stored and not command.if_exists:
-            raise _missing(command.kind, name)
-    return [each for each in stored.values() if each.kind == command.kind and each.name in command.names]
+        if (command.keyword, name) not in stored and not command.if_exists:
+            raise _missing(command.keyword, name)
+    return [each for each in stored.values() if each.kind == command.keyword and each.name in command.names]
 
 
 def _alter(stored: _Stored, command: AlterEntities) -> None:

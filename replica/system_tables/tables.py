@@ -1,4 +1,4 @@
-"""system.tables and system.detached_tables: all tables and views outside the `system` database."""
+"""system.tables and system.detached_tables."""
 
 from __future__ import annotations
 
@@ -62,7 +62,15 @@ async def _rows(asked: Asked) -> list[Row]:
     rows += [_unloaded(each.definition) for name, each in asked.share.failed.items() if name not in loaded]
     views = [each for each, _ in asked.dependents if isinstance(each, CreateView)]
     rows = _completed(rows, asked)
+    rows += [
+        {"database": "system", "name": name, "table": name, "engine": system_engine(name)}
+        for name in asked.system_tables
+    ]
     return [_with_views(row, views) for row in sorted(rows, key=lambda row: (row["database"], row["name"]))]
+
+
+def system_engine(name: str) -> str:
+    return f"System{name.title().replace('_', '')}"
 
 
 def _completed(rows: list[Row], asked: Asked) -> list[Row]:
@@ -125,7 +133,10 @@ def _unloaded(definition: Definition) -> Row:
 
 def _memory(table: MemoryTable) -> Row:
     row, rows = _common(table.definition, create_table_query(table.definition)), table.rows()
-    return {**row, "total_rows": rows.num_rows, "total_bytes": rows.nbytes}
+    if row["engine"] not in ("Memory", "Null", "Join", "Set"):
+        return row
+    counts = {"total_rows": rows.num_rows, "total_bytes": rows.nbytes}
+    return {**row, **counts, "has_own_data": int(row["engine"] in ("Join", "Set"))}
 
 
 def _dependent(definition: Dependent, columns: Sequence[ColumnDefinition]) -> Row:

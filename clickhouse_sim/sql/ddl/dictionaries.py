@@ -5,8 +5,9 @@ from __future__ import annotations
 import uuid
 
 from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.ddl.special import HIDDEN, SECRET
+from clickhouse_sim.sql.ddl.special import HIDDEN, SECRET, hide_url_password
 from clickhouse_sim.sql.ddl.tables import fold_constant
+from clickhouse_sim.sql.query_settings import checked_settings
 from clickhouse_sim.sql.references import qualify, table_references
 from replica.api.commands import ColumnDefinition, CreateMemoryTable, CreateSpecialTable
 from replica.api.errors import BadArguments
@@ -15,7 +16,8 @@ from replica.metadata.shadow_table import normalised
 from replica.protocol.quoting import backquote
 from replica.sql_engine.engine import connect
 from replica.sql_engine.guard import check_access
-from replica.sql_engine.syntax import Node, children, copied, parse, string_node, string_of, to_sql, walk
+from replica.sql_engine.rows import assignments
+from replica.sql_engine.syntax import Node, children, copied, parse, settings_of, string_node, string_of, to_sql, walk
 
 _THIS_SERVER = ("localhost", "127.0.0.1", "::1")
 _NO_SOURCE = "CREATE DICTIONARY d (k UInt64) PRIMARY KEY k SOURCE(NULL()) LAYOUT(DIRECT())"
@@ -37,13 +39,14 @@ def parse_dictionary(tree: Node, context: Context) -> CreateSpecialTable:
     columns = tuple(ColumnDefinition(each["name"], to_sql(each["attr_type"])) for each in attributes)
     facts, queries = _source(clauses["source"], attributes, name[0], context)
     tables: list[tuple[str, str]] = []
+    settings = assignments(checked_settings(settings_of(clauses.get("dict_settings"))))
     for key, text in queries.items():
         check_access(query := parse(text))
         if query["type"] != "SelectWithUnionQuery":
             raise BadArguments(f"The {key} of a dictionary must be a SELECT")
         qualify(query, "default")
         tables += [(each.database, each.table) for each in table_references(query, "default")]
-        facts[key] = to_sql(query)
+        facts[key] = f"SELECT * FROM ({to_sql(query)}) SETTINGS {settings}" if settings else to_sql(query)
     if any(database == "system" and table != "numbers" for database, table in tables):
         facts["refusal"] = "a system table is not supported as its source. Copy the rows to a table"
     for end in ("min", "max"):
@@ -83,6 +86,8 @@ def _source(
         key, value = pair["first"].lower(), pair["second"]
         if SECRET.search(key) or (kind == "http" and key == "value"):  # that of a header
             pair.update(second=string_node(HIDDEN), second_with_brackets=False)
+        elif kind != "clickhouse" and value["type"] == "Literal":
+            hide_url_password(value)
         elif kind == "clickhouse":
             fold_constant(value, context)
             given[key] = value["name"] if value["type"] == "Identifier" else string_of(value) or ""

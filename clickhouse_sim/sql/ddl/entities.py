@@ -24,7 +24,7 @@ from replica.metadata.rights import has_parameter
 from replica.protocol.quoting import backquote, string_literal, unescape
 from replica.sql_engine.syntax import Node, formatted, parse
 
-_KINDS = "USER|ROLE|QUOTA|SETTINGS PROFILE|WORKLOAD|RESOURCE|NAMED COLLECTION|FUNCTION"
+_KINDS = "USER|ROLE|QUOTA|SETTINGS PROFILE|WORKLOAD|RESOURCE|NAMED COLLECTION|FUNCTION|ROW POLICY|MASKING POLICY"
 _NAME = r"(?:\w+|`(?:[^`\\]|\\.)*`|'(?:[^'\\]|\\.)*')(?:@(?:\w+|'[^']*'|`[^`]*`))?"
 _NAMES = rf"{_NAME}(?:, {_NAME})*"
 _ON_CLUSTER = rf"(?: ON CLUSTER (?P<cluster>{_NAME}))?"
@@ -64,6 +64,8 @@ def entity_tree(sql: str) -> Node | None:
         raise NotImplementedInModel(
             f"{policy[2]} is not supported: ignoring it would change the results of queries. Leave it out of tests"
         )
+    if found := re.fullmatch(r"SHOW ROW POLICIES\b.*?( FORMAT \w+)?", text):  # there are none
+        return parse(f"SELECT '' AS name WHERE 0{found[1] or ''}")
     if found := _SHOW.fullmatch(text):
         return parse(_shown(found) + (found["format"] or ""))
     if found := _DEFAULT_ROLE.fullmatch(text):
@@ -149,7 +151,7 @@ def _grant(found: re.Match[str], database: str, user: str) -> ChangeRights:
         path: tuple[str, ...] = ()
         for item in reversed(items):  # ON follows the privileges that it applies to
             path = _path(item["place"], item["name"], database) if item["place"] else path
-            columns = [(each,) for each in _names(item["columns"])] or [()]
+            columns: list[tuple[str, ...]] = [(each,) for each in _names(item["columns"])] or [()]
             rights += [Right(item["name"], (*path, *column), *flags) for column in columns]
     names = tuple(user if name == "CURRENT_USER" else name for name in _names(found["names"]))
     return ChangeRights(names, tuple(rights), bool(found["all"]), "REPLACE" in options)

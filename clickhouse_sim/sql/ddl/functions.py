@@ -52,7 +52,7 @@ def functions_after(step: CreateEntities | DropEntities, earlier: Functions) -> 
                 found[name] = f"CREATE FUNCTION f AS {step.clauses['AS']}"
         return found
 
-    return functions if step.kind == "FUNCTION" else earlier
+    return functions if step.keyword == "FUNCTION" else earlier
 
 
 def parse_function(tree: Node) -> CreateEntities:
@@ -77,7 +77,8 @@ def expand_functions(tree: Node, functions: Functions) -> None:
     names -= {node["alias"] for node in walk(tree) if "alias" in node}  # WITH (x -> …) AS name
     if not names or not (defined := functions()).keys() & names:
         return
-    selects = [node for node in walk(tree) if node["type"] == "SelectQuery"]
+    is_definition = tree["type"] in ("CreateQuery", "AlterQuery")
+    selects = [node for node in walk(tree) if node["type"] == "SelectQuery" and not is_definition]
     for column in (each for select in selects for each in children(select, "select")):
         if "alias" not in column and any(call["name"] in defined for call in _calls(column)):
             column["alias"] = _column_name(column)

@@ -146,12 +146,16 @@ def _join_or_set(storage: Node, table: CreateMemoryTable) -> dict[str, str]:
     return {"keeps": keeps, "persistent": f"{is_on.get('persistent', True):d}", **{f"key {k}": "" for k in keys}}
 
 
+def hide_url_password(literal: Node) -> None:
+    if isinstance(text := literal["value"].get("value"), str):
+        literal["value"]["value"] = re.sub(r"(://[^/:@]*:)[^/]*@", rf"\1{HIDDEN}@", text)
+
+
 def _hide_secrets(storage: Node) -> dict[str, str]:
     for change in storage.get("settings", {}).get("changes", []):
         if SECRET.search(change["name"]):
             change["value"] = string_node(HIDDEN)["value"]
-        elif isinstance(text := change["value"].get("value"), str):
-            change["value"]["value"] = re.sub(r"(://[^/:@]*:)[^/]*@", rf"\1{HIDDEN}@", text)
+        hide_url_password(change)
     for argument in children(storage["engine"], "arguments"):
         pair = children(argument, "arguments")  # `name = value`, after a named collection
         if len(pair) == 2 and SECRET.search(pair[0].get("name", "")):

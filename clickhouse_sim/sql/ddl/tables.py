@@ -5,14 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
+from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.forwarders import parse_alias, parse_distributed
 from clickhouse_sim.sql.ddl.lenient import was_accepted
 from clickhouse_sim.sql.ddl.special import JOIN_SETTINGS, SPECIAL_ENGINES, special_table
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import GivenSource
+from clickhouse_sim.sql.query.system_views import is_built_in
+from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.servers import Replica
 from replica.api.commands import (
+    QUEUE_ENGINES,
     ColumnDefinition,
     CreateMemoryTable,
     CreateSpecialTable,
@@ -140,7 +144,9 @@ def copy_structure(tree: Node, context: Context, server: Replica) -> None:
     other: Node = {}
     if name[0] != "system":
         other = parse(server.execute(ShowCreateTable(*name))[0]["statement"])
-    if name[0] == "system" or other.get("is_dictionary"):
+    if is_built_in(TableName(*name)):
+        set_columns(other, select_columns(f"SELECT * FROM {name[0]}.{name[1]}", context, server))
+    elif name[0] == "system" or other.get("is_dictionary"):
         set_columns(
             other, (ColumnDefinition(row["name"], row["type"]) for row in server.execute(DescribeTable(*name)))
         )
@@ -170,6 +176,8 @@ def _engine(tree: Node) -> str:
 def _take_query_settings(tree: Node) -> dict[str, str]:
     """Remove and return the query's settings, which ClickHouse also accepts among the table's."""
     clause = tree["storage"].get("settings", {"changes": []})
+    if _engine(tree) in QUEUE_ENGINES:  # they also have all format settings
+        return settings_of(tree.get("settings_ast"))
     own = JOIN_SETTINGS if _engine(tree) == "Join" else ()
     taken = {
         name: text

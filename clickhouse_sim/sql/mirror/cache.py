@@ -126,7 +126,8 @@ def _replace(
     elif wanted.kind:
         statements += [f"CREATE {wanted.kind} {'IF NOT EXISTS' * (not name.table)} {quoted} {wanted.definition}"]
     if wanted.filled_from:
-        statements += [f"INSERT INTO {quoted} SELECT * FROM {wanted.filled_from}"]
+        columns = ", ".join(map(backquote, wanted.schema.names))
+        statements += [f"INSERT INTO {quoted} ({columns}) SELECT {columns} FROM {wanted.filled_from}"]
     # After a failure, the engine may have the old object, a part of the new one, or nothing.
     kind = wanted.kind if wanted.kind in ("", "DATABASE", "DICTIONARY") else "TABLE"
     if slot.kind and slot.kind != kind:

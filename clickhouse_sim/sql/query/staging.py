@@ -284,7 +284,7 @@ class _Plan:
         if engine == "Dictionary":
             return definitions.dictionary(clauses["statement"], source, rows.key)
         definition = f"{definitions.column_list(schema.columns)} {definitions.engine_clause(clauses['statement'])}"
-        return Mirrored("TABLE", definition, filled_from=definitions.quoted(source), version=rows.key)
+        return Mirrored("TABLE", definition, schema.stored, filled_from=definitions.quoted(source), version=rows.key)
 
     def _forwarder(self, engine: str, storage: Storage, target: TableName) -> Mirrored:
         schema = storage.schema

@@ -32,7 +32,9 @@ class Entity:
 
 @dataclass(frozen=True, slots=True)
 class CreateEntities:
-    kind: str
+    """In these commands, `keyword` is the `kind` of the entities."""
+
+    keyword: str
     names: tuple[str, ...]
     clauses: Mapping[str, str]
     if_not_exists: bool = False
@@ -43,7 +45,7 @@ class CreateEntities:
 class AlterEntities:
     """Replace the given clauses, and the name if `new_name` is set."""
 
-    kind: str
+    keyword: str
     names: tuple[str, ...]
     clauses: Mapping[str, str]
     if_exists: bool = False
@@ -52,7 +54,7 @@ class AlterEntities:
 
 @dataclass(frozen=True, slots=True)
 class DropEntities:
-    kind: str
+    keyword: str
     names: tuple[str, ...]
     if_exists: bool = False
 

@@ -2,6 +2,8 @@
 
 import pytest
 
+from clickhouse_sim.sql.statements import parse_statements
+from replica.api.commands import from_json, to_json
 from replica.api.errors import ClickHouseError, NotImplementedInModel
 
 
@@ -43,6 +45,7 @@ async def test_calls_are_replaced_without_confusing_names(cluster):
     assert await cluster.sql("SELECT total(x), total(total(x)) FROM (SELECT 1 AS x)") == [(32, 94)]
     assert await cluster.sql("WITH (x -> 5) AS total SELECT total(1)") == [(5,)]
     assert (await cluster.sql("DESCRIBE (SELECT total(1 + 1))"))[0][0] == "total(plus(1, 1))"
+    assert (await cluster.sql("CREATE VIEW v AS SELECT total(1); DESCRIBE v"))[0][0].startswith("arraySum(")
     for sql, error in {
         "SELECT ping()": "CANNOT_CREATE_RECURSIVE_FUNCTION",
         "CREATE FUNCTION f AS (x) -> f(x)": "CANNOT_CREATE_RECURSIVE_FUNCTION",
@@ -106,6 +109,12 @@ async def test_grants_and_revokes_add_up(cluster):
     assert await cluster.sql(f"GRANT SELECT ON d.t TO u; {rows}") == [("u", None, "SELECT")]
 
 
+def test_commands_survive_the_wire():
+    script = "CREATE ROLE r; ALTER ROLE r RENAME TO s; GRANT SELECT(a) ON t TO s; DROP ROLE s; DROP DICTIONARY d"
+    commands = parse_statements(script)
+    assert [from_json(to_json(each)) for each in commands] == commands
+
+
 async def test_a_workload_needs_its_parent(cluster):
     await cluster.start("r1")
     await cluster.sql("CREATE WORKLOAD a; CREATE OR REPLACE WORKLOAD b IN a SETTINGS priority = 5")
@@ -114,6 +123,7 @@ async def test_a_workload_needs_its_parent(cluster):
     ]
     assert await refusal(cluster, "DROP WORKLOAD a") == "BAD_ARGUMENTS"
     await cluster.sql("DROP WORKLOAD b; DROP WORKLOAD a; CREATE RESOURCE r (WRITE DISK d)")
+    await cluster.sql("DROP ROW POLICY IF EXISTS p ON t")
 
 
 @pytest.mark.parametrize(

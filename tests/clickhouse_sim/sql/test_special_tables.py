@@ -93,6 +93,12 @@ async def test_deleted_rows_of_a_join_stay_deleted(cluster):
         assert await scan(cluster, "j") == []
 
 
+async def test_a_join_table_has_its_materialized_columns(cluster):
+    await cluster.start("r1")
+    await cluster.sql("CREATE TABLE j (k UInt8, m UInt8 MATERIALIZED k + 1) ENGINE = Join(ANY, LEFT, k)")
+    assert await cluster.sql("INSERT INTO j VALUES (1); SELECT joinGet('j', 'm', 1::UInt8)") == [(2,)]
+
+
 async def test_a_materialized_view_can_own_a_join_table(cluster):
     await cluster.start("r1")
     await cluster.sql(BERTH + "CREATE MATERIALIZED VIEW v ENGINE = Join(ANY, LEFT, id) AS SELECT * FROM berth")
@@ -144,6 +150,7 @@ async def test_a_dictionary_is_a_snapshot_until_its_lifetime_ends_or_it_is_reloa
         ("CLICKHOUSE(QUERY 'SELECT id AS a, label AS b FROM berth')", "HASHED()", "LIFETIME(MIN 1 MAX 5)", 2),
         ("CLICKHOUSE(TABLE berth INVALIDATE_QUERY 'SELECT min(id) FROM berth')", "HASHED()", "LIFETIME(5)", 1),
         ("CLICKHOUSE(TABLE berth INVALIDATE_QUERY 'SELECT max(id) FROM berth')", "HASHED()", "LIFETIME(5)", 2),
+        ("CLICKHOUSE(TABLE berth)", "DIRECT()", "SETTINGS(limit = 1)", 1),
         ("NULL()", "HASHED()", "LIFETIME(5)", 0),
     ],
 )
@@ -156,11 +163,15 @@ async def test_the_sources_of_a_dictionary(cluster, source, layout, lifetime, ro
     assert await scan(cluster, "d") == [(1, "a"), (2, "b")][:rows]
 
 
-@pytest.mark.parametrize("source", ["MYSQL(HOST '127.0.0.1' ", "CLICKHOUSE(HOST 'other.invalid' "])
+@pytest.mark.parametrize(
+    "source", ["MYSQL(HOST '127.0.0.1' ", "CLICKHOUSE(HOST 'other.invalid' ", "HTTP(URL 'http://u:fish@127.0.0.1' "]
+)
 async def test_an_external_source_is_stored_without_its_password_and_never_read(cluster, source):
     await cluster.start("r1")
     await cluster.sql(BERTH + DICTIONARY.format(source + "TABLE berth PASSWORD 'fish')", "FLAT()", "LIFETIME(0)"))
-    assert "PASSWORD '[HIDDEN]'" in (await cluster.sql("SHOW CREATE DICTIONARY d"))[0][0]
+    ((statement,),) = await cluster.sql("SHOW CREATE DICTIONARY d")
+    assert "PASSWORD '[HIDDEN]'" in statement
+    assert "fish" not in statement
     with pytest.raises(ClickHouseError, match="nothing connects anywhere"):
         await scan(cluster, "d")
 
