@@ -34,6 +34,7 @@ PLAN_NAMES = (
     "altering",
     "engines",
     "table-statements",
+    "keeper-map",
     "dedupe",
     "partition-log",
 )

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from clickhouse_sim.simulation.runners.registry import ALL_PLANS, play
 from replica.api.errors import BadArguments, KeeperException, LimitExceeded
 
 CREATE = "CREATE TABLE latch (holder String, name String) ENGINE = KeeperMap('/latch', 3) PRIMARY KEY name;"
@@ -81,6 +82,12 @@ async def test_at_most_one_strict_insert_of_a_key_succeeds(cluster, loses_messag
         holder = (await holders(cluster))[name]
         assert winners == [holder] or (lost and not winners)  # the holder's retry found its own row
     assert bool(lost) == loses_messages
+
+
+def test_locks_survive_the_faults_of_the_simulator():
+    report = play(1, ALL_PLANS["keeper-map"])
+    assert report.acknowledged
+    assert report.faults
 
 
 async def test_a_strict_update_does_not_overwrite_a_concurrent_change(cluster):
