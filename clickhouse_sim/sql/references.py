@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
 from replica.api.errors import BadArguments, NotImplementedInModel
@@ -99,7 +99,7 @@ def references(tree: Node, database: str) -> Iterator[Reference]:
                 call = node["table_function"]
                 yield Reference(_name(_cluster_table(call, database), database), call, node, select)
             case "TableExpression" if is_view_call(call := node.get("table_function", {})):
-                parts = call["name"].split(".", 1) if call.get("is_compound_name") else [call["name"]]
+                parts = call["name"].split(".", 1)  # `db.view(…)` is printed as one quoted name
                 yield Reference(_name(parts, database), call, node, select)
             case "Function" if _IN.fullmatch(node["name"]) and len(arguments := children(node, "arguments")) == 2:
                 right = arguments[1]
@@ -160,6 +160,15 @@ def qualify(tree: Node, database: str) -> None:
             alias = {"alias": first["alias"]} if "alias" in first else {}
             first.clear()
             first.update(string_node(f"{database}.{name}"), **alias)
+
+
+def requalify(tree: Node, places: Mapping[TableName, TableName]) -> None:
+    """Make each `database.table.column` name the database to which its table has moved."""
+    moved = {name: place for name, place in places.items() if name != place}
+    for node in walk(tree) if moved else ():
+        parts = name_parts(node) if node["type"] == "Identifier" else []
+        if parts[1:] and (place := moved.get(TableName(*parts[:2]))):
+            node.update(identifier(place.database, *parts[1:]))
 
 
 def _common_names(select: Node) -> set[str]:

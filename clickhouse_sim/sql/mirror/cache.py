@@ -69,7 +69,7 @@ class _Mirror:
 
     def lease(self, keys: Mapping[TableName, str]) -> dict[TableName, _Slot]:
         for name in reversed(list(keys)):  # so that a database is evicted after its tables
-            slot = self.slots[name] = self.slots.pop(name, None) or _Slot()
+            slot = self.slots[name] = self.slots.pop(name) if name in self.slots else _Slot()
             slot.leased, slot.used_at = keys[name], time.monotonic()
             slot.users.append(threading.get_ident())
         return {name: self.slots[name] for name in keys}

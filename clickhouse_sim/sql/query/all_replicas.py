@@ -7,7 +7,6 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import replace
 
-from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.mirror.objects import Mirrored
 from clickhouse_sim.sql.query import definitions
@@ -25,7 +24,7 @@ from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import describe
 from replica.sql_engine.syntax import Node, parse, to_sql
 
-Stage = Callable[[Node, Context, Source, Cancellation], AbstractContextManager[tuple[Connection, str]]]
+Stage = Callable[[Node, Context, Source], AbstractContextManager[tuple[Connection, str]]]
 
 _VIRTUAL = re.compile(r"_(part|partition|block)(_\w+)?|_sample_factor|_disk_name|_row_exists")
 _OF_RESULT = re.compile(r"limit|offset|extremes|max_result_\w+|output_format_\w+")
@@ -38,7 +37,6 @@ def gathered(
     paths: Sequence[str],
     context: Context,
     source: Source,
-    cancellation: Cancellation,
     staged: Stage,
     *,
     whole: bool,
@@ -66,12 +64,13 @@ def gathered(
         )
         replace_call(call, identifier(f"_{text}"))
     settings = {key: value for key, value in context.settings.items() if not _OF_RESULT.fullmatch(key)}
-    blocks, columns = [], []
+    blocks: list[bytes] = []
+    columns: list[Column] = []
     for number, member in members:
         values = {key: f"toUInt32({number})" if text == "{number}" else text for key, text in hidden.items()}
         extra = (text if text == backquote(key) else f"{text} AS {backquote(key)}" for key, text in values.items())
         select = parse(f"SELECT {', '.join([*visible, *extra])} {tail}")
-        with staged(select, replace(context, settings=settings), source_on(member, source), cancellation) as (
+        with staged(select, replace(context, settings=settings), source_on(member, source)) as (
             each,
             sql,
         ):

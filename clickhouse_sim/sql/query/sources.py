@@ -84,10 +84,12 @@ class ClusterSource:
 
     def describe(self, name: TableName) -> Storage:
         with self.servers.connect(self.servers.local()) as replica:
-            schema = described_schema(replica, name.database, name.table)
             if name.database == SYSTEM:
-                return Storage(schema, {})
+                return Storage(described_schema(replica, name.database, name.table), {})
             clauses = replica.execute(DescribeStorage(name.database, name.table))[0]
+            if "is_parameterized" in clauses:  # a schema cannot be empty
+                return Storage(_schema_of((("dummy", "UInt8", None, "DEFAULT"),)), clauses)
+            schema = described_schema(replica, name.database, name.table)
         return Storage(with_queue_columns(schema, clauses.get("own_engine", "")), clauses)
 
     def scan(self, name: TableName, columns: TableSchema, paths: Sequence[str], member: Member | None) -> pa.Table:

@@ -1,74 +1,32 @@
-"""Find what a query reads, and have the mirror hold it while the query runs.
-
-Users' tables, views and dictionaries keep their names. Rows that belong to one query, such as those of a system
-table or an inserted block, go into a private database, and the query is changed to name that database.
-"""
+"""Have the mirror hold what a query reads, for as long as the query runs."""
 
 from __future__ import annotations
 
-import json
-import re
-from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
-
-import pyarrow as pa
-import pyarrow.compute as pc
+from functools import partial
 
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.mirror.cache import MIRRORS
-from clickhouse_sim.sql.mirror.objects import ABSENT, DATABASE, Mirrored
 from clickhouse_sim.sql.mirror.part_folders import DefinitionRefused
-from clickhouse_sim.sql.query import definitions, system_views
-from clickhouse_sim.sql.query.all_replicas import gathered
-from clickhouse_sim.sql.query.server_functions import (
-    is_shard_call,
-    keep_column_names,
-    own_calls,
-    replace_call,
-    replace_server_calls,
-)
-from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, Source, Storage, table_names
-from clickhouse_sim.sql.query.usage import mentioned_names, only_counts, rows_for_limit, takes_all_columns
+from clickhouse_sim.sql.query.plan import Plan
+from clickhouse_sim.sql.query.sources import ClusterSource, Source
+from clickhouse_sim.sql.query.usage import rows_for_limit
 from clickhouse_sim.sql.query_settings import select_settings
-from clickhouse_sim.sql.references import Reference, TableName, identifier, lookups, possible_tables, references
-from clickhouse_sim.sql.session import parse_change
-from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
-from clickhouse_sim.sql.znode_paths import ZOOKEEPER, path_expressions
+from clickhouse_sim.sql.references import references
 from replica.api.errors import (
-    BadArguments,
-    ClickHouseError,
     NoSuchDataPart,
-    NotImplementedInModel,
-    TooDeepRecursion,
-    UnknownDatabase,
-    UnknownFunction,
-    UnknownTable,
 )
-from replica.protocol.quoting import backquote, string_literal
-from replica.schema import Column, TableSchema, parse_type
-from replica.schema.virtual_columns import VIRTUAL_COLUMNS
-from replica.sql_engine.guard import check_access
-from replica.sql_engine.port import PRIVATE_MARK, Connection
+from replica.protocol.quoting import backquote
+from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import assignments
 from replica.sql_engine.syntax import (
     Node,
-    children,
     copied,
-    name_parts,
-    parse,
-    parse_expressions,
-    string_node,
-    string_of,
     to_sql,
-    walk,
 )
-
-_MAX_DEPTH = 32
-_SHARD_NUM = Column("_shard_num", parse_type("UInt32"), "1", "ALIAS")
-_LOOKUP = re.compile(r"dict|joinGet", re.IGNORECASE)
 
 
 @contextmanager
@@ -80,10 +38,11 @@ def staged(
     if isinstance(source, ClusterSource) and (rows := rows_for_limit(tree, settings)):
         source = replace(source, enough_rows={each.name: rows for each in references(tree, context.database)})
     with ExitStack() as stack:
-        lane, failed = stack.enter_context(MIRRORS.lane()), None
+        lane = stack.enter_context(MIRRORS.lane())
+        failed: list[str] = []
         refused: set[str] = set()
         while True:
-            plan = _Plan(context, source, cancellation, lane, refused)
+            plan = Plan(context, source, lane, refused, partial(staged, cancellation=cancellation))
             sql = to_sql(plan.query(copied(tree)))
             try:
                 engine = stack.enter_context(MIRRORS.holding(plan.objects, cancellation.check))
@@ -91,335 +50,12 @@ def staged(
             except DefinitionRefused as refusal:
                 refused.add(refusal.definition)
             except NoSuchDataPart:  # merged or dropped since it was listed
-                if failed == (failed := [each.key for each in plan.objects.values() if each.parts]):
+                keys = [each.key for each in plan.objects.values() if each.parts]
+                if keys == failed:
                     raise
+                failed = keys
         # One thread keeps the rows of a table in the order of their parts.
         settings = {"max_threads": "1", **settings} if plan.reads_tables else settings
         preamble = [f"USE {backquote(context.database)}"] * (context.database != "default")
         preamble += [f"SET {assignments(settings)}"] * bool(settings)
         yield stack.enter_context(cancellation.connect(engine, "; ".join(preamble))), sql
-
-
-class _Plan:
-    """The objects of one query, each after those that it reads."""
-
-    def __init__(
-        self, context: Context, source: Source, cancellation: Cancellation, lane: int, refused: set[str]
-    ) -> None:
-        self._refused = refused
-        self._context = context
-        self._source = source
-        self._cancellation = cancellation
-        self._lane = lane
-        self._private = 0
-        self._trail: list[TableName] = []
-        self._mentioned: set[str] = set()
-        self._unstored: dict[str, TableName] = {}
-        self._settings = dict(context.effective_settings)  # of the SELECT around the view being planned
-        self.objects: dict[TableName, Mirrored] = {}
-        self.reads_tables = False
-
-    def query(self, tree: Node) -> Node:
-        """Add what a statement needs, and return it as the engine must run it."""
-        if (
-            self._context.database not in ("default", SYSTEM)
-            and self._context.database.lower() != "information_schema"
-        ):
-            self.objects[TableName(self._context.database, "")] = DATABASE
-        if isinstance(self._source, ClusterSource) and only_counts(tree, self._settings):
-            (table,) = references(tree, self._context.database)
-            if not system_views.is_built_in(table.name) and self._counts_parts(self._source.describe(table.name)):
-                rows = parse(f"SELECT * FROM numbers({self._source.count(table.name)})")
-                table.replace({"type": "Subquery", "children": [rows]}, table.name.table)
-                return tree
-        self._select(tree)
-        for column in sorted(self._mentioned & set(self._unstored)):
-            raise NotImplementedInModel(
-                f"Column {column} is not supported for {self._unstored[column]}, whose settings keep it through merges"
-            )
-        return tree
-
-    @staticmethod
-    def _counts_parts(storage: Storage) -> bool:
-        return storage.clauses.get("engine", "").endswith("MergeTree")
-
-    def _select(self, tree: Node) -> Node:
-        check_access(tree)
-        database = self._context.database
-        for select in [node for node in walk(tree) if node["type"] == "SelectQuery"]:
-            _restrict_settings(select)
-            keep_column_names(select)
-        mentioned, whole = mentioned_names(tree), takes_all_columns(tree)
-        self._mentioned |= mentioned
-        found, unsure = list(references(tree, database)), list(possible_tables(tree, database))
-        remote = [each for each in found if each.all_replicas or (each.is_remote and _SHARD_NUM.name in mentioned)]
-        paths = self._paths([each for each in found if each.name == ZOOKEEPER])
-        places: dict[TableName, TableName] = {}
-        for each in remote:
-            context = replace(self._context, settings=self._settings_at(tree, each))
-            table = gathered(each, mentioned, paths, context, self._source, self._cancellation, staged, whole=whole)
-            places[each.name] = self._add_private(each.name, table)
-            each.move_to(places[each.name])
-        for each in found:
-            calls = [] if each in remote else own_calls(each.select, is_shard_call)
-            for call in calls if calls and (each.is_remote or self._is_distributed(each)) else ():
-                replace_call(call, parse_expressions("toUInt32(1)")[0])  # there is one shard
-        replace_server_calls(tree, self._context, self._source)
-        groups: dict[TableName, list[Reference]] = defaultdict(list)
-        for each in found:
-            if each not in remote:
-                groups[each.name].append(each)
-        outer = self._settings
-        for name, group in groups.items():
-            self._settings = self._settings_at(tree, group[0])
-            takes_all = whole or not all(each.table_expression for each in group)
-            if place := self._referenced(name, group, mentioned, paths, whole=takes_all):
-                places[name] = place
-                for each in group:
-                    each.move_to(place)
-            self._settings = outer
-        for call in [node["table_function"] for node in walk(tree) if "table_function" in node]:
-            if call["name"].lower() == "merge":
-                self._merge(call, mentioned, whole=whole)
-        for call, name in lookups(tree, database, self._constant):
-            self._looked_up(call, name)
-        for name in unsure:  # what the engine holds under these names may be stale
-            if name.database != SYSTEM:
-                self.objects.setdefault(name, ABSENT)
-        _requalify(tree, places)
-        return tree
-
-    def _is_distributed(self, reference: Reference) -> bool:
-        if not reference.table_expression or system_views.is_built_in(reference.name):
-            return False
-        return self._source.describe(reference.name).clauses.get("own_engine") == "Distributed"
-
-    def _referenced(
-        self, name: TableName, group: list[Reference], mentioned: frozenset[str], paths: list[str], *, whole: bool
-    ) -> TableName | None:
-        try:
-            place = self._place(name, mentioned, paths, whole=whole)
-        except (UnknownTable, UnknownDatabase) as error:
-            if calls := [each.node["name"] for each in group if each.is_view_call]:
-                raise UnknownFunction(f"Unknown table function or view {calls[0]}. {error.message}") from None
-            if name.database == SYSTEM or any(each.table_expression for each in group):
-                raise
-            return None  # a column after IN
-        if "is_inserted" in self._clauses.get(name, {}):  # a view's source ignores FINAL
-            for each in group:
-                (each.table_expression or {}).pop("final", None)
-        return place
-
-    @property
-    def _clauses(self) -> Mapping[TableName, Mapping[str, str]]:
-        return getattr(self._source, "clauses", {})
-
-    def _place(self, name: TableName, mentioned: frozenset[str], paths: Sequence[str], *, whole: bool) -> TableName:
-        """Add a table or view with all that it reads, and return its name in the engine."""
-        if name in system_views.ENGINE_TABLES or self.objects.get(name, ABSENT) is not ABSENT:
-            return name
-        if name in self._trail or len(self._trail) > _MAX_DEPTH:
-            raise TooDeepRecursion("Views refer to each other in a cycle or are nested too deeply: drop one of them")
-        self._trail.append(name)
-        try:
-            if select := self._built_in(name):
-                return self._add_private(name, Mirrored("VIEW", f"AS {select}"))
-            storage = self._source.describe(name)
-            self.reads_tables = True
-            clauses, is_own = storage.clauses, name.database in (SYSTEM, TEMPORARY_DATABASE)
-            self._computed_columns(name, storage)
-            if "statement" in clauses or not (is_own or "is_given" in clauses):
-                return self._add(name, self._table(name, storage))
-            if "mirror_engine" in clauses:
-                return self._add_private(name, self._table(name, storage))
-            schema = definitions.used_columns(storage.schema, mentioned, whole=whole)
-            is_empty = name == ZOOKEEPER and not paths
-            rows = (
-                schema.arrow_schema.empty_table() if is_empty else self._source.scan(name, schema.stored, paths, None)
-            )
-            extra = definitions.name_columns(name, schema, mentioned)
-            return self._add_private(name, definitions.memory_table(schema, rows, extra))
-        finally:
-            self._trail.pop()
-
-    def _built_in(self, name: TableName) -> str:
-        """Return the SELECT that defines a system table, if one does."""
-        if name == system_views.SETTINGS:
-            return system_views.settings_select(self._context)
-        if name in system_views.FIXED_TABLES:
-            return system_views.constant_select(*system_views.FIXED_TABLES[name])
-        if name == system_views.FUNCTIONS:
-            defined = self._select(parse("SELECT name, create_query FROM system.user_defined_functions"))
-            return system_views.functions_select(to_sql(defined))
-        if name == system_views.CLUSTERS:
-            return system_views.clusters_select(self._source.servers)
-        select = system_views.information_schema_select(name)
-        return select and to_sql(self._select(parse(select)))
-
-    def _table(self, name: TableName, storage: Storage) -> Mirrored:
-        schema, clauses = storage.schema, storage.clauses
-        engine = clauses.get("own_engine", "")
-        if "mirror_engine" in clauses:
-            self._unstored |= dict.fromkeys(clauses.get("unstored_columns", "").split(), name)
-            columns = definitions.column_list(schema.columns, clauses.get("mirror_elements", ""))
-            if (definition := f"{columns} ENGINE = {clauses['mirror_engine']}") not in self._refused:
-                return Mirrored("TABLE", definition, schema.stored, self._source.parts(name, schema.stored))
-            if not clauses["mirror_engine"].startswith("MergeTree") and self._settings.get("final", "0") != "0":
-                raise NotImplementedInModel(f"FINAL is not supported for {name}: ClickHouse refuses its definition")
-            virtual = [each for each in VIRTUAL_COLUMNS if each.name in self._mentioned and each.name not in schema]
-            schema = TableSchema((*schema.columns, *map(definitions.hidden, virtual)))
-        if engine == "View":
-            columns = "" if "is_parameterized" in clauses else definitions.column_list(schema.columns)
-            return Mirrored("VIEW", f"{columns} AS {to_sql(self._select(parse(clauses['select'])))}")
-        if "target_table" in clauses:
-            return self._forwarder(engine, storage, TableName(clauses["target_database"], clauses["target_table"]))
-        if engine == "Merge":
-            call = parse(clauses["statement"])["storage"]["engine"]
-            self._merge(call, frozenset((*schema.names, *self._mentioned)), whole=False, own=name)
-            return Mirrored("TABLE", f"{definitions.column_list(schema.columns)} ENGINE = {to_sql(call)}")
-        rows = definitions.memory_table(schema, self._source.scan(name, schema.stored, (), None))
-        if engine not in ("Dictionary", "Join", "Set"):
-            return rows
-        source = self._add(TableName(name.database, f"{name.table}{PRIVATE_MARK}"), rows)
-        if engine == "Dictionary":
-            return definitions.dictionary(clauses["statement"], source, rows.key)
-        definition = f"{definitions.column_list(schema.columns)} {definitions.engine_clause(clauses['statement'])}"
-        return Mirrored("TABLE", definition, schema.stored, filled_from=definitions.quoted(source), version=rows.key)
-
-    def _forwarder(self, engine: str, storage: Storage, target: TableName) -> Mirrored:
-        schema = storage.schema
-        place = self._place(target, frozenset((*schema.names, *self._mentioned)), (), whole=False)
-        if engine == "Alias":
-            return Mirrored(
-                "TABLE", f"ENGINE = Alias({string_literal(place.database)}, {string_literal(place.table)})"
-            )
-        extra = []
-        if engine == "Distributed":
-            extra = definitions.name_columns(target, schema, self._mentioned)
-            extra += [_SHARD_NUM] * (_SHARD_NUM.name in self._mentioned and _SHARD_NUM.name not in schema)
-            held = schema if system_views.is_built_in(target) else self._source.describe(target).schema
-            if any(each in held and each not in held.stored for each in schema.stored.names):
-                # Of the engines that forward, only Merge reads the target's ALIAS columns.
-                merge = f"Merge({string_literal(place.database)}, {_only([place.table])})"
-                return Mirrored("TABLE", f"{definitions.column_list((*schema.columns, *extra))} ENGINE = {merge}")
-        return definitions.forwarder((*schema.columns, *extra), place)
-
-    def _computed_columns(self, name: TableName, storage: Storage) -> None:
-        """Add the dictionaries and Join tables that ALIAS columns read."""
-        for column in storage.schema.columns:
-            if column.default_kind == "ALIAS" and _LOOKUP.search(column.default or ""):
-                for call, other in lookups(parse(f"SELECT {column.default}"), name.database, self._constant):
-                    self._looked_up(call, other)
-
-    def _looked_up(self, call: str, name: TableName) -> None:
-        """Add what a function such as dictGet names. If nothing has that name, the engine reports it."""
-        try:
-            if self._place(name, frozenset(), (), whole=True) != name:
-                raise NotImplementedInModel(f"Function {call} is not supported for {name}")
-        except (UnknownTable, UnknownDatabase):
-            self.objects.setdefault(name, ABSENT)
-
-    def _merge(self, call: Node, mentioned: frozenset[str], *, whole: bool, own: TableName | None = None) -> None:
-        """Add the tables that `merge(…)` or `Merge(…)` matches, and make it match no others that the engine holds."""
-        arguments = children(call, "arguments")
-        if not 1 <= len(arguments) <= 2:
-            raise BadArguments(f"{call['name']} takes a database and a regular expression for table names")
-        first = arguments[0] if len(arguments) > 1 else string_node("")
-        names = [each for each in table_names(self._source) if each != own and each.database != TEMPORARY_DATABASE]
-        if first["type"] == "Function" and first["name"] == "REGEXP":
-            pattern = self._constant(children(first, "arguments")[0])
-            names = [each for each in names if _matches(each.database, pattern)]
-        else:
-            database = (
-                first["name"] if first["type"] == "Identifier" else self._constant(first)
-            ) or self._context.database
-            names = [each for each in names if each.database == database]
-        pattern = self._constant(arguments[-1])
-        places = [self._place(each, mentioned, (), whole=whole) for each in names if _matches(each.table, pattern)]
-        databases, tables = sorted({each.database for each in places}), sorted({each.table for each in places})
-        for name in (TableName(database, table) for database in databases for table in tables):
-            if name != own:
-                self.objects.setdefault(name, ABSENT)
-        exact = parse(f"SELECT f(REGEXP({_only(databases)}), {_only(tables)})")
-        call["arguments"] = children(children(exact, "list_of_selects")[0], "select")[0]["arguments"]
-
-    def _constant(self, expression: Node) -> str:
-        """Evaluate an argument that names a table."""
-        if (text := string_of(expression)) is not None:
-            return text
-        try:
-            return self._values(f"SELECT {to_sql(expression)}")[0]
-        except ClickHouseError as error:
-            raise NotImplementedInModel(
-                f"Cannot compute the name {to_sql(expression)} by itself: write it as a string. {error.message}"
-            ) from None
-
-    def _values(self, select: str) -> list[str]:
-        context = replace(self._context, settings={})
-        with staged(parse(select), context, self._source, self._cancellation) as (connection, sql):
-            lines = connection.query(sql, "JSONCompactEachRow").text.split("\n")[:-1]
-        values = (json.loads(line)[0] for line in lines)
-        return [str(each) for value in values for each in (value if isinstance(value, list) else [value])]
-
-    def _paths(self, group: list[Reference]) -> list[str]:
-        paths: list[str] = []
-        for reference in group:
-            constants = ", ".join(map(to_sql, children(reference.select, "with")))
-            for value in path_expressions(reference):
-                if (path := string_of(value)) is not None:
-                    paths.append(path)
-                else:
-                    select = f"SELECT {'* FROM ' if value['type'] == 'Subquery' else ''}{to_sql(value)}"
-                    paths += self._values(f"WITH {constants} {select}" if constants else select)
-        return paths
-
-    def _settings_at(self, tree: Node, reference: Reference) -> dict[str, str]:
-        """Return the settings with those of the SELECTs around a reference."""
-        settings = dict(self._settings)
-        for select in walk(tree):
-            if (
-                select["type"] == "SelectQuery"
-                and "settings" in select
-                and any(each is reference.select for each in walk(select))
-            ):
-                settings |= parse_change(select["settings"]).settings
-        return settings
-
-    def _add(self, name: TableName, table: Mirrored) -> TableName:
-        self.objects.setdefault(TableName(name.database, ""), DATABASE)
-        self.objects.pop(name, None)
-        self.objects[name] = table
-        return name
-
-    def _add_private(self, name: TableName, table: Mirrored) -> TableName:
-        self._private += 1
-        return self._add(TableName(f"{name.database}{PRIVATE_MARK}{self._lane}_{self._private}", name.table), table)
-
-
-def _matches(name: str, pattern: str) -> bool:
-    """Arrow uses RE2, as ClickHouse does."""
-    try:
-        return bool(pc.match_substring_regex(name, pattern).as_py())
-    except pa.ArrowInvalid as problem:
-        raise BadArguments(f"Cannot compile the regular expression {pattern!r}: {problem}") from None
-
-
-def _only(names: Sequence[str]) -> str:
-    """Return the literal of a regular expression that matches only the names."""
-    escaped = (re.sub(r"[!-/:-@\[-^`{-~]", r"\\\g<0>", each) for each in names)
-    return string_literal(f"^({'|'.join(escaped)})$")
-
-
-def _requalify(tree: Node, places: Mapping[TableName, TableName]) -> None:
-    """Make each `database.table.column` name the table's private database."""
-    moved = {(name.database, name.table): place.database for name, place in places.items() if name != place}
-    for node in walk(tree) if moved else ():
-        if node["type"] == "Identifier" and (database := moved.get(tuple(name_parts(node)[:2]))):  # type: ignore[arg-type]
-            node.update(identifier(database, *name_parts(node)[1:]))
-
-
-def _restrict_settings(select: Node) -> None:
-    """Apply the rules for session settings to the SETTINGS clause of a subquery or view."""
-    if settings := select_settings(parse_change(select.pop("settings", {})).settings):
-        changes = [{"name": name, "value": string_node(value)["value"]} for name, value in settings.items()]
-        select["settings"] = {"type": "SetQuery", "changes": changes}

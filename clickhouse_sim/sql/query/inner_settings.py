@@ -1,0 +1,30 @@
+"""The SETTINGS clauses of subqueries and views."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from clickhouse_sim.sql.query_settings import select_settings
+from clickhouse_sim.sql.references import Reference
+from clickhouse_sim.sql.session import parse_change
+from replica.sql_engine.syntax import (
+    Node,
+    string_node,
+    walk,
+)
+
+
+def restrict_settings(select: Node) -> None:
+    """Apply the rules for session settings to the SETTINGS clause of a subquery or view."""
+    if settings := select_settings(parse_change(select.pop("settings", {})).settings):
+        changes = [{"name": name, "value": string_node(value)["value"]} for name, value in settings.items()]
+        select["settings"] = {"type": "SetQuery", "changes": changes}
+
+
+def settings_at(reference: Reference, tree: Node, outer: Mapping[str, str]) -> dict[str, str]:
+    """Return the outer settings, overridden by those of the SELECTs around a reference."""
+    settings = dict(outer)
+    for select in (node for node in walk(tree) if node["type"] == "SelectQuery" and "settings" in node):
+        if any(each is reference.select for each in walk(select)):
+            settings |= parse_change(select["settings"]).settings
+    return settings
