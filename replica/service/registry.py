@@ -9,6 +9,7 @@ from typing import Any
 from replica.api.commands import (
     ColumnDefinition,
     CreateDatabase,
+    CreateDistributed,
     CreatePlainView,
     CreateTable,
     CreateView,
@@ -40,6 +41,7 @@ from replica.runtime.environment import QueryEngine
 from replica.state.dictionary import Dictionary
 from replica.state.memory import MemoryTable
 from replica.system_tables import SYSTEM_TABLES, system_table
+from replica.system_tables.tables import system_engine
 
 DEFAULT_DATABASE = "default"
 SYSTEM_DATABASE = "system"
@@ -132,7 +134,9 @@ class TableRegistry:
         if command.database == SYSTEM_DATABASE:
             system_table(command.table)
             return row
-        found = self.shown(self.views.chain((command.database, command.table))[-1])
+        found = self.views.definition((command.database, command.table))
+        if not (isinstance(found, CreateDistributed) and found.target_database == SYSTEM_DATABASE):
+            found = self.shown(self.views.chain((command.database, command.table))[-1])
         if isinstance(found, CreateTable):
             row.update(order_by=found.order_by, partition_by=found.partition_by, sample_by=found.sample_by)
             if found.merging_mode:
@@ -155,7 +159,8 @@ class TableRegistry:
             comment = comment_clause(self.databases[command.database].comment)
             return words("CREATE DATABASE", backquote_if_needed(command.database), "ENGINE = Atomic", comment)
         if command.database == SYSTEM_DATABASE:
-            raise UnknownTable(f"There is no metadata of table {command.table} in database {SYSTEM_DATABASE}")
+            columns = ", ".join(f"`{each.name}` {each.type}" for each in system_table(command.table).columns.columns)
+            return f"CREATE TABLE system.{command.table} ({columns}) ENGINE = {system_engine(command.table)}"
         try:
             definition = self.shown(name)
         except UnknownTable as problem:

@@ -105,7 +105,7 @@ from replica.service.rename_journal import complete_renames
 from replica.service.table_names import TableNames
 from replica.state.special import SpecialTable
 from replica.state.stored_table import ServerShare, StoredTable
-from replica.system_tables import Asked, scan_system_table, system_table
+from replica.system_tables import SYSTEM_TABLES, Asked, scan_system_table, system_table
 from replica.system_tables.definition_times import DefinitionTimes
 from replica.system_tables.partition_values import load_partition_values
 from replica.telemetry.query_log import QueryLog
@@ -477,6 +477,7 @@ class Server:
             refreshes=list(self._refreshes.tasks.values()),
             modified=self._note_definitions(),
             databases=[each for _, each in sorted(self._registry.databases.items())],
+            system_tables=SYSTEM_TABLES,
             queries=self.queries,
             detached=[
                 (each, name in self._registry.permanently_detached)

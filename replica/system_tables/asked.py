@@ -32,6 +32,7 @@ class Asked:
     dependents: Sequence[tuple[Dependent, Sequence[ColumnDefinition]]] = ()
     memory: Sequence[MemoryTable] = ()
     databases: Sequence[CreateDatabase] = ()
+    system_tables: Mapping[str, SystemTable] = field(default_factory=dict)
     queries: QueryLog | None = None
     detached: Sequence[tuple[Definition, bool]] = ()  # each with whether it is permanent
     refreshes: Sequence[RefreshTask] = ()

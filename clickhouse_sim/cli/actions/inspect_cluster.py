@@ -300,7 +300,7 @@ def _engine(table: str, addresses: Iterable[str]) -> str:
     wanted = parse_table_name(table)
     for address in addresses:
         for row in system_rows(address, "tables"):
-            if (row["database"], row["name"]) == wanted:
+            if (row["database"], row["name"]) == wanted and row["database"] != "system":
                 return str(row["engine"])
     raise UnknownTable(f"no replica has a table {'.'.join(wanted)}")
 

@@ -84,7 +84,8 @@ class Plain:
         return sorted((await self.replica.server.scan("default", "t", ["k"]))["k"].to_pylist())
 
     async def rows_of(self, system_table: str) -> list[dict[str, Any]]:
-        return (await self.replica.server.scan("system", system_table)).to_pylist()
+        rows = (await self.replica.server.scan("system", system_table)).to_pylist()
+        return [row for row in rows if row.get("database") != "system"]
 
     def active(self) -> list[str]:
         return [str(part.name) for part in self.table.state.store.active_parts()]

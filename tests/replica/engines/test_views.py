@@ -356,7 +356,8 @@ async def test_definitions_outlive_a_restart_and_can_be_looked_at(cluster: Clust
         "CREATE TABLE default.al\n(\n    `k` UInt64,\n    `v` String\n)\nENGINE = Alias('default.big')"
     )
     assert [row["name"] for row in await r1.server.execute(DescribeTable("default", "mv"))] == ["k"]
-    tables = {row["name"]: row for row in (await r1.server.scan("system", "tables")).to_pylist()}
+    listed = (await r1.server.scan("system", "tables")).to_pylist()
+    tables = {row["name"]: row for row in listed if row["database"] != "system"}
     assert [(name, row["engine"], row["as_select"]) for name, row in tables.items()] == [
         ("al", "Alias", ""),
         ("big", "ReplicatedMergeTree", ""),

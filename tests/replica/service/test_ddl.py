@@ -34,7 +34,7 @@ async def state(cluster):
     server = cluster.server("r1")
     tables = await server.scan("system", "tables", ["database", "name", "engine", "comment", "total_rows"])
     # The names of inner tables contain a UUID, which depends on the seed.
-    listed = [{**row, "name": row["name"][:9]} for row in tables.to_pylist()]
+    listed = [{**row, "name": row["name"][:9]} for row in tables.to_pylist() if row["database"] != "system"]
     databases = await server.scan("system", "databases", ["name"])
     return listed, databases.to_pylist(), await (await cluster.session()).exists(TABLE.log) is not None
 
@@ -117,7 +117,7 @@ async def test_a_schema_survives_a_restart_and_is_dropped_with_its_database(clus
     )
     await sql("CREATE VIEW w AS SELECT -k AS n FROM v")
     await sql("INSERT INTO m VALUES (1)")
-    listing = "SELECT uuid, create_table_query FROM system.tables"
+    listing = "SELECT uuid, create_table_query FROM system.tables WHERE database != 'system'"
     before, session = await sql(listing), await cluster.session()
     await cluster.stop("r1")
     sql = SqlSession((await cluster.start("r1")).server)

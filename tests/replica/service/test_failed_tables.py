@@ -113,7 +113,7 @@ async def assert_can_be_dropped(cluster: Cluster) -> None:
     await asyncio.sleep(120)
     assert cluster.server("r1").is_writable
     await restarted(cluster)
-    assert [each["name"] for each in await rows(cluster, "tables")] == ["other"]
+    assert [each["name"] for each in await rows(cluster, "tables") if each["database"] != "system"] == ["other"]
 
 
 async def add_intersecting(cluster: Cluster, prefix: str) -> list[str]:

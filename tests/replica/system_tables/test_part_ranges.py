@@ -60,7 +60,7 @@ async def test_what_follows_from_the_definition(cluster):
         "SELECT part_type, projections[1], toUInt32(recompression_ttl_info.max[1]) FROM system.parts"
     ) == [("Wide", "p q", 205)]
     assert await cluster.sql("SELECT data_uncompressed_bytes FROM system.columns WHERE name = 'u'") == [(16,)]
-    assert await cluster.sql("SELECT partition_key FROM system.tables") == [("(e, w)",)]
+    assert await cluster.sql("SELECT partition_key FROM system.tables WHERE database = 'default'") == [("(e, w)",)]
 
 
 async def test_modification_times_and_the_totals_of_a_view(cluster):

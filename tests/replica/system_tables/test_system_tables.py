@@ -446,12 +446,16 @@ async def test_settings_tell_their_limits_and_a_table_what_it_has_altered(cluste
     shown = {name: settings["old_parts_lifetime"][name] for name in ("value", "default", "changed", "type", "min")}
     assert shown == {"value": "480", "default": "480", "changed": 0, "type": "Seconds", "min": None}
     await r1.server.execute(AlterSettings("default", "t", {"old_parts_lifetime": "7"}))
-    (row,) = await table_of(r1, "tables")
+    row, *others = await table_of(r1, "tables")
+    assert {each["database"] for each in others} == {"system"}
+    assert ("query_log", "SystemQueryLog") in [(each["name"], each["engine"]) for each in others]
     assert row["engine_full"].endswith(", index_granularity = 8192, old_parts_lifetime = 7")
     assert row["create_table_query"].startswith("CREATE TABLE default.t (`k` UInt64, `v` String) ENGINE = Repl")
     (shown,) = await r1.server.execute(ShowCreateTable("default", "t"))
     assert "old_parts_lifetime = 7" in shown["statement"]
     with pytest.raises(CannotGetCreateTableQuery, match=r"default\.u does not exist"):
         await r1.server.execute(ShowCreateTable("default", "u"))
-    with pytest.raises(UnknownTable, match="no metadata"):
-        await r1.server.execute(ShowCreateTable("system", "parts"))
+    (shown,) = await r1.server.execute(ShowCreateTable("system", "macros"))
+    assert shown["statement"].endswith("`substitution` String\n)\nENGINE = SystemMacros")
+    with pytest.raises(UnknownTable):
+        await r1.server.execute(ShowCreateTable("system", "nope"))
