@@ -25,6 +25,7 @@ from replica.api.errors import (
     TooDeepRecursion,
     UnknownDatabase,
     UnknownTable,
+    UnsupportedMethod,
 )
 from replica.engines.merge_tree import PlainTable
 from replica.engines.replicated_merge_tree import ReplicatedTable
@@ -35,7 +36,7 @@ from replica.metadata.mirrored import mirrored_clauses
 from replica.protocol.quoting import did_you_mean
 from replica.runtime.environment import QueryEngine, Snapshot
 from replica.schema import TableSchema
-from replica.schema.virtual_columns import with_part
+from replica.schema.virtual_columns import PART, with_part
 from replica.state.failed import FailedTable
 from replica.state.memory import MemoryTable
 
@@ -43,6 +44,10 @@ Table = ReplicatedTable | PlainTable
 Forwarder = CreateView | CreateAlias | CreateDistributed
 Name = tuple[str, str]
 """Database and name."""
+
+
+def is_parameterized(definition: Definition | None) -> bool:
+    return isinstance(definition, CreatePlainView) and not definition.columns
 
 
 class Views:
@@ -134,6 +139,8 @@ class Views:
             target = (definition.target_database, definition.target_table)
             if target in names:
                 raise TooDeepRecursion(f"Table {'.'.join(target)} forwards to itself: drop it")
+            if target[0] == "system" and isinstance(definition, CreateDistributed):
+                raise TableIsReadOnly(f"Table {'.'.join(name)} forwards to a system table: use it only in a SELECT")
             if self.find(target) is None and isinstance(self.get(name), CreateView):
                 of = f"view {'.'.join(name)}"
                 if isinstance(definition, CreateAlias):
@@ -153,7 +160,7 @@ class Views:
             "Merge",
             "Set",
         )
-        clauses = {} if as_rows else self.mirrored(name)
+        clauses = {} if as_rows or PART.name in schema else self.mirrored(name)
         columns = with_part(schema.stored) if engine or "mirror_engine" in clauses else schema.stored
         return Snapshot(columns.arrow_schema.empty_table(), schema, engine, clauses)
 
@@ -164,6 +171,8 @@ class Views:
         """
         found = self.definition(name)
         row = {"own_engine": engine_name(found)}
+        if is_parameterized(found):
+            return row | {"is_parameterized": "1"}
         if isinstance(found, Forwarder):
             return row | {"target_database": found.target_database, "target_table": found.target_table}
         if row["own_engine"] in ("Merge", "Join", "Set", "Dictionary") and isinstance(found, CreateSpecialTable):
@@ -185,6 +194,10 @@ class Views:
             return self.schema(self.chain(name)[1])
         if name in self._tables:
             return self._tables[name].state.structure.schema
+        if is_parameterized(self.get(name)):
+            raise UnsupportedMethod(
+                f"The columns of view {'.'.join(name)} depend on its parameters: read it as {name[1]}(name = value)"
+            )
         return self._memory[name].schema if name in self._memory else self._schemas[name]
 
     def storage_schema(self, name: Name) -> TableSchema:

@@ -83,6 +83,7 @@ class Alters:
             await self._check_views(name, command)
             await table.redefine(new, schema, self._catalog.add)
         else:
+            self._views.schema(name)  # raises for a parameterized view
             described = await self._workers.run("plan alter", partial(altered_description, old, command))
             await self._check_views(name, command)
             await self._describe(described)

@@ -11,6 +11,7 @@ from replica.api.commands import (
     AlterSettings,
     CreateAlias,
     CreateMemoryTable,
+    CreatePlainView,
     CreateSpecialTable,
     CreateTable,
     Definition,
@@ -250,7 +251,7 @@ class TableLifecycle:
                 return _SPECIAL.get(definition.engine, SpecialTable)(self._share, definition)
             case CreateMemoryTable():
                 return MemoryTable(definition, compile_schema(definition), self._workers)
-            case CreateAlias():
+            case CreateAlias() | CreatePlainView(columns=()):
                 return definition, None
         return definition, TableSchema.from_definitions(definition.columns)
 

@@ -15,7 +15,7 @@ from clickhouse_sim.sql.ddl.views import apply_aliases, parse_materialized_view,
 from clickhouse_sim.sql.references import Reference, identifier, qualify, references
 from clickhouse_sim.sql.servers import Replica
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
-from replica.api.commands import CreateDatabase, CreateView, Definition, ListTables
+from replica.api.commands import CreateDatabase, CreateDistributed, CreateView, Definition, ListTables
 from replica.api.errors import IncorrectQuery, NotImplementedInModel, UnknownDatabaseEngine
 from replica.metadata.table_syntax import comment_of
 from replica.sql_engine.syntax import Node, children, copied, name_parts, to_sql
@@ -81,7 +81,14 @@ def parse_create(tree: Node, context: Context) -> Definition | CreateDatabase | 
         fills = tree.get("is_populate") if is_view else not tree.get("is_create_empty")
         if fills or target_of(tree, context) is None or _ambiguous_names(tree, context):
             return DerivedCreate(tree, context, to_sql(tree["select"]) if fills else "")
-    return _definition(tree, context)
+    definition = _definition(tree, context)
+    if (
+        isinstance(definition, CreateDistributed)
+        and definition.target_database == "system"
+        and not definition.columns
+    ):
+        return DerivedCreate({**tree, "as_database": "system", "as_table": definition.target_table}, context)
+    return definition
 
 
 def _set_temporary_engine(tree: Node, context: Context) -> None:

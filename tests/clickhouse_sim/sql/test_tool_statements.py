@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from clickhouse_sim.sql.script import StatementText, split_script
-from replica.api.errors import NotImplementedInModel
+from replica.api.errors import ClickHouseError, NotImplementedInModel, UnsupportedMethod
 from tests.support.cluster import let_run
 
 TABLE = "CREATE TABLE t (k UInt8, v UInt8) ENGINE = ReplicatedMergeTree ORDER BY k"
@@ -58,3 +58,41 @@ async def test_a_parameter_name_may_contain_a_dollar_sign(cluster):
 )
 def test_with_may_precede_an_insert_with_data(sql, data):
     assert split_script(f"{sql}\n{data or ''}") == [StatementText(sql, data)]
+
+
+async def test_a_parameterized_view_keeps_its_placeholders(cluster):
+    await cluster.start("r1")
+    await cluster.sql(
+        f"{TABLE}; INSERT INTO t VALUES (1, 10), (2, 20); SET param_k = 1, param_n = 'p', param_t = 't'; "
+        "CREATE VIEW {n:Identifier} AS SELECT v FROM {t:Identifier} WHERE k = {k:UInt8}"
+    )
+    await cluster.stop("r1")
+    await cluster.start("r1")
+    assert await cluster.sql("SELECT create_table_query FROM system.tables WHERE name = 'p'") == [
+        ("CREATE VIEW default.p AS SELECT v FROM default.t WHERE k = {k:UInt8}",)
+    ]
+    assert await cluster.sql("SET param_x = 2; SELECT * FROM p(k = {x:UInt8})") == [(20,)]
+    assert await cluster.sql("CREATE VIEW o AS SELECT * FROM p(k = 1); SELECT * FROM o") == [(10,)]
+    assert await cluster.sql("SELECT name FROM system.columns WHERE table = 'p'") == []
+    for sql in ("DESCRIBE p", "INSERT INTO p VALUES (1)", "ALTER TABLE p MODIFY COMMENT 'c'"):
+        with pytest.raises(UnsupportedMethod, match="depend on its parameters"):
+            await cluster.sql(sql)
+    with pytest.raises(ClickHouseError):
+        await cluster.sql("SELECT * FROM p")
+    await cluster.sql("CREATE OR REPLACE VIEW p AS SELECT {c:Identifier} FROM t ORDER BY k; RENAME TABLE p TO q")
+    assert await cluster.sql("SELECT * FROM q(c = 'k')") == [(1,), (2,)]
+    with pytest.raises(NotImplementedInModel, match="cannot name a table"):
+        await cluster.sql("CREATE VIEW w AS SELECT 1 FROM t, {other:Identifier}")
+
+
+@pytest.mark.parametrize("columns", ["", "AS system.{}"])
+@pytest.mark.parametrize("table", ["one", "macros", "clusters"])
+async def test_a_distributed_table_reads_a_system_table(cluster, columns, table):
+    await cluster.start("r1")
+    await cluster.sql(f"CREATE TABLE d {columns.format(table)} ENGINE = Distributed(default, system, {table})")
+    assert await cluster.sql("SELECT * FROM d") == await cluster.sql(f"SELECT * FROM system.{table}") != []
+
+
+async def test_there_are_no_row_policies(cluster):
+    await cluster.start("r1")
+    assert await cluster.sql("SHOW POLICIES") == await cluster.sql("SHOW ROW POLICIES ON db.t") == []

@@ -195,17 +195,22 @@ def test_views_and_system_tables_are_read(initiator, cluster, remote, filled):
         ("SELECT _shard_num FROM {remote}", "shardNum"),
         ("INSERT INTO FUNCTION {remote} SELECT k + shardCount(), s, d FROM {remote}", "shardCount"),
         ("SELECT (SELECT groupArray(number) FROM numbers(5000))[k] FROM {remote}", "scalar_subquery_optimization"),
-        ("SELECT k FROM {remote} WHERE k GLOBAL IN (SELECT 1)", "External data"),
         ("SELECT sumMapState([k], [k]) FROM {remote}", "states"),
         ("SELECT k, 1 AS x FROM {remote} ORDER BY x DESC, k", "constant integer"),
         ("SELECT k, 1 AS x FROM {remote} GROUP BY GROUPING SETS ((x), (k))", "constant integer"),
     ],
-    ids=range(8),
+    ids=range(7),
 )
 def test_a_query_that_would_differ_is_refused(initiator, cluster, remote, filled, sql, reason):
     output = initiator(sql.format(address=f"127.0.0.1:{cluster.native_port}", table=filled, remote=remote(filled)))
     assert "NOT_IMPLEMENTED" in output
     assert reason in output
+
+
+@pytest.mark.chdb
+def test_global_in_sends_its_set_as_external_data(initiator, http, remote):
+    http.sql(f"INSERT INTO {(table := http.create())} VALUES (1, 'a'), (2, 'b')")
+    assert initiator(f"SELECT k FROM {remote(table)} WHERE k GLOBAL IN (SELECT 2)") == "2"
 
 
 def forwarded_bytes(interface, collaborates=0, settings=b"", sql="SELECT 1"):

@@ -143,11 +143,6 @@ def test_errors(connect, options, sql, code):
     assert raised.value.code == code
 
 
-def test_external_data_is_refused(client):
-    with pytest.raises(ServerException, match="External data"):
-        client.execute("SELECT 1", external_tables=[{"name": "e", "structure": [("x", "UInt8")], "data": [(1,)]}])
-
-
 def test_the_fixture_fails_over_after_a_crash(chsim_cluster):
     chsim_cluster.sql("CREATE TABLE t (k UInt8) ENGINE = ReplicatedMergeTree ORDER BY k")
     chsim_cluster.inject("kill-after-commit")
