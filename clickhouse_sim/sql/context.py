@@ -56,6 +56,7 @@ class Context:
     warn: Callable[[str], None] = field(default=lambda message: None, compare=False)
     temporary_tables: frozenset[str] = frozenset()
     functions: Callable[[], Mapping[str, str]] = field(default=dict, compare=False)  # see ddl/functions.py
+    check_select: Callable[[Node], None] = field(default=lambda tree: None, compare=False)  # also those of views
 
     @property
     def changed_settings(self) -> dict[str, str]:

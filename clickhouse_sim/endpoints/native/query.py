@@ -7,6 +7,7 @@ import time
 import uuid
 from collections.abc import Iterator, Mapping
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
 
 from clickhouse_sim.endpoints.native import forwarded, server_packets
@@ -28,6 +29,7 @@ from replica.api.errors import ClickHouseError, IncompatibleColumns, QueryWasCan
 from replica.api.fault_points import ConnectionDropped
 from replica.runtime.insert_memory import INSERT_MEMORY, Reservation
 from replica.schema import TableSchema
+from replica.sql_engine.syntax import to_sql
 
 _CANCEL = bytes([ClientPacket.CANCEL])
 
@@ -162,6 +164,8 @@ class NativeQuery:
     def _send_rows(self, result: QueryResult, summary: Summary) -> bytes:
         if self._query.is_forwarded:
             forwarded.require_no_positions(result.tree())
+            check = replace(result.context, check_select=lambda tree: forwarded.require_independent(to_sql(tree)))
+            result = replace(result, context=check)
         blocks = size = 0
         with closing(result_blocks(result, self._check_result)) as items:
             for item in items:
@@ -180,9 +184,8 @@ class NativeQuery:
                     size += sum(len(column.data) for column in block.columns)
         return server_packets.profile_info(summary.result_rows, blocks, size) + self._data(Block())
 
-    def _check_result(self, sql: str, header: Block) -> None:
+    def _check_result(self, header: Block) -> None:
         if self._query.is_forwarded:
-            forwarded.require_independent(sql)
             forwarded.require_exact(header)
 
     def _data(self, block: Block, kind: ServerPacket = ServerPacket.DATA) -> bytes:

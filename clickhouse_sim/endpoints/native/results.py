@@ -19,15 +19,15 @@ from replica.sql_engine.rows import create_table, describe
 
 
 def result_blocks(
-    result: QueryResult, check: Callable[[str, Block], None]
+    result: QueryResult, check: Callable[[Block], None]
 ) -> Generator[Summary | tuple[ServerPacket, Block]]:
     """Run the query. Yield a header, the rows, and any totals and extremes, with increments of progress.
 
-    `check` first receives the SQL, with views expanded, and the header.
+    `check` first receives the header.
     """
     with result.staged() as (connection, sql):
         header, items = native_blocks(connection, sql, result.context)
-        check(sql, header)
+        check(header)
         yield ServerPacket.DATA, header
         for item in items:
             yield (ServerPacket.DATA, item) if isinstance(item, Block) else Summary(item.read_rows, item.read_bytes)

@@ -104,6 +104,7 @@ class Plan:
 
     def _select(self, tree: Node) -> Node:
         check_access(tree)
+        self._context.check_select(tree)
         database = self._context.database
         for select in [node for node in walk(tree) if node["type"] == "SelectQuery"]:
             restrict_settings(select)
