@@ -137,12 +137,12 @@ class RefreshTask:
         try:
             await asyncio.sleep(0)  # endless retries of an immediate failure must not block the server
             await refresh(self)
+        except (ClickHouseError, OSError) as problem:
+            failure = "cancelled" if self._is_interrupted else _described(problem)
         except Exception as problem:  # a bug must not stop the server
-            if not isinstance(problem, ClickHouseError | OSError):
-                message = f"{self.view.database}.{self.view.table}: its refresh failed"
-                asyncio.get_running_loop().call_exception_handler({"message": message, "exception": problem})
-            error = as_clickhouse_error(problem)
-            failure = "cancelled" if self._is_interrupted else f"Code: {error.code}. {error.message} ({error.name})"
+            message = f"{self.view.database}.{self.view.table}: its refresh failed"
+            asyncio.get_running_loop().call_exception_handler({"message": message, "exception": problem})
+            failure = _described(problem)
         ended = self.last_attempt_time = self._clock.now()
         self.failure = failure
         if failure:
@@ -156,3 +156,8 @@ class RefreshTask:
 
     def _draw(self) -> float:
         return drawn_factor(self._chance, "spread of a refresh", -0.5, 0.5)
+
+
+def _described(problem: Exception) -> str:
+    error = as_clickhouse_error(problem)
+    return f"Code: {error.code}. {error.message} ({error.name})"

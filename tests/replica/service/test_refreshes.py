@@ -60,14 +60,15 @@ async def test_the_clock_replaces_the_rows_and_an_insert_does_not(cluster, targe
 
 
 async def test_a_reader_sees_the_old_rows_or_the_new(cluster):
-    await view(cluster, "EVERY 1 YEAR TO t")
-    await cluster.sql("SYSTEM WAIT VIEW v; INSERT INTO s VALUES (3), (4)")
+    many_parts = "EVERY 1 YEAR ENGINE = MergeTree PARTITION BY n % 30 ORDER BY n"  # so that a scan is slow
+    await view(cluster, many_parts, "SELECT arrayJoin(range(30)) + count() AS n FROM s")
+    await cluster.sql("SYSTEM WAIT VIEW v; INSERT INTO s VALUES (3)")
 
     async def read():
-        while (found := await values(cluster)) != [1, 2, 3, 4]:
-            assert found == [1, 2]
+        while (found := await values(cluster, "v")) != list(range(3, 33)):
+            assert found == list(range(2, 32))
 
-    await asyncio.gather(cluster.sql("SYSTEM REFRESH VIEW v"), *(read() for _ in range(8)))
+    await asyncio.gather(cluster.sql("SYSTEM REFRESH VIEW v"), *(read() for _ in range(3)))
 
 
 async def test_a_crash_leaves_the_old_rows_or_the_new(cluster):
