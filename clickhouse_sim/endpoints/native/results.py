@@ -12,6 +12,7 @@ from clickhouse_sim.formats.native.block import Block, blocks_in
 from clickhouse_sim.sql.progress import Summary
 from clickhouse_sim.sql.query.native_blocks import native_blocks, with_header
 from clickhouse_sim.sql.query.result import QueryResult
+from clickhouse_sim.sql.query.staging import TOTALS_MARK
 from replica.schema import DataType, Kind, TableSchema
 from replica.sql_engine.engine import connect
 from replica.sql_engine.port import Connection
@@ -31,7 +32,7 @@ def result_blocks(
         yield ServerPacket.DATA, header
         for item in items:
             yield (ServerPacket.DATA, item) if isinstance(item, Block) else Summary(item.read_rows, item.read_bytes)
-        if not sql.startswith("EXPLAIN") and ("WITH TOTALS" in sql or result.context.is_on("extremes")):
+        if not sql.startswith("EXPLAIN") and (sql.endswith(TOTALS_MARK) or result.context.is_on("extremes")):
             yield from _totals_and_extremes(connection, sql, header)
 
 

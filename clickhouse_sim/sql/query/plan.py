@@ -83,7 +83,7 @@ class Plan:
         self._unstored: dict[str, TableName] = {}
         self._settings = dict(context.effective_settings)  # of the SELECT around the view being planned
         self.objects: dict[TableName, Mirrored] = {}
-        self.reads_tables = False
+        self.reads_tables = self.has_totals = False
 
     def query(self, tree: Node) -> Node:
         """Add what a statement needs, and return it as the engine must run it."""
@@ -109,6 +109,7 @@ class Plan:
         for select in [node for node in walk(tree) if node["type"] == "SelectQuery"]:
             restrict_settings(select)
             keep_column_names(select)
+            self.has_totals |= bool(select.get("group_by_with_totals"))
         mentioned, whole = mentioned_names(tree), takes_all_columns(tree)
         self._mentioned |= mentioned
         found, unsure = list(references(tree, database)), list(possible_tables(tree, database))

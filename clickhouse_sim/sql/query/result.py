@@ -12,7 +12,7 @@ from clickhouse_sim.formats.native.binary import Reader
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.sources import Source
-from clickhouse_sim.sql.query.staging import staged
+from clickhouse_sim.sql.query.staging import TOTALS_MARK, staged
 from clickhouse_sim.sql.result_values import Answer, fetch_answer
 from replica.sql_engine.port import Connection, Output
 from replica.sql_engine.syntax import Node, copied, parse
@@ -65,7 +65,9 @@ class QueryResult:
 
 def is_streamable(sql: str, context: Context) -> bool:
     """Return whether a staged query may have several blocks, with nothing that must follow them."""
-    is_whole = sql.startswith("EXPLAIN") or "WITH TOTALS" in sql or any(map(context.is_on, _WHOLE_DOCUMENT_SETTINGS))
+    is_whole = (
+        sql.startswith("EXPLAIN") or sql.endswith(TOTALS_MARK) or any(map(context.is_on, _WHOLE_DOCUMENT_SETTINGS))
+    )
     return " FROM " in sql and not is_whole
 
 

@@ -28,6 +28,9 @@ from replica.sql_engine.syntax import (
     to_sql,
 )
 
+TOTALS_MARK = " /* totals */"
+"""Ends the SQL if the result may have totals, which can come from a view."""
+
 
 @contextmanager
 def staged(
@@ -43,7 +46,7 @@ def staged(
         refused: set[str] = set()
         while True:
             plan = Plan(context, source, lane, refused, partial(staged, cancellation=cancellation))
-            sql = to_sql(plan.query(copied(tree)))
+            sql = to_sql(plan.query(copied(tree))) + TOTALS_MARK * plan.has_totals
             try:
                 engine = stack.enter_context(MIRRORS.holding(plan.objects, cancellation.check))
                 break

@@ -230,3 +230,8 @@ async def test_shard_numbers_and_names_behind_remote_tables(sql):
 
 async def test_explain_shows_the_parts_that_the_key_selects(sql):
     assert "Parts: 1/2" in await sql("EXPLAIN indexes = 1 SELECT s FROM t WHERE k = 2")
+
+
+async def test_totals_of_a_view_are_not_taken_for_rows(sql):
+    await sql("CREATE VIEW v AS SELECT k, count() AS n FROM t GROUP BY k WITH TOTALS ORDER BY k")
+    assert await sql("SELECT * FROM v FORMAT TSVWithNames") == "k\tn\n1\t1\n2\t1\n\n0\t2\n"
