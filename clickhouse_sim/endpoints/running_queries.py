@@ -2,24 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.progress import Progress
+from replica.api.commands import ReportQuery
 from replica.api.errors import QueryWithSameIdIsAlreadyRunning, TooManySimultaneousQueries
-from replica.runtime.clock import WallClock
 from replica.telemetry.query_log import QueryLog
 
 _REPLACE_SECONDS = 5.0  # replace_running_query_max_wait_ms
 
 
 class RunningQueries:
-    """Thread-safe. Methods may block."""
+    """Thread-safe. Methods may block. With a `log`, construct it on the server's event loop."""
 
     def __init__(self, limit: int, log: QueryLog | None = None) -> None:
-        self._log = log or QueryLog(WallClock())
+        self._log = log and (log, asyncio.get_running_loop())
         self.limit = limit
         self._running: dict[str, Cancellation] = {}
         self._ended = threading.Condition()
@@ -49,7 +50,7 @@ class RunningQueries:
                     "max_concurrent_queries"
                 )
             self._running[query_id] = cancellation
-        progress = Progress(cancellation, self._log.report, interface, user_agent)
+        progress = Progress(cancellation, self._report, interface, user_agent)
         try:
             yield progress
         except BaseException as problem:
@@ -61,6 +62,13 @@ class RunningQueries:
             with self._ended:
                 del self._running[query_id]
                 self._ended.notify_all()
+
+    def _report(self, query: ReportQuery, progress: Progress) -> None:
+        """The loop runs callbacks in order, so the client's next query sees the report."""
+        if self._log:
+            log, loop = self._log
+            with suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(log.report, query, progress)
 
     @property
     def count(self) -> int:

@@ -21,9 +21,8 @@ from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.servers import Servers
 from clickhouse_sim.sql.statements import Parsed
 from replica.api.commands import ReportQuery
-from replica.api.commands.clients import REPORT_SECONDS
+from replica.api.commands.clients import QUERY_START, REPORT_SECONDS
 from replica.api.errors import BadArguments, ClickHouseError, NetworkError, QueryWasCancelled
-from replica.telemetry.query_log import QUERY_START
 
 NATIVE, HTTP = 1, 2
 _LONGEST_TEXT = 100_000  # log_queries_cut_to_length

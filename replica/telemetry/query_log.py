@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import threading
 from collections import deque
 from dataclasses import dataclass
 from typing import Protocol
 
-from replica.api.commands.clients import REPORT_SECONDS, ReportQuery
+from replica.api.commands.clients import QUERY_START, REPORT_SECONDS, ReportQuery
 from replica.runtime.environment import Clock
 
-QUERY_START = "QueryStart"
 MAX_ENTRIES = 10_000
 MAX_CHARACTERS = 2**23
 _SILENT_SECONDS = 10 * REPORT_SECONDS
@@ -43,49 +41,44 @@ class Entry:
 
 
 class QueryLog:
-    """Thread-safe, because endpoints report from the threads of their queries. The oldest entries are evicted."""
+    """Holds the last `MAX_ENTRIES` entries, or fewer if their texts exceed `MAX_CHARACTERS`."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._lock = threading.Lock()
         self._running: dict[str, Entry] = {}
         self._entries: deque[Entry] = deque()
         self._size = 0
 
     def report(self, query: ReportQuery, own: OwnQuery | None = None) -> bool:
         """Record a query's start, progress or end. Return whether KILL QUERY has cancelled it."""
-        with self._lock:
-            now, earlier = self._clock.now(), self._running.pop(query.query_id, None)
-            started, is_cancelled = (earlier.started, earlier.is_cancelled) if earlier else (now, False)
-            if earlier is None:
-                self._expire()
-            if query.type == QUERY_START:
-                self._running[query.query_id] = Entry(query, started, now, is_cancelled, own)
-            if earlier is None or query.type != QUERY_START:
-                self._append(Entry(query, started, now))
-            return is_cancelled
+        now, earlier = self._clock.now(), self._running.pop(query.query_id, None)
+        started, is_cancelled = (earlier.started, earlier.is_cancelled) if earlier else (now, False)
+        if earlier is None:
+            self._expire()
+        if query.type == QUERY_START:
+            self._running[query.query_id] = Entry(query, started, now, is_cancelled, own)
+        if earlier is None or query.type != QUERY_START:
+            self._append(Entry(query, started, now))
+        return is_cancelled
 
     def kill(self, query_id: str) -> OwnQuery | None:
         """Mark a query as cancelled. Return it if the caller must interrupt it."""
-        with self._lock:
-            if (entry := self._running.get(query_id)) is None:
-                return None
-            entry.is_cancelled = True
-            return entry.own
+        if (entry := self._running.get(query_id)) is None:
+            return None
+        entry.is_cancelled = True
+        return entry.own
 
     def running(self) -> list[Entry]:
         """Return the running queries as of now."""
-        with self._lock:
-            self._expire()
-            now = self._clock.now()
-            return [
-                Entry(each.own.state() if each.own else each.query, each.started, now, each.is_cancelled)
-                for each in self._running.values()
-            ]
+        self._expire()
+        now = self._clock.now()
+        return [
+            Entry(each.own.state() if each.own else each.query, each.started, now, each.is_cancelled)
+            for each in self._running.values()
+        ]
 
     def entries(self) -> list[Entry]:
-        with self._lock:
-            return list(self._entries)
+        return list(self._entries)
 
     def _append(self, entry: Entry) -> None:
         if entry.query.settings.get("log_queries", "1").lower() in ("0", "false"):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+QUERY_START = "QueryStart"
 REPORT_SECONDS = 1.0
 
 
