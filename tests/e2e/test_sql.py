@@ -172,7 +172,8 @@ def test_ddl_reaches_other_servers_only_on_cluster(send):
 
 def test_every_system_table_can_be_read(send):
     assert (
-        send("SELECT host_name, is_local, is_active FROM system.clusters", "r2") == "r1\t0\t1\nr2\t1\t1\nr3\t0\t0\n"
+        send("SELECT host_name, is_local, is_active FROM system.clusters WHERE cluster = 'default'", "r2")
+        == "r1\t0\t1\nr2\t1\t1\nr3\t0\t0\n"
     )
     for name in send("SHOW TABLES FROM system").split():
         where = " WHERE path = '/' || ''" * (name == "zookeeper")

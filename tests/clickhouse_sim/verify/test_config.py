@@ -22,7 +22,7 @@ FLAGS = """
     --setup 'cp a b' --workdir sub --restart --until-idle 1.5 --until 'SELECT 4' --routing round-robin --replicas 2
     --port 1 --native-port 2 --clickhouse-version 25.8 --timeout 9 --delay 8 --outage-attempts 7 --outage-seconds 6
     --faults lost-request,read-only --position 1 --position 2 --statement 3 --explore 4 --max-positions 5 --seed 6
-    -- load 'a b'
+    --cluster main --macro site=north -- load 'a b'
 """
 STORED = """
 command = ["load", "a b"]
@@ -51,6 +51,8 @@ statement = 3
 explore = 4
 max-positions = 5
 seed = 6
+cluster = "main"
+macro.site = "north"
 """
 
 
