@@ -66,6 +66,8 @@ MOVED = {
     "sql.named_partition": "sql.alter_partition",
     "sql.parameters": "sql.script",
     "sql.profiles": "sql.context",
+    "sql.query.final": "sql.query.inner_settings",
+    "sql.query.temporary_table": "sql.query.definitions",
     "sql.query.trivial": "sql.query.usage",
     "sql.settings": "sql.query_settings",
     "sql.small_insert": "sql.results",

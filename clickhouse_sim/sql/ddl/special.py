@@ -16,8 +16,8 @@ from replica.api.commands import (
     ListTables,
 )
 from replica.api.errors import BadArguments, NotImplementedInModel, NumberOfArgumentsDoesntMatch, error_class
-from replica.engines.merge import merged_tables
 from replica.metadata.clauses import elements_text
+from replica.metadata.merge_patterns import merged_tables
 from replica.metadata.table_syntax import KEYS
 from replica.protocol.quoting import string_literal
 from replica.sql_engine.engine import connect

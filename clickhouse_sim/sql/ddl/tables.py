@@ -26,8 +26,8 @@ from replica.api.commands import (
     TableDefinition,
 )
 from replica.api.errors import BadArguments, ClickHouseError, IncorrectQuery, NotImplementedInModel
-from replica.engines.merge import merged_tables
 from replica.metadata.clauses import column_text
+from replica.metadata.merge_patterns import merged_tables
 from replica.metadata.settings import is_table_setting
 from replica.metadata.shadow_table import normalised
 from replica.metadata.stored_settings import clickhouse_defaults

@@ -15,7 +15,7 @@ import pyarrow as pa
 from clickhouse_sim.sql.mirror.objects import Part, Parts
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.servers import Member, Replica, Servers
-from replica.api.commands import ColumnDefinition, DescribeStorage, DescribeTable, ListParts, ListTables
+from replica.api.commands import ColumnDefinition, DescribeStorage, DescribeTable, ListParts
 from replica.api.errors import NotImplementedInModel, UnknownTable
 from replica.protocol.part_name import PartName
 from replica.schema import TableSchema, conform
@@ -66,11 +66,6 @@ def described_schema(replica: Replica, database: str, table: str) -> TableSchema
 @lru_cache(maxsize=256)
 def _schema_of(columns: tuple[tuple[str, str, str | None, str], ...]) -> TableSchema:
     return TableSchema.from_definitions(ColumnDefinition(*each) for each in columns)
-
-
-def table_names(source: Source) -> list[TableName]:
-    with source.servers.connect(source.servers.local()) as replica:
-        return [TableName(row["database"], row["name"]) for row in replica.execute(ListTables())]
 
 
 @dataclass(frozen=True, slots=True)
