@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
-from replica.api.commands import ColumnDefinition, Definition
 from replica.metadata.create_statement import canonical
+from replica.metadata.system_columns import column_rows
 from replica.state.stored_table import StoredTable
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
@@ -39,8 +38,8 @@ _COLUMNS = Columns.parse("""
 
 async def _rows(asked: Asked) -> list[Row]:
     rows = [row for table in asked.tables for row in _of_merge_tree(table)]
-    rows += [row for table in asked.memory for row in _declared(table.definition, table.definition.columns)]
-    rows += [row for definition, columns in asked.dependents for row in _declared(definition, columns)]
+    rows += [row for table in asked.memory for row in column_rows(table.definition, table.definition.columns)]
+    rows += [row for definition, columns in asked.dependents for row in column_rows(definition, columns)]
     return sorted(rows, key=lambda row: (row["database"], row["table"]))
 
 
@@ -55,7 +54,7 @@ def _of_merge_tree(table: StoredTable) -> Iterator[Row]:
         ],
     }
     wide = [column_bytes(part.checksums) for part in table.store.active_parts() if is_wide(table, part)]
-    for row in _declared(table.definition, canonical(table.definition, structure).columns):
+    for row in column_rows(table.definition, canonical(table.definition, structure).columns):
         sizes = [each[row["name"]] for each in wide if row["name"] in each]
         yield {
             **row,
@@ -63,34 +62,6 @@ def _of_merge_tree(table: StoredTable) -> Iterator[Row]:
             "data_compressed_bytes": sum(size for size, _ in sizes),
             "data_uncompressed_bytes": sum(size for _, size in sizes),
         }
-
-
-def _declared(table: Definition, columns: Sequence[ColumnDefinition]) -> Iterator[Row]:
-    for position, column in enumerate(columns, start=1):
-        yield {
-            "database": table.database,
-            "table": table.table,
-            "name": column.name,
-            "type": column.type,
-            "position": position,
-            "default_kind": "" if column.default is None else column.default_kind,
-            "default_expression": column.default or "",
-            "comment": column.comment,
-            "compression_codec": column.codec,
-            **_precision(column.type.removeprefix("Nullable(")),
-        }
-
-
-def _precision(data_type: str) -> Row:
-    if found := re.match(r"U?Int(\d+)|Bool", data_type):
-        return {"numeric_precision": int(found[1] or 8), "numeric_precision_radix": 2, "numeric_scale": 0}
-    if found := re.match(r"Decimal\((\d+), (\d+)", data_type):
-        return {"numeric_precision": int(found[1]), "numeric_precision_radix": 10, "numeric_scale": int(found[2])}
-    if found := re.match(r"Date(?:Time64\((\d))?", data_type):
-        return {"datetime_precision": int(found[1] or 0)}
-    if found := re.match(r"FixedString\((\d+)", data_type):
-        return {"character_octet_length": int(found[1])}
-    return {}
 
 
 COLUMNS = SystemTable(_COLUMNS, _rows)

@@ -66,7 +66,7 @@ _INFORMATION_SCHEMA = {
             "table_catalog": "database",
             "table_schema": "database",
             "table_name": "name",
-            "table_type": "multiIf(database = 'system', 'SYSTEM VIEW', "
+            "table_type": "multiIf(is_temporary, 'LOCAL TEMPORARY', database = 'system', 'SYSTEM VIEW', "
             "engine LIKE '%View', 'VIEW', engine LIKE '%Tree', 'BASE TABLE', 'FOREIGN TABLE')",
             "table_comment": "comment",
         },

@@ -9,9 +9,13 @@ from typing import Any
 
 import pyarrow as pa
 
+from clickhouse_sim.sql.query.sources import SYSTEM, described_schema
 from clickhouse_sim.sql.servers import BlockSink, Member, Replica, Servers
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
+from clickhouse_sim.sql.temporary.tables import TemporaryTables
 from replica.api.commands import Command, InsertOptions, ListTables
+from replica.expression.defaults import with_columns
+from replica.schema import TableSchema, conform
 
 
 def is_temporary(command: object) -> bool:
@@ -23,7 +27,7 @@ class SessionServers:
     """See `Servers`."""
 
     servers: Servers
-    temporary: Replica
+    temporary: TemporaryTables
 
     def local(self) -> Member:
         return self.servers.local()
@@ -34,13 +38,14 @@ class SessionServers:
     @contextmanager
     def connect(self, member: Member) -> Iterator[Replica]:
         with self.servers.connect(member) as server:
-            yield _SessionReplica(server, self.temporary)
+            yield _SessionReplica(server, self.temporary, member.name == self.local().name)
 
 
 @dataclass(frozen=True, slots=True)
 class _SessionReplica:
     server: Replica
-    temporary: Replica
+    temporary: TemporaryTables
+    has_session: bool
 
     def execute(self, command: Command) -> list[dict[str, Any]]:
         if isinstance(command, ListTables):
@@ -57,9 +62,12 @@ class _SessionReplica:
         sequential_consistency: bool = False,
         enough_rows: int | None = None,
     ) -> pa.Table:
-        return self._owner(database).scan(
+        rows = self._owner(database).scan(
             database, table, columns, paths, sequential_consistency=sequential_consistency, enough_rows=enough_rows
         )
+        if database == SYSTEM and self.has_session and (own := self.temporary.system_rows(table)):
+            return _appended(rows, own, described_schema(self.server, database, table))
+        return rows
 
     def insert(
         self, database: str, table: str, schema: pa.Schema, options: InsertOptions | None = None
@@ -68,3 +76,11 @@ class _SessionReplica:
 
     def _owner(self, database: str) -> Replica:
         return self.temporary if database == TEMPORARY_DATABASE else self.server
+
+
+def _appended(rows: pa.Table, more: list[dict[str, Any]], schema: TableSchema) -> pa.Table:
+    """A column that no added row has gets its type's default. One that only some have must be Nullable."""
+    names = tuple(rows.column_names)
+    given = pa.table({name: [row.get(name) for row in more] for name in set().union(*more)})
+    added = with_columns(conform(given, schema), schema, names)
+    return pa.concat_tables([conform(each, schema).select(names) for each in (rows, added)])

@@ -38,6 +38,7 @@ from replica.expression import rows_to_store
 from replica.expression.defaults import with_columns
 from replica.metadata.clauses import described_column, engine_name
 from replica.metadata.create_statement import create_table_query, laid_out
+from replica.metadata.system_columns import column_rows
 from replica.metadata.table_structure import compile_schema
 from replica.schema import TableSchema, conform
 
@@ -48,15 +49,31 @@ class _Table:
     schema: TableSchema
     blocks: list[pa.Table] = field(default_factory=list)
 
+    @property
+    def create_query(self) -> str:
+        return create_table_query(self.definition).replace(f"TABLE {TEMPORARY_DATABASE}.", "TEMPORARY TABLE ", 1)
+
+    def system_row(self) -> dict[str, Any]:
+        return {
+            **dict.fromkeys(("name", "table"), self.definition.table),
+            **dict.fromkeys(("engine", "engine_full"), engine_name(self.definition)),
+            "is_temporary": 1,
+            "create_table_query": self.create_query,
+            "total_rows": sum(each.num_rows for each in self.blocks),
+            "total_bytes": sum(each.nbytes for each in self.blocks),
+            "comment": self.definition.comment,
+        }
+
 
 @dataclass(frozen=True, slots=True)
 class _Sink:
     table: _Table
+    options: InsertOptions
     numbers: Iterator[int] = field(default_factory=count)
 
     def send(self, block: pa.Table) -> BlockOutcome:
         definition, schema = self.table.definition, self.table.schema
-        rows = rows_to_store(conform(block, schema), schema)
+        rows = rows_to_store(conform(block, schema), schema, self.options.view_settings)
         if rows.num_rows and not definition.discards:
             self.table.blocks.append(rows)
         deduplication = Deduplication(False, f"ENGINE = {engine_name(definition)}")
@@ -82,6 +99,16 @@ class TemporaryTables:
         finally:
             self._tables = {name: each for name, each in self._tables.items() if name not in names} | earlier
 
+    def system_rows(self, system_table: str) -> list[dict[str, Any]]:
+        """Return what the session adds to a system table. ClickHouse lists temporary tables without a database."""
+        tables = self._tables.values()
+        if system_table == "tables":
+            return [each.system_row() for each in tables]
+        if system_table == "columns":
+            rows = (row for each in tables for row in column_rows(each.definition, each.definition.columns))
+            return [{**row, "database": ""} for row in rows]
+        return []
+
     def execute(self, command: Command) -> list[dict[str, Any]]:
         match command:
             case CreateMemoryTable():
@@ -103,8 +130,7 @@ class TemporaryTables:
             case ShowCreateTable(table=""):
                 raise UnknownDatabase(f"Database {TEMPORARY_DATABASE} does not exist")
             case ShowCreateTable():
-                query = create_table_query(self._table(command.table).definition)
-                return [{"statement": laid_out(query.replace(f"TABLE {TEMPORARY_DATABASE}.", "TEMPORARY TABLE ", 1))}]
+                return [{"statement": laid_out(self._table(command.table).create_query)}]
             case _:
                 raise NotImplementedInModel(
                     "This statement is not supported for a temporary table: use CREATE OR REPLACE TEMPORARY TABLE … "
@@ -131,7 +157,7 @@ class TemporaryTables:
     def insert(
         self, database: str, table: str, schema: pa.Schema, options: InsertOptions | None = None
     ) -> AbstractContextManager[BlockSink]:
-        return nullcontext(_Sink(self._table(table)))
+        return nullcontext(_Sink(self._table(table), options or InsertOptions()))
 
     def _table(self, name: str) -> _Table:
         if name not in self._tables:

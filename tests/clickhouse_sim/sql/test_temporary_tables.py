@@ -94,3 +94,25 @@ def test_a_script_that_is_parsed_in_advance_follows_creates_and_drops() -> None:
         )
         assert rows == [(3,), (10,), (20,)]
         assert cluster.sql("EXISTS TEMPORARY TABLE left") == [(0,)]
+
+
+async def test_system_tables_list_it_only_in_its_session(cluster: Cluster) -> None:
+    own, other = await sessions(cluster)
+    await own("CREATE TEMPORARY TABLE u (s String DEFAULT 'a', d Decimal(9, 2))")
+    tables = "SELECT database, is_temporary, engine, total_rows FROM system.tables WHERE name = 't' ORDER BY 1"
+    columns = "SELECT name, type, position, default_kind, numeric_scale FROM system.columns WHERE table = 'u'"
+    expected = {
+        tables: "\t1\tMemory\t1\ndefault\t0\tMemory\t3\n",
+        columns: "s\tString\t1\tDEFAULT\t\\N\nd\tDecimal(9, 2)\t2\t\t2\n",
+        "SELECT count() FROM system.columns WHERE database = ''": "3\n",
+        "SELECT create_table_query FROM (SELECT * FROM system.tables) WHERE is_temporary AND name = 't'": (
+            "CREATE TEMPORARY TABLE t (`k` UInt64) ENGINE = Memory\n"
+        ),
+        "SELECT table_type FROM information_schema.tables WHERE table_name = 'u'": "LOCAL TEMPORARY\n",
+    }
+    assert {statement: await own(statement) for statement in expected} == expected
+    assert (await other(tables), await other(columns)) == ("default\t0\tMemory\t3\n", "")
+    assert (
+        int(await own("SELECT count() FROM system.tables"))
+        == int(await other("SELECT count() FROM system.tables")) + 2
+    )
