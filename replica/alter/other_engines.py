@@ -32,6 +32,8 @@ def altered_memory(
         of_merge = engine_name(old) == "Merge" and action["command_type"].endswith("_COLUMN")
         if changes_settings(action) or (isinstance(old, CreateSpecialTable) and not (of_merge or is_local(action))):
             raise _unsupported(action, old)
+        if engine_name(old) == "Dictionary" and action["command_type"] != "MODIFY_COMMENT":
+            raise _unsupported(action, old)
     new, _ = applied(old, actions, command.settings)
     ids = next_column_ids(schema, former_names(schema.names, actions))
     return new, replace(compile_schema(new), version=schema.version + 1, ids=ids)

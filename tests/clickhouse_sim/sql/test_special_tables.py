@@ -176,6 +176,15 @@ async def test_an_external_source_is_stored_without_its_password_and_never_read(
         await scan(cluster, "d")
 
 
+async def test_a_dictionary_takes_a_comment_but_its_columns_do_not(cluster):
+    await cluster.start("r1")
+    await cluster.sql(DICTIONARY.format("NULL()", "FLAT()", "LIFETIME(0); ALTER TABLE d MODIFY COMMENT 'new'"))
+    assert (
+        await refusal(cluster, "ALTER TABLE d MODIFY COMMENT 'newer', COMMENT COLUMN id 'key'") == "NOT_IMPLEMENTED"
+    )
+    assert (await shown(cluster, "d")).endswith("COMMENT 'new'")
+
+
 async def test_statements_about_a_dictionary(cluster):
     await cluster.start("r1")
     create = DICTIONARY.format("CLICKHOUSE(TABLE 'berth')", "FLAT()", "LIFETIME(0) COMMENT 'c';")
