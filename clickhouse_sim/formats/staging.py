@@ -29,6 +29,7 @@ _UNJOINED = {
 WHOLE_RESULT = {
     "max_threads": "1",
     "additional_result_filter": "",
+    "max_columns_to_read": "0",
     **dict.fromkeys(("limit", "offset", "max_result_rows", "max_result_bytes"), "0"),
     **dict.fromkeys(("max_rows_to_read", "max_bytes_to_read", "output_format_arrow_record_batch_size"), "0"),
 }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.script import tokens
+from clickhouse_sim.sql.setting_rules import refuse_settings
 from replica.api.commands import (
     AttachPartition,
     DropDetached,
@@ -53,6 +54,8 @@ def alter_sync(context: Context) -> int:
     text = context.settings.get("alter_sync", "1")
     if text not in ("0", "1", "2", "3"):
         raise BadArguments(f"setting alter_sync must be 0, 1, 2 or 3, not {text!r}")
+    if text == "2":
+        refuse_settings("a statement with alter_sync = 2", context.settings)
     return int(text)
 
 

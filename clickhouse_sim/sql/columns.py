@@ -2,21 +2,42 @@
 
 from __future__ import annotations
 
-from clickhouse_sim.sql.context import Context
+from dataclasses import replace
+from functools import lru_cache
+
+from clickhouse_sim.sql.context import CLI, Context
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import ClusterSource
+from clickhouse_sim.sql.result_values import Answer
 from clickhouse_sim.sql.servers import OneServer, Replica
 from replica.api.commands import ColumnDefinition
-from replica.protocol.quoting import backquote
+from replica.protocol.quoting import backquote, string_literal
 from replica.schema import TableSchema
 from replica.sql_engine.engine import connect
-from replica.sql_engine.rows import describe
+from replica.sql_engine.rows import ANY_TYPE, describe
 
 
 def select_columns(select: str, context: Context, server: Replica) -> list[ColumnDefinition]:
     """Return the names and types of a query's result, without reading its tables."""
     with QueryResult(select, context, ClusterSource(OneServer(server), has_rows=False)).staged() as (connection, sql):
         return [ColumnDefinition(*each) for each in describe(connection, sql)]
+
+
+def with_pretty_types(description: Answer, context: Context) -> Answer:
+    """Apply `print_pretty_type_names` to the result of DESCRIBE: each element of a named tuple gets a line."""
+    if context.profile is CLI or not context.is_on("print_pretty_type_names", default=True):
+        return description
+    return replace(description, rows=tuple((row[0], _pretty(str(row[1])), *row[2:]) for row in description.rows))
+
+
+@lru_cache(maxsize=1024)
+def _pretty(data_type: str) -> str:
+    if "Tuple(" not in data_type:
+        return data_type
+    with connect() as connection:
+        connection.query(f"SET {ANY_TYPE}")
+        sql = f"SELECT toTypeName(defaultValueOfTypeName({string_literal(data_type)}))"
+        return connection.query(sql, "RawBLOB").text
 
 
 def matched_columns(matchers: str, schema: TableSchema) -> tuple[str, ...]:

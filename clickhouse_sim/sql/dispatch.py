@@ -14,7 +14,7 @@ from clickhouse_sim.sql import run
 from clickhouse_sim.sql.alter import is_logged
 from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.cluster_names import require_replicated, use_cluster
-from clickhouse_sim.sql.columns import select_columns
+from clickhouse_sim.sql.columns import select_columns, with_pretty_types
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.ddl.replacement import replacement
@@ -29,6 +29,7 @@ from clickhouse_sim.sql.results import Executed, ExecutedOnCluster, PendingInser
 from clickhouse_sim.sql.select import Answer, Query
 from clickhouse_sim.sql.servers import Member, Replica, Servers
 from clickhouse_sim.sql.session import ContextChange, Session
+from clickhouse_sim.sql.setting_rules import for_fixed_rows
 from clickhouse_sim.sql.show import DescribeQuery, ExistsTable, Question, ShowTables
 from clickhouse_sim.sql.statements import Parsed, Statement
 from clickhouse_sim.sql.table_statements import run_check
@@ -149,8 +150,11 @@ class Dispatcher:
             yield run.result_of(step, self._servers, self.cancellation)
         elif isinstance(step, Question | Kill):
             found = self._kill(step, parsed) if isinstance(step, Kill) else self._answer(step, parsed)
+            if isinstance(step, DescribeTable | DescribeQuery):
+                found = with_pretty_types(found, parsed.context)
             columns = ", ".join(f"{name} {'UInt8' if name in _FLAGS else 'String'}" for name in found.columns)
-            yield QueryResult(constant_select(columns, found.rows), parsed.context, GivenSource({}))
+            context = parsed.context if isinstance(step, ShowTables) else for_fixed_rows(parsed.context)
+            yield QueryResult(constant_select(columns, found.rows), context, GivenSource({}))
         elif isinstance(step, InsertStatement):
             with INSERT_MEMORY.reservation() as memory:
                 yield from self._insert(step, memory)
@@ -321,6 +325,8 @@ def _check_permissions(parsed: Parsed, session: Context) -> None:
     contexts = (session, parsed.context)
     if any(each.is_on("readonly") for each in contexts) and not is_read_only(parsed):
         raise Readonly("Cannot execute query in readonly mode")
+    if parsed.on_cluster and not all(each.is_on("allow_distributed_ddl", default=True) for each in contexts):
+        raise QueryIsProhibited("Distributed DDL queries are prohibited: set allow_distributed_ddl = 1")
     for step in parsed.steps:
         if isinstance(step, ContextChange):
             if session.is_on("readonly") and not step.applied_to(session).is_on("readonly"):

@@ -8,15 +8,19 @@ from dataclasses import dataclass
 from clickhouse_sim.sql import run
 from clickhouse_sim.sql.alter_partition import alter_sync
 from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.query.server_functions import refuse_server_calls
 from clickhouse_sim.sql.references import qualify, references
 from clickhouse_sim.sql.select import Answer, Query, query_of
 from clickhouse_sim.sql.servers import Replica
+from clickhouse_sim.sql.setting_rules import refuse_settings
 from replica.api.commands import KillMutation, Mutate
-from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled
-from replica.mutations.commands import SESSION_TIME_ZONE, VALIDATION_SETTINGS, statement_of
+from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled, error_with_code
+from replica.expression.settings import is_function_setting
+from replica.mutations.commands import VALIDATION_SETTINGS, statement_of
 from replica.sql_engine.syntax import Node, children, parse, parse_expressions, string_node, to_sql, walk
 from replica.storage.row_mask import ROW_EXISTS
 
+_ALTER_OF_COLUMN_IS_FORBIDDEN = 524
 KILL_COLUMNS = ("kill_status", "database", "table", "mutation_id", "command")
 
 
@@ -47,6 +51,10 @@ def parse_mutation(actions: Sequence[Node], name: tuple[str, str], context: Cont
     """Return one mutation for the actions. ClickHouse counts CLEAR as an ALTER, which `alter_sync` waits for."""
     clears = any(action["command_type"].startswith("DROP_") for action in actions)
     asked = (_sync(context, "mutations_sync", 0), alter_sync(context) if clears else 0)
+    if not context.is_on("allow_non_metadata_alters", default=True):
+        raise error_with_code(
+            _ALTER_OF_COLUMN_IS_FORBIDDEN, "This ALTER rewrites data: set allow_non_metadata_alters = 1"
+        )
     sync = 2 if 2 in asked else max(asked)  # all replicas are more than the active ones
     return _mutation(actions, name, context, sync)
 
@@ -74,10 +82,14 @@ def _update_action(tree: Node) -> Node:
 
 
 def _mutation(actions: Sequence[Node], name: tuple[str, str], context: Context, sync: int) -> Mutate:
+    refuse_settings("a mutation", context.settings)
     for action in actions:
         _bind(action, name, context)
+        refuse_server_calls(action)
+        if any(node["type"] == "Subquery" for node in walk(action)):
+            refuse_settings("a mutation with a subquery", context.settings)
     settings = {
-        key: text for key, text in context.settings.items() if key in (*VALIDATION_SETTINGS, SESSION_TIME_ZONE)
+        key: text for key, text in context.settings.items() if key in VALIDATION_SETTINGS or is_function_setting(key)
     }
     return Mutate(*name, ", ".join(map(to_sql, actions)), sync, settings)
 

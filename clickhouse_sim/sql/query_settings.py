@@ -1,7 +1,8 @@
 """Validate query settings, and choose those that the SQL engine applies and those that become `InsertOptions`.
 
 The engine knows every name and type. A setting of SELECT or of a format takes effect there. A setting of storage or
-replication is either modelled, cannot affect results, or is listed in `_NOT_MODELLED`.
+replication is either modelled, cannot affect results, or is refused: by every statement (`_NOT_MODELLED`), or by
+those that it would affect (`setting_rules.py`).
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from typing import Any
 from clickhouse_sim.formats.settings import BLOCK_DEFAULTS
 from replica.api.commands import InsertOptions
 from replica.api.errors import AccessDenied, BadArguments, ClickHouseError, NotImplementedInModel, UnknownSetting
+from replica.expression.settings import is_function_setting
 from replica.protocol.quoting import abbreviated, did_you_mean
 from replica.quorum.size import quorum_size
 from replica.sql_engine.configuration import FILE_SETTINGS
@@ -24,23 +26,22 @@ from replica.sql_engine.engine import ENGINE, connect
 
 _NOT_MODELLED = frozenset(
     """
-    additional_table_filters allow_settings_after_format_in_insert alter_partition_verbose_result
-    apply_mutations_on_fly create_replicated_merge_tree_fault_injection_probability dialect
-    ignore_drop_queries_probability ignore_materialized_views_with_dropped_target_table
-    implicit_table_at_top_level implicit_transaction insert_keeper_fault_injection_probability
-    materialized_views_ignore_errors
-    min_free_disk_bytes_to_perform_insert min_free_disk_ratio_to_perform_insert
-    min_insert_block_size_bytes_for_materialized_views min_insert_block_size_rows_for_materialized_views
-    optimize_skip_merged_partitions parts_to_throw_insert check_referential_table_dependencies
-    mutations_execute_nondeterministic_on_initiator mutations_execute_subqueries_on_initiator
+    additional_table_filters allow_settings_after_format_in_insert apply_mutations_on_fly apply_patch_parts
+    ast_fuzzer_runs cloud_mode dialect discard_query_data enforce_strict_identifier_format framing_output_format
+    http_allow_database_as_path http_allow_filters_as_path http_allow_filters_as_unrecognized_url_parameters
+    http_allow_table_as_file http_response_headers implicit_select implicit_table_at_top_level implicit_transaction
+    check_referential_table_dependencies run_query_in_background skip_redundant_aliases_in_udf
     additional_result_filter select order sort filter page database format input_format output_format compression
     """.split()  # noqa: SIM905
 )
 """Only the default value is accepted. The last line would change a statement after it has been checked."""
 
 _FREE_TEXT = ("insert_deduplication_token", "log_comment")
-_WITHHELD = ("log_comment", "readonly", "allow_ddl", "use_query_cache", "send_logs_level", "workload")
-"""Enforced by the dispatcher, or without effect on results. In the engine they would disturb our own statements."""
+_WITHHELD = (
+    *("log_comment", "readonly", "allow_ddl", "use_query_cache", "send_logs_level", "workload"),
+    *("ignore_drop_queries_probability", "max_temporary_tables", "max_temporary_table_memory_usage"),
+)
+"""Enforced or refused elsewhere, or without effect on results. In the engine they would disturb our statements."""
 
 _NOT_FOR_VIEWS = re.compile(r"^(input_|output_)?format_|threads")
 
@@ -77,6 +78,10 @@ def setting_type(name: str) -> str:
     return _known()[name].type if name in _known() else ""
 
 
+def default_of(name: str) -> str:
+    return _known()[name].default
+
+
 def checked_settings(settings: Mapping[str, str]) -> dict[str, str]:
     """Return the settings with canonical names and values.
 
@@ -101,11 +106,11 @@ def _checked(given: str, value: str) -> tuple[str, str]:
     return name, value
 
 
-def require_default(name: str, value: str) -> None:
+def require_default(name: str, value: str, where: str = "") -> None:
     """Raise NotImplementedInModel unless the setting has its default value."""
-    default = _known()[name].default
-    if {"false": "0", "true": "1", "0.0": "0"}.get(value.lower(), value) != default:
-        raise NotImplementedInModel(f"Setting {name} is not supported: leave it at its default, {default!r}")
+    default = default_of(name)
+    if {"false": "0", "true": "1", "0.0": "0"}.get(value.lower(), value.lower()) != default.lower():
+        raise NotImplementedInModel(f"Setting {name} is not supported{where}: leave it at its default, {default!r}")
 
 
 def engine_settings(settings: Mapping[str, str]) -> dict[str, str]:
@@ -135,12 +140,14 @@ def select_settings(settings: Mapping[str, str]) -> dict[str, str]:
 
 
 def view_settings(settings: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
-    """Return the settings of an INSERT that its materialized views inherit.
+    """Return the settings of an INSERT that its materialized views, defaults and constraints inherit.
 
     Threads are left out, so that a retry gives a view's rows in the same order.
     """
     inherited = select_settings(settings).items()
-    return tuple(sorted(each for each in inherited if not _NOT_FOR_VIEWS.search(each[0])))
+    return tuple(
+        sorted(each for each in inherited if is_function_setting(each[0]) or not _NOT_FOR_VIEWS.search(each[0]))
+    )
 
 
 def amount(value: str) -> float:

@@ -16,6 +16,7 @@ from clickhouse_sim.sql.query.usage import mentioned_names, needed_columns, take
 from clickhouse_sim.sql.references import TableName, references, table_references
 from clickhouse_sim.sql.result_values import Answer
 from clickhouse_sim.sql.session import parse_change
+from clickhouse_sim.sql.setting_rules import refuse_settings
 from clickhouse_sim.sql.znode_paths import ZOOKEEPER, path_expressions
 from replica.api.errors import NotImplementedInModel, SqlSyntaxError
 from replica.schema import TableSchema, readable
@@ -99,5 +100,7 @@ def query_of(tree: Node, context: Context) -> Query:
         sequential_consistency=any(each.is_on(_SEQUENTIAL) for each in (context, *inner)),
         context=context,
     )
+    if TableName("system", "events") in query.tables:
+        refuse_settings("system.events", context.settings)
     object.__setattr__(query, "_tree", tree)
     return query

@@ -14,9 +14,10 @@ from clickhouse_sim.sql.query.system_views import (
     SETTINGS,
     constant_select,
 )
-from clickhouse_sim.sql.query_settings import canonical_name, require_default
+from clickhouse_sim.sql.query_settings import canonical_name
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.select import Query, query_of
+from clickhouse_sim.sql.setting_rules import refuse_settings
 from replica.api.commands import CheckTable, DescribeTable, ShowCreateTable
 from replica.api.errors import NotImplementedInModel
 from replica.protocol.quoting import string_literal
@@ -26,15 +27,6 @@ _ABOUT_ONE_OBJECT = re.compile(
     r"((?:DESCRIBE|EXISTS|SHOW CREATE) (?:(?:TEMPORARY )?TABLE|VIEW|DICTIONARY|DATABASE)|SHOW SETTING) (.*)", re.S
 )
 _PROCESSES = "SHOW PROCESSLIST"
-_NOT_MODELLED = {
-    "DESCRIBE": ("describe_compact_output", "describe_include_subcolumns", "describe_include_virtual_columns"),
-    "SHOW CREATE": (
-        "show_create_query_identifier_quoting_rule",
-        "show_create_query_identifier_quoting_style",
-        "show_table_uuid_in_table_create_query_if_not_nil",
-    ),
-}
-"""Settings that only these statements refuse, so that a client can have them on its connection."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,9 +79,7 @@ def object_query_tree(sql: str) -> Node:
 
 
 def parse_object_query(tree: Node, context: Context) -> Question:
-    for setting in _NOT_MODELLED.get(tree["keywords"].rpartition(" ")[0], ()):
-        if setting in context.settings:
-            require_default(setting, context.settings[setting])
+    refuse_settings(tree["keywords"].rpartition(" ")[0], context.settings)
     (select,) = children(tree, "list_of_selects")
     named = children(select, "tables")[0]["table_expression"].get("database_and_table_name")
     if named is None:

@@ -22,6 +22,7 @@ from clickhouse_sim.sql.references import identifier
 from clickhouse_sim.sql.script import StatementText, split_script, substitute
 from clickhouse_sim.sql.select import query_of
 from clickhouse_sim.sql.session import ContextChange, parse_change
+from clickhouse_sim.sql.setting_rules import apply_statement_settings
 from clickhouse_sim.sql.show import Question, object_query_tree, parse_object_query, parse_show
 from clickhouse_sim.sql.system import parse_system
 from clickhouse_sim.sql.table_name import parse_table_name
@@ -128,6 +129,7 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
     expand_functions(tree, context.functions)
     check_access(tree)
     context = parse_change(tree.pop("settings_ast", {})).applied_to(context)
+    apply_statement_settings(tree, context)
     output_format = tree.pop("format_ast", {}).get("name", "")
     cluster = tree.pop("cluster") if isinstance(tree.get("cluster"), str) else ""
     on_cluster = bool(cluster)

@@ -12,10 +12,11 @@ from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.sql.query_settings import checked_settings, view_settings
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.selected import selected_rows
+from replica.api.errors import NotFoundColumnInBlock
 from replica.runtime.environment import OtherTables, Snapshot
 from replica.schema import Column, TableSchema, parse_type
 from replica.sql_engine.rows import describe
-from replica.sql_engine.syntax import children, parse, to_sql
+from replica.sql_engine.syntax import children, parse, to_sql, walk
 
 
 class ViewEngine:
@@ -33,6 +34,8 @@ class ViewEngine:
     ) -> pa.Table:
         if rows.num_rows:  # without rows, the caller is validating a materialized view or reading a plain one
             select = _first_branch(select)
+            if not others:
+                _refuse_virtual_columns(select, schema)
         joined = {TableName(*name): Snapshot(*each) for name, each in (others or {}).items()}
         tables = {name: (each.rows, each.schema) for name, each in joined.items()}
         clauses = {name: each.clauses or _clauses(each.copy_engine) for name, each in joined.items()}
@@ -48,6 +51,15 @@ class ViewEngine:
 
 def _clauses(copy_engine: str) -> dict[str, str]:
     return {"mirror_engine": copy_engine} if copy_engine else {}
+
+
+def _refuse_virtual_columns(select: str, schema: TableSchema) -> None:
+    """An inserted block has none in ClickHouse, unlike the Memory table that holds it in the mirror."""
+    names = {name for name in ("_database", "_table") if name in select and name not in schema}
+    nodes = list(walk(parse(select))) if names else []
+    read = {node["name"].rpartition(".")[2] for node in nodes if node["type"] == "Identifier"}
+    if missing := (names & read) - {node.get("alias") for node in nodes}:
+        raise NotFoundColumnInBlock(f"Not found column {min(missing)} in the inserted block: use a constant instead")
 
 
 def _first_branch(select: str) -> str:

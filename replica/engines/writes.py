@@ -37,7 +37,7 @@ class Writes:
 
     async def insert(self, name: Name, options: InsertOptions, source_number: int, block: pa.Table) -> BlockOutcome:
         table = self._target(name)
-        block, route = await self._forwarded(name, block), await self._route(name, options)
+        block, route = await self._forwarded(name, block, options), await self._route(name, options)
         if isinstance(table, MemoryTable):
             token = SourceToken(block.num_rows, options.insert_deduplication_token, source_number)
             return await insert_into_memory(table, options, [token], block, route, is_async=False)
@@ -47,7 +47,7 @@ class Writes:
         self, name: Name, options: InsertOptions, tokens: Sequence[SourceToken], block: pa.Table
     ) -> BlockOutcome:
         table = self._target(name)
-        block, route = await self._forwarded(name, block), await self._route(name, options)
+        block, route = await self._forwarded(name, block, options), await self._route(name, options)
         if isinstance(table, MemoryTable):
             return await insert_into_memory(table, options, tokens, block, route, is_async=True)
         return await table.insert_together(options, tokens, block, route)
@@ -71,13 +71,18 @@ class Writes:
             raise table.unsupported("INSERT")
         return table
 
-    async def _forwarded(self, name: Name, block: pa.Table) -> pa.Table:
+    async def _forwarded(self, name: Name, block: pa.Table, options: InsertOptions) -> pa.Table:
         """A Distributed table applies its own defaults, and passes on the columns that its target accepts."""
         if not isinstance(self._views.get(name), CreateDistributed):
             return block
         own, target = self._views.schema(name), self._views.storage_schema(name)
-        sent = [each for each in own.ordinary.names if each in target.ordinary] or own.ordinary.names
-        return await self._workers.run("prepare insert", lambda: complete(conform(block, own), own).select(sent))
+        settings = options.view_settings
+        sends_all = dict(settings).get("insert_allow_materialized_columns", "0").lower() not in ("0", "false")
+        ours, theirs = (own.stored, target.stored) if sends_all else (own.ordinary, target.ordinary)
+        sent = [each for each in ours.names if each in theirs] or ours.names
+        return await self._workers.run(
+            "prepare insert", lambda: complete(conform(block, own), own, settings).select(sent)
+        )
 
     async def _route(self, name: Name, options: InsertOptions) -> Route:
         definition = self._views.get(name)

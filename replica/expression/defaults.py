@@ -13,6 +13,7 @@ from replica.api.errors import ClickHouseError, CyclicAliases, ValueIsOutOfRange
 from replica.expression.compile import compile_expression
 from replica.expression.compiled import Expression
 from replica.expression.engine_evaluator import evaluate_in_engine
+from replica.expression.settings import Settings, function_settings, needs_engine
 from replica.expression.vector import Vector
 from replica.schema.conform import conform
 from replica.schema.memory import dtype
@@ -36,32 +37,35 @@ class _Default:
         return frozenset() if self.expression is None else self.expression.columns
 
 
-def complete(block: pa.Table, schema: TableSchema) -> pa.Table:
+def complete(block: pa.Table, schema: TableSchema, settings: Settings = ()) -> pa.Table:
     """Return a conformed block with exactly the stored columns, in the table's order. Raises as `with_columns`.
 
     Hash the block first: block ids cover the columns that the INSERT listed.
     """
     stored = schema.stored
-    block = with_columns(block, schema, stored.names)
+    block = with_columns(block, schema, stored.names, settings)
     return pa.table([block.column(name) for name in stored.names], schema=stored.arrow_schema)
 
 
-def with_columns(block: pa.Table, schema: TableSchema, names: tuple[str, ...]) -> pa.Table:
+def with_columns(block: pa.Table, schema: TableSchema, names: tuple[str, ...], settings: Settings = ()) -> pa.Table:
     """Append the named columns that a block lacks, and the columns that their defaults read.
 
-    Raises CyclicAliases if defaults depend on each other, and the errors of their expressions.
+    `settings` are those of the INSERT. Raises CyclicAliases if defaults depend on each other, and the errors of their
+    expressions.
     """
     present = frozenset(block.column_names)
     if present.issuperset(names):
         return block
+    settings = function_settings(settings)
     for stage in _stages(schema, present, names):
+        batch = [each for each in stage if each.uses_engine or (each.expression and needs_engine(settings))]
         for each in stage:
             if each.expression is None and (sibling := _nested_sibling(each.column, schema, present)):
                 block = block.append_column(each.column.name, _arrays_like(block[sibling], each.column.type))
-            elif not each.uses_engine:
+            elif each not in batch:
                 block = block.append_column(each.column.name, _default_values(block, each.column, each.expression))
-        if batch := [each for each in stage if each.uses_engine]:
-            for each, values in zip(batch, _engine_values(block, schema, batch), strict=True):
+        if batch:
+            for each, values in zip(batch, _engine_values(block, schema, batch, settings), strict=True):
                 block = block.append_column(each.column.name, values)
     return block
 
@@ -118,10 +122,12 @@ def _arrow_can_cast(expression: Expression, column: Column) -> bool:
     )
 
 
-def _engine_values(block: pa.Table, schema: TableSchema, batch: list[_Default]) -> list[pa.ChunkedArray]:
+def _engine_values(
+    block: pa.Table, schema: TableSchema, batch: list[_Default], settings: Settings
+) -> list[pa.ChunkedArray]:
     inputs = block.select(sorted({name for each in batch for name in each.needs}))
     try:
-        return evaluate_in_engine([each.column for each in batch], inputs, schema)
+        return evaluate_in_engine([each.column for each in batch], inputs, schema, settings)
     except ClickHouseError as problem:
         names = " or ".join(repr(each.column.name) for each in batch)
         raise type(problem)(f"{problem.message}: in the default of column {names}") from None

@@ -5,12 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from functools import cache
+from functools import cache, lru_cache
 
 import pyarrow as pa
 
 from replica.api.errors import BadArguments, ClickHouseError, IllegalColumn, SqlSyntaxError
 from replica.expression.compiled import Expression, Modulo
+from replica.expression.settings import Settings
 from replica.expression.vector import Vector
 from replica.protocol.quoting import abbreviated
 from replica.schema.table import Column, TableSchema
@@ -54,9 +55,7 @@ def compile_in_engine(text: str, schema: TableSchema, modulo: Modulo = Modulo.MO
         if call["name"] == Modulo.MODERN.value or call["name"].lower() == "mod":
             call["name"] = modulo.value
     sql, columns = to_sql(tree), _columns_read(tree, schema)
-    with _session(_inputs(schema, columns)) as connection:
-        ((_, type_text),) = describe(connection, f"SELECT {sql} FROM {_TABLE}")
-        describe(connection, f"SELECT 1 FROM {_TABLE} WHERE ignore({sql})")  # refuses aggregates and windows
+    type_text = _type_of(sql, _inputs(schema, columns))
     # The type of `[]` or NULL has no layout of its own.
     data_type = parse_type(re.sub(r"\bNothing(?=[,)])", "UInt8", type_text))
 
@@ -75,7 +74,18 @@ def compile_in_engine(text: str, schema: TableSchema, modulo: Modulo = Modulo.MO
     )
 
 
-def evaluate_in_engine(wanted: Sequence[Column], block: pa.Table, schema: TableSchema) -> list[pa.ChunkedArray]:
+@lru_cache(maxsize=4096)
+def _type_of(sql: str, inputs: TableSchema) -> str:
+    """Cached by the columns that are read, so that an ALTER of other columns costs no round trips."""
+    with _session(inputs) as connection:
+        ((_, type_text),) = describe(connection, f"SELECT {sql} FROM {_TABLE}")
+        describe(connection, f"SELECT 1 FROM {_TABLE} WHERE ignore({sql})")  # refuses aggregates and windows
+    return type_text
+
+
+def evaluate_in_engine(
+    wanted: Sequence[Column], block: pa.Table, schema: TableSchema, settings: Settings = ()
+) -> list[pa.ChunkedArray]:
     """Compute the (already compiled) defaults of columns, cast to their types, in one query over a block."""
     results = TableSchema(tuple(Column(f"__value{at}", column.type) for at, column in enumerate(wanted)))
     select = ", ".join(
@@ -87,6 +97,7 @@ def evaluate_in_engine(wanted: Sequence[Column], block: pa.Table, schema: TableS
     with _session(inputs) as connection:
         connection.set({"max_threads": "1"})
         insert_rows(connection, _TABLE, rows, inputs)
+        connection.set(dict(settings))  # only now, because the columns keep the server's time zone
         return list(select_rows(connection, f"SELECT {select} FROM {_TABLE}", results).columns)
 
 

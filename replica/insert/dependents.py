@@ -48,7 +48,9 @@ class Passage:
             )
             # A recreated target may have fewer columns. Omit the extra ones, unless none would remain.
             kept = [name for name in selected.column_names if name in self.target_schema] or selected.column_names
-            return rows_to_store(conform(selected.select(kept), self.target_schema), self.target_schema)
+            return rows_to_store(
+                conform(selected.select(kept), self.target_schema), self.target_schema, self.settings
+            )
         except ClickHouseError as problem:
             raise type(problem)(f"{problem.message}: while pushing to view {self.view}") from problem
 

@@ -41,7 +41,7 @@ async def insert_into_memory(
         info = DeduplicationInfo(conform(block, schema), schema, tokens, is_async=is_async)
         if has_legacy and not tokens[0].by_user:
             info.source_parts = [info.data_hash(0)]  # legacy ids hash the source's parts, and there are none
-        return info, rows_to_store(info.block, schema)
+        return info, rows_to_store(info.block, schema, options.view_settings)
 
     info, stored = await table.workers.run("prepare insert", prepare)
     shares = tuple(accepted(token.rows) for token in tokens) if is_async else ()

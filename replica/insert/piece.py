@@ -13,6 +13,7 @@ from replica.api.commands import MergingMode
 from replica.dedup.hashes import DeduplicationHash, HashKind
 from replica.dedup.info import DeduplicationInfo, repeated
 from replica.expression import complete, sort_block
+from replica.expression.settings import Settings
 from replica.metadata.table_structure import TableStructure
 from replica.runtime.environment import PartCodec
 from replica.storage.engine_merge import inserted_rows
@@ -35,9 +36,11 @@ class Recipe:
     optimize: bool = True
 
     @staticmethod
-    def of_table(structure: TableStructure, codec: PartCodec, *, optimize: bool = True) -> Recipe:
+    def of_table(
+        structure: TableStructure, codec: PartCodec, *, optimize: bool = True, settings: Settings = ()
+    ) -> Recipe:
         """Return the recipe for a direct insert into the table."""
-        return Recipe(structure, codec, lambda block: complete(block, structure.schema), optimize=optimize)
+        return Recipe(structure, codec, lambda block: complete(block, structure.schema, settings), optimize=optimize)
 
     @property
     def level(self) -> int:

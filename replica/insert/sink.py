@@ -20,6 +20,7 @@ from replica.dedup.chunk_number import chunk_number
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken, ViewStep
 from replica.expression import rows_to_store
+from replica.expression.settings import Settings
 from replica.insert.batch_outcomes import shares_of
 from replica.insert.dependents import DIRECT, Dependent, Route
 from replica.insert.partition_limit import partition_limit, with_partition_warning
@@ -104,6 +105,7 @@ async def insert_tokens(
         max_partitions=partition_limit(options),
         optimize=options.optimize_on_insert,
         memory_mib=table.server.settings.max_insert_memory_mib,
+        settings=options.view_settings,
     )
     prepared = await environment.workers.run("prepare insert", job)
     if prepared.computations:
@@ -148,6 +150,7 @@ def prepare_block(
     max_partitions: int = 0,
     optimize: bool = True,
     memory_mib: float = math.inf,
+    settings: Settings = (),
 ) -> PreparedBlock:
     """Return the block's unnamed parts, one per partition. A pure worker job.
 
@@ -157,10 +160,10 @@ def prepare_block(
     listed = conform(block, structure.schema)
     version = structure.settings.insert_deduplication_version
     info = DeduplicationInfo(listed, structure.schema, tokens, version, is_async=is_async)
-    stored = rows_to_store(listed, structure.schema)
+    stored = rows_to_store(listed, structure.schema, settings)
     if stored.num_columns > listed.num_columns:
         require_memory(BLOCK_COPIES * stored.nbytes, memory_mib)
-    recipe = Recipe.of_table(structure, codec, optimize=optimize)
+    recipe = Recipe.of_table(structure, codec, optimize=optimize, settings=settings)
     pieces = (
         pieces_of(recipe, info, deduplicated=deduplicated, max_partitions=max_partitions, rows=stored)
         if listed.num_rows

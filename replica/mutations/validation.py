@@ -11,6 +11,7 @@ from dataclasses import replace
 from replica.api.commands import CreateTable, Engine, Mutate, TableDefinition
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled, TooManyMutations
 from replica.expression.engine_evaluator import non_deterministic_functions
+from replica.expression.settings import is_function_setting
 from replica.metadata.shadow_table import normalised
 from replica.mutations.commands import (
     SESSION_TIME_ZONE,
@@ -36,6 +37,7 @@ _MISSING_VIRTUAL_COLUMNS = frozenset(
     (
         *("_block_number", "_block_offset", "_database", "_disk_name", "_part_data_version", "_part_granule_offset"),
         *("_part_index", "_part_starting_offset", "_part_uuid", "_partition_value", "_sample_factor", "_table"),
+        "_distance",
     )
 )
 
@@ -97,7 +99,11 @@ def check_commands(definition: TableDefinition, statement: Mutate, commands: Seq
             (action["predicate"],) = parse_expressions("1")
             for each in children(action, "update_assignments"):
                 each["children"] = [{"type": "Identifier", "name": each["column_name"]}]
-    settings = {name: text for name, text in statement.settings.items() if name in VALIDATION_SETTINGS}
+    settings = {
+        name: text
+        for name, text in statement.settings.items()
+        if name != SESSION_TIME_ZONE and (name in VALIDATION_SETTINGS or is_function_setting(name))
+    }
     normalised(definition, to_sql(tree), {**settings, "mutations_sync": "0", "alter_sync": "0"})
 
 

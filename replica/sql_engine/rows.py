@@ -37,7 +37,10 @@ _DESCRIBE = (
 _OUTPUT = (
     "output_format_arrow_string_as_string = 0, output_format_arrow_compression_method = 'none', "
     "output_format_arrow_fixed_string_as_fixed_byte_array = 1, "
-    "output_format_arrow_low_cardinality_as_dictionary = 0, "
+    "output_format_arrow_low_cardinality_as_dictionary = 0, output_format_arrow_date_as_uint16 = 0, "
+    "output_format_arrow_uuid_as_fixed_byte_array = 0, output_format_arrow_variant_as_string = 0, "
+    "output_format_arrow_unsupported_types = 'binary', output_format_arrow_unsupported_types_as_binary = 1, "
+    "output_format_arrow_record_batch_size_bytes = 0, output_format_arrow_use_native_writer = 1, "
     "output_format_arrow_parallel_encoding = 0, output_format_binary_write_json_as_string = 0, extremes = 0"
 )
 

@@ -12,6 +12,7 @@ from replica.runtime.environment import Clock
 MAX_ENTRIES = 10_000
 MAX_CHARACTERS = 2**23
 _SILENT_SECONDS = 10 * REPORT_SECONDS
+_TYPES = ("querystart", "queryfinish", "exceptionbeforestart", "exceptionwhileprocessing")
 
 
 class OwnQuery(Protocol):
@@ -38,6 +39,17 @@ class Entry:
         query = self.query
         texts = (query.query, query.query_id, query.exception, query.http_user_agent, *query.settings.values())
         return sum(map(len, texts))
+
+
+def _is_logged(entry: Entry) -> bool:
+    """Apply the query's `log_queries*` settings. Any probability above 0 counts as 1."""
+    settings = {name: text.lower().replace("_", "") for name, text in entry.query.settings.items()}
+    if {settings.get("log_queries"), settings.get("log_queries_probability")} & {"0", "0.0", "false"}:
+        return False
+    least, shortest = settings.get("log_queries_min_type", ""), settings.get("log_queries_min_query_duration_ms", "")
+    if least in _TYPES and entry.query.type.lower() in _TYPES[: _TYPES.index(least)]:
+        return False
+    return not shortest.isdecimal() or (entry.time - entry.started) * 1000 >= float(shortest)
 
 
 class QueryLog:
@@ -81,7 +93,7 @@ class QueryLog:
         return list(self._entries)
 
     def _append(self, entry: Entry) -> None:
-        if entry.query.settings.get("log_queries", "1").lower() in ("0", "false"):
+        if not _is_logged(entry):
             return
         self._entries.append(entry)
         self._size += entry.size

@@ -14,6 +14,7 @@ from clickhouse_sim.sql.ddl.tables import copy_structure, merge_table, parse_tab
 from clickhouse_sim.sql.ddl.views import apply_aliases, parse_materialized_view, parse_plain_view, target_of
 from clickhouse_sim.sql.references import Reference, identifier, qualify, references
 from clickhouse_sim.sql.servers import Replica
+from clickhouse_sim.sql.setting_rules import refuse_settings
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
 from replica.api.commands import CreateDatabase, CreateDistributed, CreateView, Definition, ListTables
 from replica.api.errors import IncorrectQuery, NotImplementedInModel, UnknownDatabaseEngine
@@ -92,6 +93,7 @@ def parse_create(tree: Node, context: Context) -> Definition | CreateDatabase | 
 
 
 def _set_temporary_engine(tree: Node, context: Context) -> None:
+    refuse_settings("CREATE TEMPORARY TABLE", context.settings)
     default = {"name": context.settings.get("default_temporary_table_engine", "Memory")}
     engine = tree.setdefault("storage", {}).setdefault("engine", default)["name"]
     if engine.startswith("Replicated"):

@@ -11,6 +11,7 @@ from clickhouse_sim.sql.ddl.forwarders import parse_alias, parse_distributed
 from clickhouse_sim.sql.ddl.lenient import was_accepted
 from clickhouse_sim.sql.ddl.special import JOIN_SETTINGS, SPECIAL_ENGINES, special_table
 from clickhouse_sim.sql.query.result import QueryResult
+from clickhouse_sim.sql.query.server_functions import refuse_server_calls
 from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.sql.query.system_views import is_built_in
 from clickhouse_sim.sql.references import TableName
@@ -25,7 +26,8 @@ from replica.api.commands import (
     ShowCreateTable,
     TableDefinition,
 )
-from replica.api.errors import BadArguments, ClickHouseError, IncorrectQuery, NotImplementedInModel
+from replica.api.errors import BadArguments, ClickHouseError, IncorrectQuery, NotImplementedInModel, error_with_code
+from replica.expression.settings import is_function_setting
 from replica.metadata.clauses import column_text
 from replica.metadata.merge_patterns import merged_tables
 from replica.metadata.settings import is_table_setting
@@ -34,6 +36,7 @@ from replica.metadata.stored_settings import clickhouse_defaults
 from replica.metadata.table_syntax import KEYS, table_definition
 from replica.sql_engine.syntax import Node, children, parse, settings_of, string_node, to_sql, walk
 
+_ENGINE_REQUIRED = 119
 _LOG_ENGINES = ("Log", "TinyLog", "StripeLog")
 _VALIDATION_SETTINGS = (
     "allow_suspicious_",
@@ -41,6 +44,9 @@ _VALIDATION_SETTINGS = (
     "enable_",
     "create_table_empty_primary_key",
     "allow_statistics",
+    "allow_metadata_only_",
+    "allow_minmax_index_for_json",
+    "validate_experimental_",
     "allow_non_metadata_alters",
     "materialize_ttl_after_modify",
 )
@@ -62,6 +68,8 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
     storage = tree.setdefault("storage", {})
     context = replace(context, settings={**context.settings, **_take_query_settings(tree)})
     storage.setdefault("engine", {"name": context.settings.get("default_table_engine", "MergeTree")})
+    if _engine(tree) == "None":
+        raise error_with_code(_ENGINE_REQUIRED, "The table needs an ENGINE, because default_table_engine is None")
     if _engine(tree) in _LOG_ENGINES:
         _store_as_merge_tree(storage)
     if _engine(tree) in SPECIAL_ENGINES:
@@ -81,7 +89,7 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
     try:
         return normalised(definition, settings=settings)
     except ClickHouseError:
-        if settings or not was_accepted(definition):
+        if any(name.startswith(_VALIDATION_SETTINGS) for name in settings) or not was_accepted(definition):
             raise
         return definition
 
@@ -103,6 +111,7 @@ def _store_as_merge_tree(storage: Node) -> None:
 def apply_column_settings(columns: Iterable[Node], context: Context) -> None:
     """Change column declarations in place, as the query's settings say."""
     for column in columns:
+        refuse_server_calls(column)
         family = column.get("data_type", {}).get("name")
         if family == "Nested" and not context.is_on("flatten_nested", default=True):
             raise NotImplementedInModel("flatten_nested = 0 is not supported: use Array(Tuple(…)) instead of Nested")
@@ -112,7 +121,11 @@ def apply_column_settings(columns: Iterable[Node], context: Context) -> None:
 
 def validation_settings(context: Context) -> dict[str, str]:
     """Return the query's settings that decide how the engine treats a CREATE or ALTER."""
-    return {name: text for name, text in context.changed_settings.items() if name.startswith(_VALIDATION_SETTINGS)}
+    return {
+        name: text
+        for name, text in context.changed_settings.items()
+        if name.startswith(_VALIDATION_SETTINGS) or (is_function_setting(name) and name != "session_timezone")
+    }
 
 
 def fold_arguments(tree: Node, context: Context) -> None:

@@ -16,6 +16,7 @@ from clickhouse_sim.sql.query.system_views import is_built_in
 from clickhouse_sim.sql.query.usage import needed_columns
 from clickhouse_sim.sql.references import Reference, identifier
 from clickhouse_sim.sql.servers import Member
+from clickhouse_sim.sql.setting_rules import refuse_settings
 from clickhouse_sim.sql.znode_paths import ZOOKEEPER
 from replica.api.errors import AllConnectionTriesFailed, NotImplementedInModel
 from replica.protocol.quoting import backquote, string_literal
@@ -46,6 +47,7 @@ def gathered(
     Each server applies FINAL and SAMPLE, and evaluates calls such as hostName(). Raises AllConnectionTriesFailed.
     """
     name, table = reference.name, reference.table_expression or {}
+    refuse_settings("clusterAllReplicas", context.settings)
     if "prewhere" in reference.select and (table.get("final") or context.is_on("final")):
         raise NotImplementedInModel("PREWHERE with FINAL is not supported for clusterAllReplicas: use WHERE")
     read = {key: table.pop(key) for key in _READ_CLAUSES if key in table}

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Mapping
 
 from clickhouse_sim.formats.native.revisions import REVISION
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.sources import SYSTEM, Source
+from clickhouse_sim.sql.query_settings import INSERT_SETTINGS, canonical_name, select_settings, setting_type
 from clickhouse_sim.sql.references import TableName
-from replica.api.errors import NoElementsInConfig
+from replica.api.errors import NoElementsInConfig, NotImplementedInModel
+from replica.protocol.quoting import string_literal
+from replica.sql_engine.engine import connect
 from replica.sql_engine.syntax import (
     Node,
     children,
     parse_expressions,
+    settings_of,
     string_node,
     string_of,
     subtrees,
@@ -23,8 +28,20 @@ from replica.sql_engine.syntax import (
 _HOST = ("hostname", "fqdn", "fullhostname", "displayname")
 _OF_CONTEXT: Mapping[str, Callable[[Context], str]] = {
     **dict.fromkeys(("currentuser", "user", "current_user"), lambda context: context.user),
+    **dict.fromkeys(("session_user", "authenticateduser", "authuser"), lambda context: context.user),
     **dict.fromkeys(("queryid", "query_id", "initialqueryid", "currentqueryid"), lambda context: context.query_id),
+    **dict.fromkeys(("initial_query_id", "current_query_id"), lambda context: context.query_id),
 }
+_OF_ENGINE = {
+    "getmergetreesetting": "read system.merge_tree_settings",
+    "getserverport": "read system.clusters",
+    "serveruuid": "use hostName()",
+    "zookeepersessionuptime": "read system.replicas",
+    "generateserialid": "use generateSnowflakeID()",
+    "getserversetting": "see docs/reference/server-settings.md",
+}
+"""Functions that would describe the engine, each with what to do instead."""
+
 _MACROS = TableName(SYSTEM, "macros")
 
 
@@ -51,15 +68,53 @@ def is_server_call(node: Node) -> bool:
 
 def replace_server_calls(tree: Node, context: Context, source: Source) -> None:
     """Replace the calls with their values. Drivers choose how to decode Native blocks by revision()."""
-    for node in list(walk(tree)):
-        if is_server_call(node):
+    nodes = list(walk(tree))
+    inner = {name for node in nodes if node["type"] == "SetQuery" for name in settings_of(node)}
+    for node in nodes:
+        if node["type"] == "Function" and (advice := _OF_ENGINE.get(node["name"].lower())):
+            raise NotImplementedInModel(f"Function {node['name']} is not supported: {advice}")
+        if (setting := _read_setting(node)) and setting not in inner:
+            if value := _setting_outside_engine(setting, context):
+                replace_call(node, value)
+        elif is_server_call(node):
             replace_call(node, string_node(_value_of(node, context, source)))
         elif _is_revision(node):
             replace_call(node, parse_expressions(f"toUInt32({REVISION})")[0])
 
 
+def _read_setting(node: Node) -> str:
+    """Return the setting that a call of getSetting names, or an empty string."""
+    is_call = node["type"] == "Function" and node["name"] in ("getSetting", "getSettingOrDefault")
+    name = next(map(string_of, children(node, "arguments")), "") if is_call else ""
+    return canonical_name(name) if name and setting_type(name) else ""
+
+
+def _setting_outside_engine(name: str, context: Context) -> Node | None:
+    """Return the session's value of a setting that the engine does not receive. Limits are the engine's own."""
+    settings = context.effective_settings
+    if name.startswith("max_") and name not in INSERT_SETTINGS and name != "max_threads":
+        return None
+    if name in select_settings(settings) or not (name in settings or name in ("log_comment", "max_threads")):
+        return None
+    with connect() as connection:
+        connection.set({name: settings.get(name, "" if name == "log_comment" else "0")})
+        sql = f"SELECT toString(getSetting('{name}') AS value), toTypeName(value)"
+        value, data_type = json.loads(connection.query(sql, "JSONCompactEachRow").data)
+    return parse_expressions(f"CAST({string_literal(value)}, {string_literal(data_type)})")[0]
+
+
 def _is_revision(node: Node) -> bool:
     return node["type"] == "Function" and node["name"].lower() == "revision" and not children(node, "arguments")
+
+
+def refuse_server_calls(expression: Node) -> None:
+    """Refuse these functions in a column's definition or a mutation, which a replica evaluates by itself."""
+    for node in walk(expression):
+        if is_server_call(node) or (node["type"] == "Function" and node["name"].lower() in _OF_ENGINE):
+            raise NotImplementedInModel(
+                f"Function {node['name']} is not supported in a column's definition or a mutation: "
+                "compute the value in INSERT … SELECT, or write it as a constant"
+            )
 
 
 def is_shard_call(node: Node) -> bool:
@@ -69,7 +124,8 @@ def is_shard_call(node: Node) -> bool:
 def keep_column_names(select: Node) -> None:
     """Give an alias to each result column whose name would change when its calls are replaced."""
     for column in children(select, "select"):
-        is_replaced = any(is_server_call(node) or _is_revision(node) or is_shard_call(node) for node in walk(column))
+        tests = (is_server_call, _is_revision, is_shard_call, _read_setting)
+        is_replaced = any(test(node) for node in walk(column) for test in tests)
         if column["type"] == "Function" and "alias" not in column and is_replaced:
             column["alias"] = to_sql(column)
 

@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import difflib
+import re
 from collections.abc import Collection, Mapping
 
+from clickhouse_sim.sql.query_settings import select_settings
+from replica.expression.settings import is_function_setting
 from replica.schema import TableSchema
 from replica.sql_engine.syntax import Node, children, walk
 
 _STRUCTURE = {"SelectWithUnionQuery", "SelectQuery", "ExpressionList", "TablesInSelectQuery"}
 _TABLE = {"TablesInSelectQueryElement", "TableExpression", "TableIdentifier"}
 _LIMITS = ("limit_offset", "limit_length")
-_SETTINGS_THAT_NEED_ROWS = {
-    *("additional_result_filter", "additional_table_filters", "exact_rows_before_limit", "final", "offset"),
-    *("filter", "order", "page", "select", "sort", "optimize_trivial_count_query"),
-}
+_HARMLESS = re.compile(
+    r"(input_|output_)?format_\w+|(async_)?insert_\w+|(log|send|network)_\w+|\w+_(sync|timeout)|default_format|limit"
+    r"|max_(threads|execution_time|memory_usage|query_size|result_(rows|bytes))|result_overflow_mode|compatibility"
+    r"|join(ed)?_\w+|allow_(experimental|suspicious|replace)_\w+|distributed_(ddl|foreground)_\w+"
+)
+"""Besides those of functions, the settings that a shortcut cannot get wrong. With any other, the table is read."""
 _BLOCK_ROWS = 65_536  # ClickHouse reads whole blocks too, which shows in rows_before_limit_at_least
 
 
@@ -78,10 +83,9 @@ def only_counts(tree: Node, settings: Mapping[str, str]) -> bool:
 def _plain_select(tree: Node, settings: Mapping[str, str], expressions: set[str]) -> Node | None:
     """Return the only SELECT, if it reads one table and has no clause other than LIMIT and no other expressions."""
     nodes = list(walk(tree))
-    if (
-        _SETTINGS_THAT_NEED_ROWS & set(settings)
-        or {each["type"] for each in nodes} - _STRUCTURE - _TABLE - expressions
-    ):
+    if {each["type"] for each in nodes} - _STRUCTURE - _TABLE - expressions:
+        return None
+    if not all(_HARMLESS.fullmatch(name) or is_function_setting(name) for name in select_settings(settings)):
         return None
     selects, tables = (
         [each for each in nodes if each["type"] == kind] for kind in ("SelectQuery", "TableExpression")

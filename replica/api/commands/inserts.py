@@ -69,7 +69,7 @@ class InsertOptions:
     insert_keeper_max_retries: int | None = None  # by default, the server setting
     optimize_on_insert: bool = True
     keeper_map_strict_mode: bool = field(default=False, repr=False)
-    # Names and values for the SELECTs of materialized views. Not in `repr`, which `Shape.shard` hashes.
+    # Names and values for materialized views, defaults and constraints. Not in `repr`, which `Shape.shard` hashes.
     view_settings: tuple[tuple[str, str], ...] = field(default=(), repr=False)
 
 
