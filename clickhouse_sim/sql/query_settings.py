@@ -64,6 +64,7 @@ class _Setting:
     name: str  # for an alias, the name that it stands for
     default: str
     type: str
+    is_obsolete: int
 
 
 def canonical_name(name: str) -> str:
@@ -98,6 +99,8 @@ def _checked(given: str, value: str) -> tuple[str, str]:
     if name in _NOT_MODELLED:
         require_default(name, value)
         return name, _known()[name].default
+    if _known()[name].type == "Bool" and value in ("0", "1") and not _known()[name].is_obsolete:
+        return name, value  # saves a round trip
     try:
         with connect() as connection:
             connection.set({name: value})
@@ -180,7 +183,9 @@ def release_defaults(version: str) -> Mapping[str, str]:
 @cache
 def _known() -> dict[str, _Setting]:
     with connect() as connection:
-        listed = connection.query("SELECT name, alias_for, default, type FROM system.settings", "JSONCompactColumns")
+        listed = connection.query(
+            "SELECT name, alias_for, default, type, is_obsolete FROM system.settings", "JSONCompactColumns"
+        )
     columns = json.loads(listed.data)
     return {name: _Setting(alias or name, *rest) for name, alias, *rest in zip(*columns, strict=True)}
 

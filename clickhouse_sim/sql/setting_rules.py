@@ -31,6 +31,8 @@ _REFUSED = {
     "CREATE TABLE": "create_replicated_merge_tree_fault_injection_probability",
     "CREATE TABLE … AS SELECT": "asterisk_include_virtual_columns",
     "a MergeTree without ORDER BY": "allow_deprecated_syntax_for_merge_tree",
+    "a column without a type": "data_type_default_nullable",
+    "a materialized view that reads another table": "apply_deleted_mask",
     "CREATE TEMPORARY TABLE": "max_temporary_tables max_temporary_table_memory_usage",
     "CREATE VIEW": """
         default_materialized_view_sql_security default_normal_view_sql_security default_view_definer

@@ -12,6 +12,7 @@ from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.sql.query_settings import checked_settings, view_settings
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.selected import selected_rows
+from clickhouse_sim.sql.setting_rules import refuse_settings
 from replica.api.errors import NotFoundColumnInBlock
 from replica.runtime.environment import OtherTables, Snapshot
 from replica.schema import Column, TableSchema, parse_type
@@ -34,7 +35,9 @@ class ViewEngine:
     ) -> pa.Table:
         if rows.num_rows:  # without rows, the caller is validating a materialized view or reading a plain one
             select = _first_branch(select)
-            if not others:
+            if others:
+                refuse_settings("a materialized view that reads another table", dict(settings))
+            else:
                 _refuse_virtual_columns(select, schema)
         joined = {TableName(*name): Snapshot(*each) for name, each in (others or {}).items()}
         tables = {name: (each.rows, each.schema) for name, each in joined.items()}

@@ -65,7 +65,7 @@ def with_columns(block: pa.Table, schema: TableSchema, names: tuple[str, ...], s
             elif each not in batch:
                 block = block.append_column(each.column.name, _default_values(block, each.column, each.expression))
         if batch:
-            for each, values in zip(batch, _engine_values(block, schema, batch, settings), strict=True):
+            for each, values in zip(batch, _engine_values(block, schema, batch, settings, present), strict=True):
                 block = block.append_column(each.column.name, values)
     return block
 
@@ -123,11 +123,12 @@ def _arrow_can_cast(expression: Expression, column: Column) -> bool:
 
 
 def _engine_values(
-    block: pa.Table, schema: TableSchema, batch: list[_Default], settings: Settings
+    block: pa.Table, schema: TableSchema, batch: list[_Default], settings: Settings, present: frozenset[str]
 ) -> list[pa.ChunkedArray]:
     inputs = block.select(sorted({name for each in batch for name in each.needs}))
+    computed = [name for name in inputs.column_names if name not in present and schema.column(name).default]
     try:
-        return evaluate_in_engine([each.column for each in batch], inputs, schema, settings)
+        return evaluate_in_engine([each.column for each in batch], inputs, schema, settings, computed)
     except ClickHouseError as problem:
         names = " or ".join(repr(each.column.name) for each in batch)
         raise type(problem)(f"{problem.message}: in the default of column {names}") from None

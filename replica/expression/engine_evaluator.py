@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache, lru_cache
 
@@ -13,9 +13,10 @@ from replica.api.errors import BadArguments, ClickHouseError, IllegalColumn, Sql
 from replica.expression.compiled import Expression, Modulo
 from replica.expression.settings import Settings
 from replica.expression.vector import Vector
-from replica.protocol.quoting import abbreviated
+from replica.protocol.quoting import abbreviated, backquote, string_literal
 from replica.schema.table import Column, TableSchema
 from replica.schema.types import NULL_TYPE, parse_type
+from replica.schema.types.moments import DateTime
 from replica.schema.types.wrappers import LowCardinality
 from replica.sql_engine.engine import connect
 from replica.sql_engine.guard import check_access
@@ -84,9 +85,16 @@ def _type_of(sql: str, inputs: TableSchema) -> str:
 
 
 def evaluate_in_engine(
-    wanted: Sequence[Column], block: pa.Table, schema: TableSchema, settings: Settings = ()
+    wanted: Sequence[Column],
+    block: pa.Table,
+    schema: TableSchema,
+    settings: Settings = (),
+    computed: Collection[str] = (),
 ) -> list[pa.ChunkedArray]:
-    """Compute the (already compiled) defaults of columns, cast to their types, in one query over a block."""
+    """Compute the (already compiled) defaults of columns, cast to their types, in one query over a block.
+
+    A time column has the server's time zone, unless it is among those `computed` from a default under `settings`.
+    """
     results = TableSchema(tuple(Column(f"__value{at}", column.type) for at, column in enumerate(wanted)))
     select = ", ".join(
         f"CAST(({column.default}) AS {column.type.text}) AS {name}"
@@ -94,11 +102,21 @@ def evaluate_in_engine(
     )
     inputs = _inputs(schema, frozenset(block.column_names))
     rows = pa.table([*block.columns, pa.repeat(_ROW.type.default, block.num_rows)], [*block.column_names, _ROW.name])
+    source = _TABLE
+    if zone := dict(settings).get("session_timezone"):
+        times = [backquote(each.name) for each in inputs.columns if each.name in computed and _lacks_zone(each)]
+        if replaced := ", ".join(f"toTimeZone({name}, {string_literal(zone)}) AS {name}" for name in times):
+            source = f"(SELECT * REPLACE ({replaced}) FROM {_TABLE})"
     with _session(inputs) as connection:
         connection.set({"max_threads": "1"})
         insert_rows(connection, _TABLE, rows, inputs)
         connection.set(dict(settings))  # only now, because the columns keep the server's time zone
-        return list(select_rows(connection, f"SELECT {select} FROM {_TABLE}", results).columns)
+        return list(select_rows(connection, f"SELECT {select} FROM {source}", results).columns)
+
+
+def _lacks_zone(column: Column) -> bool:
+    data_type = column.type.value_type
+    return isinstance(data_type, DateTime) and data_type.zone_name is None
 
 
 def _inputs(schema: TableSchema, names: frozenset[str]) -> TableSchema:

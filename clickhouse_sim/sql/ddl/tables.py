@@ -16,6 +16,7 @@ from clickhouse_sim.sql.query.sources import GivenSource
 from clickhouse_sim.sql.query.system_views import is_built_in
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.servers import Replica
+from clickhouse_sim.sql.setting_rules import refuse_settings
 from replica.api.commands import (
     QUEUE_ENGINES,
     ColumnDefinition,
@@ -26,7 +27,7 @@ from replica.api.commands import (
     ShowCreateTable,
     TableDefinition,
 )
-from replica.api.errors import BadArguments, ClickHouseError, IncorrectQuery, NotImplementedInModel, error_with_code
+from replica.api.errors import BadArguments, ClickHouseError, IncorrectQuery, NotImplementedInModel, error_class
 from replica.expression.settings import is_function_setting
 from replica.metadata.clauses import column_text
 from replica.metadata.merge_patterns import merged_tables
@@ -36,7 +37,6 @@ from replica.metadata.stored_settings import clickhouse_defaults
 from replica.metadata.table_syntax import KEYS, table_definition
 from replica.sql_engine.syntax import Node, children, parse, settings_of, string_node, to_sql, walk
 
-_ENGINE_REQUIRED = 119
 _LOG_ENGINES = ("Log", "TinyLog", "StripeLog")
 _VALIDATION_SETTINGS = (
     "allow_suspicious_",
@@ -69,7 +69,7 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
     context = replace(context, settings={**context.settings, **_take_query_settings(tree)})
     storage.setdefault("engine", {"name": context.settings.get("default_table_engine", "MergeTree")})
     if _engine(tree) == "None":
-        raise error_with_code(_ENGINE_REQUIRED, "The table needs an ENGINE, because default_table_engine is None")
+        raise error_class(119, "ENGINE_REQUIRED")("The table needs an ENGINE, because default_table_engine is None")
     if _engine(tree) in _LOG_ENGINES:
         _store_as_merge_tree(storage)
     if _engine(tree) in SPECIAL_ENGINES:
@@ -115,6 +115,8 @@ def apply_column_settings(columns: Iterable[Node], context: Context) -> None:
         family = column.get("data_type", {}).get("name")
         if family == "Nested" and not context.is_on("flatten_nested", default=True):
             raise NotImplementedInModel("flatten_nested = 0 is not supported: use Array(Tuple(…)) instead of Nested")
+        if family is None and "default_expression" in column:
+            refuse_settings("a column without a type", context.settings)
         if family not in (None, "Nullable") and context.is_on("data_type_default_nullable"):
             column.setdefault("null_modifier", True)
 

@@ -34,6 +34,10 @@ def test_a_query_is_logged_at_its_start_and_its_end(cluster, http, client):
         ]
     http.sql("SELECT 1", query_id="quiet", log_queries=0)
     assert logged(cluster, "type", "quiet") == []
+    http.sql("SELECT 1", query_id="end only", log_queries_min_type="QUERY_FINISH")
+    assert logged(cluster, "type", "end only") == [("QueryFinish",)]
+    http.sql("SELECT 1", query_id="fast", log_queries_min_query_duration_ms=3_600_000)
+    assert logged(cluster, "type", "fast") == []
 
 
 def test_an_insert_is_logged_without_its_data(cluster, http):
