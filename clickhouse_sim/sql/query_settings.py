@@ -29,7 +29,7 @@ _NOT_MODELLED = frozenset(
     additional_table_filters allow_settings_after_format_in_insert apply_mutations_on_fly apply_patch_parts
     ast_fuzzer_runs cloud_mode dialect discard_query_data enforce_strict_identifier_format framing_output_format
     http_allow_database_as_path http_allow_filters_as_path http_allow_filters_as_unrecognized_url_parameters
-    http_allow_table_as_file http_response_headers implicit_select implicit_table_at_top_level implicit_transaction
+    http_allow_table_as_file http_response_headers implicit_table_at_top_level implicit_transaction
     check_referential_table_dependencies run_query_in_background skip_redundant_aliases_in_udf
     additional_result_filter select order sort filter page database format input_format output_format compression
     """.split()  # noqa: SIM905
@@ -43,7 +43,7 @@ _WITHHELD = (
 )
 """Enforced or refused elsewhere, or without effect on results. In the engine they would disturb our statements."""
 
-_NOT_FOR_VIEWS = re.compile(r"^(input_|output_)?format_|threads")
+_NOT_FOR_VIEWS = re.compile(r"^(input_|output_)?format_|threads|^sql_compatible_division")  # the last is for parsing
 
 # Settings with two names.
 _SAME = {"async_insert_busy_timeout_ms": "async_insert_busy_timeout_max_ms"}

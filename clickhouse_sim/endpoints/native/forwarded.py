@@ -17,7 +17,10 @@ from replica.api.errors import NotImplementedInModel
 from replica.sql_engine.configuration import FILE_SETTINGS
 from replica.sql_engine.syntax import Node, children, walk
 
-_APPLIED_BY_INITIATOR = ("run_query_in_background", *FILE_SETTINGS)
+_APPLIED_BY_INITIATOR = (
+    *("run_query_in_background", "discard_query_data", "framing_output_format", "http_response_headers"),
+    *("enforce_strict_identifier_format", *FILE_SETTINGS),
+)
 _OF_INITIATOR = frozenset(
     (
         *("shardnum", "shardcount", "__getscalar"),
