@@ -95,7 +95,7 @@ def _serve(channel: Channel, connect: Callable[[], Any], tag: str) -> None:
     with closing(channel), suppress(EOFError, OSError):
         while True:
             with closing(connect()) as connection:
-                connection.query(f"SET log_comment = '{tag}'")  # KILL QUERY finds the session by it
+                connection.query(f"SET ROLE NONE; SET log_comment = '{tag}'")  # KILL QUERY finds it by the tag
                 while (request := channel.receive())[0]["call"] != "reset":
                     _answer(channel, connection, *request)
 

@@ -19,9 +19,16 @@ FILE_SETTINGS = (
 )
 """Settings that reach a file, a URL or the Python interpreter. They cannot be changed."""
 
+WITH_TABLES = "SET ROLE ALL"
+"""Lets a session use permanent tables. Others must not, since the mirror's are current only under a lease."""
+
+_ALWAYS = (
+    "GRANT SHOW TABLES, SHOW DATABASES, CREATE ARBITRARY TEMPORARY TABLE, KILL QUERY ON *.*",
+    "GRANT SELECT ON system.*",
+)
 _PRIVILEGES = (
     "SHOW, SELECT, INSERT, ALTER TABLE, ALTER VIEW, CREATE DATABASE, CREATE TABLE, CREATE VIEW, "
-    "CREATE ARBITRARY TEMPORARY TABLE, DROP DATABASE, DROP TABLE, DROP VIEW, TRUNCATE, OPTIMIZE, KILL QUERY, "
+    "DROP DATABASE, DROP TABLE, DROP VIEW, TRUNCATE, OPTIMIZE, "
     "SYSTEM MERGES, SYSTEM TTL MERGES, CREATE DICTIONARY, DROP DICTIONARY, dictGet"
 )
 _MERGING = ("", "Replacing", "Summing", "Aggregating", "Collapsing", "VersionedCollapsing", "Coalescing")
@@ -41,10 +48,13 @@ def write_configuration(folder: Path, limits: Limits) -> Path:
         "allow_introspection_functions": 0,
         "constraints": {name: {"readonly": ""} for name in FILE_SETTINGS},
     }
-    grants = [f"GRANT {_PRIVILEGES} ON *.*", *(f"GRANT TABLE ENGINE ON {engine}" for engine in _ENGINES)]
+    grants = [*_ALWAYS, "GRANT tables", *(f"GRANT TABLE ENGINE ON {engine}" for engine in _ENGINES)]
+    roles = {"tables": {"grants": {"query": f"GRANT {_PRIVILEGES} ON *.*"}}}
     user = {"password": "", "profile": "default", "networks": {"ip": "::/0"}, "grants": {"query": grants}}
     users, main = folder / "users.xml", folder / "config.xml"
-    users.write_text(_xml("clickhouse", {"profiles": {"default": profile}, "users": {"default": user}}))
+    users.write_text(
+        _xml("clickhouse", {"profiles": {"default": profile}, "roles": roles, "users": {"default": user}})
+    )
     server = {
         "users_config": users.name,
         "timezone": "UTC",

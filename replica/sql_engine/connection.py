@@ -13,6 +13,7 @@ from replica.api.errors import (
     ClickHouseError,
     QueryWasCancelled,
     TimeoutExceeded,
+    UnknownTable,
     error_class,
     error_with_code,
 )
@@ -25,6 +26,7 @@ _NAME = re.compile(r"\.? \(([A-Z][A-Z0-9_]+)\)(?: \(version [^)]*\)+)?")
 _RAW_BYTES = {0xDC00 + byte: f"\\x{byte:02X}" for byte in range(0x80, 0x100)}
 _KEEPS_SESSION = re.compile(r"(SELECT|WITH|DESCRIBE|INSERT|DELETE|ATTACH|DROP|CREATE (?!TEMPORARY)[A-Z]+) ")
 _PRIVATE = re.compile(rf"`(\w+){PRIVATE_MARK}[\d_]*`|{PRIVATE_MARK}[\d_]*")
+_NO_TABLES = re.compile(r"necessary to have the grant (SELECT|dictGet|SHOW COLUMNS)\b.*\(ACCESS_DENIED\)", re.DOTALL)
 _KILL_AGAIN_SECONDS = 0.05
 _KILL_ATTEMPTS = 20
 
@@ -37,6 +39,8 @@ def engine_error(text: str) -> ClickHouseError:
         return ClickHouseError(text.strip())
     if not names:  # the message was cut at a NUL byte
         return error_with_code(int(code[1]), text[code.end() :])
+    if _NO_TABLES.search(text):  # the same error, whether or not the mirror holds the table
+        return UnknownTable("A table or dictionary cannot be read here: use INSERT … SELECT or a materialized view")
     name = names[-1]
     message = text[code.end() : name.start()] + text[name.end() :]
     return error_class(int(code[1]), name[1])(message.strip())

@@ -1,6 +1,6 @@
 """The engine of this process, started on first use and again after it dies.
 
-It holds no state that outlives a connection, so all servers of a simulation can share it. There is no unconfined
+Only the mirror, a cache, outlives a connection, so all servers of a simulation can share it. There is no unconfined
 in-process variant that untrusted SQL could reach by mistake.
 """
 
@@ -12,6 +12,7 @@ import threading
 from contextlib import AbstractContextManager, closing
 
 from replica.api.errors import Aborted
+from replica.sql_engine.configuration import WITH_TABLES
 from replica.sql_engine.connection import ChildConnection
 from replica.sql_engine.port import Connection, Limits
 from replica.sql_engine.process import EngineProcess
@@ -37,7 +38,8 @@ class SqlEngine:
             return self.process
 
     def connect(self) -> AbstractContextManager[Connection]:
-        return closing(ChildConnection(self.start()))
+        """Open a session that can use permanent tables."""
+        return closing(ChildConnection(self.start(), WITH_TABLES))
 
     def stop(self) -> None:
         process, self.process = self.process, None
@@ -57,5 +59,5 @@ os.register_at_fork(after_in_child=ENGINE.leave_to_parent)
 
 
 def connect() -> AbstractContextManager[Connection]:
-    """Open a session, whose settings and temporary tables end with the `with` block."""
-    return ENGINE.connect()
+    """Open a session, whose settings and temporary tables end with the `with` block. It sees no other tables."""
+    return closing(ChildConnection(ENGINE.start()))

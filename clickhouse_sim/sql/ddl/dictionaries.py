@@ -14,7 +14,7 @@ from replica.api.errors import BadArguments
 from replica.metadata.clauses import qualified
 from replica.metadata.shadow_table import normalised
 from replica.protocol.quoting import backquote
-from replica.sql_engine.engine import connect
+from replica.sql_engine.engine import ENGINE
 from replica.sql_engine.guard import check_access
 from replica.sql_engine.rows import assignments
 from replica.sql_engine.syntax import Node, children, copied, parse, settings_of, string_node, string_of, to_sql, walk
@@ -69,7 +69,7 @@ def _validate(tree: Node) -> None:
     checked["dictionary"] = {**copied(tree["dictionary"]), "source": checked["dictionary"]["source"]}
     checked["dictionary"].pop("dict_settings", None)
     checked["dictionary_attributes_list"] = tree["dictionary_attributes_list"]
-    with connect() as connection:
+    with ENGINE.connect() as connection:
         connection.query(f"CREATE DATABASE {database} ENGINE = Atomic")
         try:
             connection.query(to_sql(checked))

@@ -19,6 +19,7 @@ from clickhouse_sim.sql.mirror.part_folders import PartFolder, attach_statement,
 from clickhouse_sim.sql.references import TableName
 from replica.api.errors import ClickHouseError, TooManySimultaneousQueries
 from replica.protocol.quoting import backquote
+from replica.sql_engine.configuration import WITH_TABLES
 from replica.sql_engine.connection import ChildConnection
 from replica.sql_engine.engine import ENGINE, SqlEngine
 from replica.sql_engine.port import Connection
@@ -35,7 +36,7 @@ IDLE_SECONDS = 600.0
 _PATIENCE_SECONDS = 0.5  # about the time that another engine takes to start
 _KEPT_MEMORY_BYTES = 2**24  # of one table that is not on disk
 _LOADING = (
-    f"SET {ANY_TYPE}, max_threads = 1, insert_allow_materialized_columns = 1, optimize_on_insert = 0, "
+    f"{WITH_TABLES}; SET {ANY_TYPE}, max_threads = 1, insert_allow_materialized_columns = 1, optimize_on_insert = 0, "
     "allow_suspicious_primary_key = 1, check_table_dependencies = 0, max_table_size_to_drop = 0, async_insert = 0, "
     "materialize_statistics_on_insert = 0, lightweight_deletes_sync = 1"
 )

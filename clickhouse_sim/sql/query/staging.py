@@ -20,6 +20,7 @@ from replica.api.errors import (
     NoSuchDataPart,
 )
 from replica.protocol.quoting import backquote
+from replica.sql_engine.configuration import WITH_TABLES
 from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import assignments
 from replica.sql_engine.syntax import (
@@ -59,6 +60,7 @@ def staged(
                 failed = keys
         # One thread keeps the rows of a table in the order of their parts.
         settings = {"max_threads": "1", **settings} if plan.reads_tables else settings
-        preamble = [f"USE {backquote(context.database)}"] * (context.database != "default")
+        preamble = [WITH_TABLES] * bool(plan.objects)
+        preamble += [f"USE {backquote(context.database)}"] * (context.database != "default")
         preamble += [f"SET {assignments(settings)}"] * bool(settings)
         yield stack.enter_context(cancellation.connect(engine, "; ".join(preamble))), sql

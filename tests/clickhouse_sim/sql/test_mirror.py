@@ -14,7 +14,7 @@ from clickhouse_sim.sql.select import parse_select
 from clickhouse_sim.sql.servers import OneServer
 from clickhouse_sim.sql.session import Session
 from replica.api.errors import ClickHouseError
-from replica.sql_engine.engine import ENGINE, connect
+from replica.sql_engine.engine import ENGINE
 from tests.support.sql_session import SqlSession
 
 TABLE = "CREATE TABLE t (k UInt32, s String) ENGINE = MergeTree ORDER BY k"
@@ -143,7 +143,7 @@ async def test_the_limit_evicts_tables_and_they_are_loaded_again(sql, read, monk
         assert await sql("SELECT sum(k) FROM t") == "3\n"
         assert not part_folders()
     assert len(read) == 4
-    with connect() as connection:
+    with ENGINE.connect() as connection:
         assert connection.query("EXISTS TABLE default.t").text == "0\n"
 
 
@@ -165,7 +165,7 @@ async def test_the_engine_neither_merges_nor_expires(sql):
     await sql("SYSTEM STOP MERGES old")
     await sql("INSERT INTO old VALUES ('1971-01-01')")
     assert await sql("SELECT d FROM old") == "1971-01-01\n"
-    with connect() as connection:
+    with ENGINE.connect() as connection:
         definition = connection.query("SHOW CREATE TABLE default.old", "RawBLOB").text
     assert "TTL" not in definition
     assert "max_bytes_to_merge_at_max_space_in_pool = 0" in definition
@@ -235,3 +235,11 @@ async def test_explain_shows_the_parts_that_the_key_selects(sql):
 async def test_totals_of_a_view_are_not_taken_for_rows(sql):
     await sql("CREATE VIEW v AS SELECT k, count() AS n FROM t GROUP BY k WITH TOTALS ORDER BY k")
     assert await sql("SELECT * FROM v FORMAT TSVWithNames") == "k\tn\n1\t1\n2\t1\n\n0\t2\n"
+
+
+async def test_an_expression_outside_a_query_cannot_read_stale_rows(sql):
+    await sql("SELECT * FROM t")
+    await sql("INSERT INTO t VALUES (3, 'c')")
+    for expression in ("(SELECT max(k) FROM t)", "hasColumnInTable('default', 't', 'k')"):
+        with pytest.raises(ClickHouseError, match="cannot be read here"):
+            await sql(f"INSERT INTO t VALUES ({expression}, 'd')")

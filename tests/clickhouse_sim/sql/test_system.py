@@ -62,7 +62,7 @@ def test_several_in_one_text() -> None:
         ("SYSTEM", SqlSyntaxError, "STOP, START"),
         ("SYSTEM RELOAD CONFIG", NotImplementedInModel, "SYSTEM RELOAD CONFIG"),
         ("SYSTEM STOP", SqlSyntaxError, "MERGES, FETCHES"),
-        ("SYSTEM STOP DISTRIBUTED SENDS t", NotImplementedInModel, "SYSTEM STOP DISTRIBUTED SENDS"),
+        ("SYSTEM STOP LISTEN TCP", NotImplementedInModel, "SYSTEM STOP LISTEN"),
         ("SYSTEM START THREAD FUZZER", NotImplementedInModel, "SYSTEM START THREAD FUZZER"),
         ("SYSTEM STOP MERGES t u", SqlSyntaxError, "failed at position"),
         ("SYSTEM SYNC REPLICA", SqlSyntaxError, "failed at position"),

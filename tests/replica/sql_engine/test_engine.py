@@ -49,9 +49,10 @@ def test_a_session_leaves_nothing_to_the_next():
         connection.set({"max_block_size": "7"})
         connection.query("CREATE TEMPORARY TABLE t (a Int8)")
         assert connection.load("INSERT INTO t", "CSV", [b"1\n", b"", b"2\n"]) == 2
-    assert query("SELECT getSetting('max_block_size')") == "65409\n"
-    with pytest.raises(UnknownTable):
-        query("SELECT * FROM t")
+    with connect() as connection:
+        assert connection.query("SELECT getSetting('max_block_size')").text == "65409\n"
+        with pytest.raises(UnknownTable):
+            connection.query("SELECT * FROM t")
 
 
 @pytest.mark.real_time
