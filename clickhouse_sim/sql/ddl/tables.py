@@ -111,7 +111,7 @@ def _store_as_merge_tree(storage: Node) -> None:
 def apply_column_settings(columns: Iterable[Node], context: Context) -> None:
     """Change column declarations in place, as the query's settings say."""
     for column in columns:
-        refuse_server_calls(column)
+        refuse_server_calls(column, context.user)
         family = column.get("data_type", {}).get("name")
         if family == "Nested" and not context.is_on("flatten_nested", default=True):
             raise NotImplementedInModel("flatten_nested = 0 is not supported: use Array(Tuple(…)) instead of Nested")

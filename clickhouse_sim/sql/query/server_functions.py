@@ -26,8 +26,9 @@ from replica.sql_engine.syntax import (
 )
 
 _HOST = ("hostname", "fqdn", "fullhostname", "displayname")
+_USER = ("currentuser", "user", "current_user")
 _OF_CONTEXT: Mapping[str, Callable[[Context], str]] = {
-    **dict.fromkeys(("currentuser", "user", "current_user"), lambda context: context.user),
+    **dict.fromkeys(_USER, lambda context: context.user),
     **dict.fromkeys(("session_user", "authenticateduser", "authuser"), lambda context: context.user),
     **dict.fromkeys(("queryid", "query_id", "initialqueryid", "currentqueryid"), lambda context: context.query_id),
     **dict.fromkeys(("initial_query_id", "current_query_id"), lambda context: context.query_id),
@@ -107,10 +108,16 @@ def _is_revision(node: Node) -> bool:
     return node["type"] == "Function" and node["name"].lower() == "revision" and not children(node, "arguments")
 
 
-def refuse_server_calls(expression: Node) -> None:
-    """Refuse these functions in a column's definition or a mutation, which a replica evaluates by itself."""
+def refuse_server_calls(expression: Node, column_of: str = "") -> None:
+    """Refuse these functions in a column's definition or a mutation, which a replica evaluates by itself.
+
+    `column_of` is the user who defines a column. The engine runs on the replica's machine as the user `default`, so
+    a column may record that host and that user.
+    """
+    allowed = (*_HOST, *_USER) if column_of == "default" else _HOST if column_of else ()
     for node in walk(expression):
-        if is_server_call(node) or (node["type"] == "Function" and node["name"].lower() in _OF_ENGINE):
+        name = node["name"].lower() if node["type"] == "Function" else ""
+        if name not in allowed and (is_server_call(node) or name in _OF_ENGINE):
             raise NotImplementedInModel(
                 f"Function {node['name']} is not supported in a column's definition or a mutation: "
                 "compute the value in INSERT … SELECT, or write it as a constant"

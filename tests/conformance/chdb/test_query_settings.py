@@ -2,6 +2,7 @@
 
 import json
 import re
+import socket
 from contextlib import suppress
 
 import pytest
@@ -244,12 +245,19 @@ async def test_what_only_the_engine_knows_is_refused(cluster):
     for name, statement in {
         "serverUUID": "SELECT serverUUID()",
         "getMergeTreeSetting": "SELECT getMergeTreeSetting('index_granularity')",
-        "currentUser": "ALTER TABLE t ADD COLUMN author String DEFAULT currentUser()",
+        "queryID": "ALTER TABLE t ADD COLUMN origin String DEFAULT queryID()",
         "hostName": "DELETE FROM t WHERE hostName() = 'r1'",
         "_distance": "ALTER TABLE t UPDATE v = _distance WHERE 1",
     }.items():
         with pytest.raises(NotImplementedInModel, match=name):
             await sql(statement)
+
+
+async def test_a_column_records_the_machine_and_the_default_user(cluster):
+    sql = SqlSession((await cluster.start("r1")).server)
+    await sql("CREATE TABLE a (k Int8, h String DEFAULT hostName(), u String DEFAULT currentUser()) ENGINE = Memory")
+    await sql("INSERT INTO a (k) VALUES (1)")
+    assert await sql("SELECT h, u FROM a") == f"{socket.gethostname()}\tdefault\n"
 
 
 async def test_a_view_cannot_join_masked_rows(cluster):
