@@ -124,8 +124,9 @@ def lookups(tree: Node, database: str, evaluate: Callable[[Node], str | None]) -
 
     `evaluate` returns the value of a constant argument, or None to skip the call.
     """
-    aliased = {node["alias"]: node for node in walk(tree) if "alias" in node}
-    for call in _lookup_calls(tree):
+    calls = _lookup_calls(tree)
+    aliased = {node["alias"]: node for node in walk(tree) if "alias" in node} if calls else {}
+    for call in calls:
         arguments = children(call, "arguments")[: 2 if call["name"].lower() == "hascolumnintable" else 1]
         values = [aliased.get(each["name"], each) if each["type"] == "Identifier" else each for each in arguments]
         texts = [each["name"] if each["type"] == "Identifier" else evaluate(each) for each in values]

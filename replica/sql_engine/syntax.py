@@ -84,8 +84,14 @@ def children(node: Node, key: str) -> list[Node]:
 
 def subtrees(node: Node) -> list[Node]:
     """Return the nodes directly below a node."""
-    values = (each for value in node.values() for each in (value if isinstance(value, list) else [value]))
-    return [value for value in values if isinstance(value, dict) and "field_type" not in value]
+    found = []
+    for value in node.values():  # a plain loop, because every statement is walked many times
+        if type(value) is dict:
+            if "field_type" not in value:
+                found.append(value)
+        elif type(value) is list:
+            found += [each for each in value if type(each) is dict and "field_type" not in each]
+    return found
 
 
 def walk(tree: Node) -> Iterator[Node]:

@@ -74,4 +74,4 @@ def system_table(name: str) -> SystemTable:
 async def scan_system_table(name: str, asked: Asked) -> pa.Table:
     """The rows of `system.<name>`. Raises UnknownTable, and what the table itself has to refuse."""
     table = system_table(name)
-    return table.columns.table(await table.rows(asked))
+    return table.columns.table(await table.rows(asked), asked.columns)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import datetime
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -62,8 +62,9 @@ class Columns:
         pairs = [line.strip().split(" ", 1) for line in re.sub(r",\n\s*", ", ", text).strip().splitlines()]
         return cls(tuple(Column(name, type, *_arrow_and_neutral(type)) for name, type in pairs))
 
-    def table(self, rows: Iterable[Row]) -> pa.Table:
-        """The rows, whole. Raises LogicalError for a value of a column that the table does not have."""
+    def table(self, rows: Iterable[Row], names: Collection[str] | None = None) -> pa.Table:
+        """Return the named columns, or all. Raises LogicalError for a value of a column that the table lacks."""
+        columns = [each for each in self.columns if not names or each.name in names]
         rows = list(rows)
         told: set[str] = set().union(*rows)
         if unknown := told - {column.name for column in self.columns}:
@@ -75,9 +76,9 @@ class Columns:
                 else [column.neutral] * len(rows),
                 column.arrow,
             )
-            for column in self.columns
+            for column in columns
         ]
-        return pa.table(arrays, schema=pa.schema([(column.name, column.arrow) for column in self.columns]))
+        return pa.table(arrays, schema=pa.schema([(column.name, column.arrow) for column in columns]))
 
 
 def _arrow_and_neutral(type: str) -> tuple[pa.DataType, Any]:

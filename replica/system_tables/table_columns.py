@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
+from weakref import WeakKeyDictionary
 
+from replica.api.commands import CreateTable
 from replica.metadata.create_statement import canonical
 from replica.metadata.system_columns import column_rows
 from replica.state.stored_table import StoredTable
@@ -35,6 +37,9 @@ _COLUMNS = Columns.parse("""
     datetime_precision Nullable(UInt64)
 """)
 
+# Tools read this table before most statements.
+_DECLARED: WeakKeyDictionary[StoredTable, tuple[CreateTable, list[Row]]] = WeakKeyDictionary()
+
 
 async def _rows(asked: Asked) -> list[Row]:
     rows = [row for table in asked.tables for row in _of_merge_tree(table)]
@@ -43,7 +48,16 @@ async def _rows(asked: Asked) -> list[Row]:
     return sorted(rows, key=lambda row: (row["database"], row["table"]))
 
 
-def _of_merge_tree(table: StoredTable) -> Iterator[Row]:
+def _of_merge_tree(table: StoredTable) -> list[Row]:
+    definition, rows = _DECLARED.get(table, (None, []))
+    if definition is not table.definition:
+        rows = list(_with_keys(table))
+        _DECLARED[table] = table.definition, rows
+    wide = [column_bytes(part.checksums) for part in table.store.active_parts() if is_wide(table, part)]
+    return [_with_sizes(row, wide) for row in rows] if wide else rows
+
+
+def _with_keys(table: StoredTable) -> Iterator[Row]:
     structure = table.structure
     keys = {
         "is_in_partition_key": structure.partition_key.key.expressions,
@@ -53,15 +67,17 @@ def _of_merge_tree(table: StoredTable) -> Iterator[Row]:
             each for each in structure.primary_key.expressions if each.text == structure.sample_by
         ],
     }
-    wide = [column_bytes(part.checksums) for part in table.store.active_parts() if is_wide(table, part)]
     for row in column_rows(table.definition, canonical(table.definition, structure).columns):
-        sizes = [each[row["name"]] for each in wide if row["name"] in each]
-        yield {
-            **row,
-            **{flag: int(any(row["name"] in each.columns for each in key)) for flag, key in keys.items()},
-            "data_compressed_bytes": sum(size for size, _ in sizes),
-            "data_uncompressed_bytes": sum(size for _, size in sizes),
-        }
+        yield {**row, **{flag: int(any(row["name"] in each.columns for each in key)) for flag, key in keys.items()}}
+
+
+def _with_sizes(row: Row, parts: Sequence[Mapping[str, tuple[int, int]]]) -> Row:
+    sizes = [each[row["name"]] for each in parts if row["name"] in each]
+    return {
+        **row,
+        "data_compressed_bytes": sum(size for size, _ in sizes),
+        "data_uncompressed_bytes": sum(size for _, size in sizes),
+    }
 
 
 COLUMNS = SystemTable(_COLUMNS, _rows)
