@@ -129,10 +129,21 @@ def lookups(tree: Node, database: str, evaluate: Callable[[Node], str | None]) -
     for call in calls:
         arguments = children(call, "arguments")[: 2 if call["name"].lower() == "hascolumnintable" else 1]
         values = [aliased.get(each["name"], each) if each["type"] == "Identifier" else each for each in arguments]
+        if any(each["type"] == "Identifier" and each["name"] in _lambda_parameters(tree) for each in values):
+            raise NotImplementedInModel(
+                f"A function's parameter cannot name the table of {call['name']}: use a string"
+            )
         texts = [each["name"] if each["type"] == "Identifier" else evaluate(each) for each in values]
         if all(texts):
             parts = [each for each in texts if each]
             yield call["name"], _name(parts if parts[1:] else parts[0].split(".", 1), database)
+
+
+def _lambda_parameters(tree: Node) -> set[str]:
+    lambdas = (node for node in walk(tree) if (node["type"], node.get("name")) == ("Function", "lambda"))
+    return {
+        name.get("name", "") for each in lambdas for head in children(each, "arguments")[:1] for name in walk(head)
+    }
 
 
 def _lookup_calls(tree: Node) -> list[Node]:
@@ -153,6 +164,8 @@ def qualify(tree: Node, database: str) -> None:
             each.replace(identifier(each.name.database, each.name.table))
         elif each.is_view_call:
             each.node.update(name=str(each.name), is_compound_name=True)
+    for call in [node["table_function"] for node in walk(tree) if "table_function" in node]:
+        _fix_database(call, database)
     aliases = {node["alias"] for node in walk(tree) if "alias" in node}
     for call in _lookup_calls(tree):
         first = children(call, "arguments")[0]
@@ -161,6 +174,22 @@ def qualify(tree: Node, database: str) -> None:
             alias = {"alias": first["alias"]} if "alias" in first else {}
             first.clear()
             first.update(string_node(f"{database}.{name}"), **alias)
+
+
+def _fix_database(call: Node, database: str) -> None:
+    """Make `merge` or a cluster function read the same database, whichever is current later."""
+    if call["name"].lower() not in ("merge", *CLUSTER_FUNCTIONS):
+        return
+    arguments = children(call, "arguments")
+    for node in [each for each in walk(call) if each["type"] == "Function"]:
+        if node["name"].lower() in ("currentdatabase", "current_database", "database", "schema"):
+            node.clear()
+            node.update(string_node(database))
+    if call["name"].lower() == "merge":
+        if len(arguments) == 1 or (arguments and string_of(arguments[0]) == ""):
+            arguments[:-1] = [string_node(database)]
+    elif len(parts := _cluster_table(call, database)) == 1:
+        arguments[1:2] = map(string_node, (database, *parts))
 
 
 def requalify(tree: Node, places: Mapping[TableName, TableName]) -> None:

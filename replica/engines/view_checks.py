@@ -102,6 +102,11 @@ async def _checked_view(view: CreateView, views: Views, workers: Workers) -> Cre
         source_schema = TableSchema.from_definitions([ColumnDefinition("dummy", "UInt8")])
     elif not view.source_table:
         raise NotImplementedInModel("The SELECT of a materialized view must read a table: use CREATE VIEW instead")
+    elif source in _all_read(view.joined, views):
+        raise NotImplementedInModel(
+            f"A materialized view cannot read its source {'.'.join(source)} through another view, which would lack "
+            "the inserted rows: read a table that another materialized view fills"
+        )
     else:
         text = view.select
         source_schema = with_queue_columns(views.storage_schema(source), engine_name(views.definition(source)))

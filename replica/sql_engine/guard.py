@@ -89,14 +89,14 @@ def _external(node: Node) -> str:
         ]
         if not all(name and name.lower() != "values" for name in names):  # its data may hold unchecked expressions
             return "Table function format with Values or a computed format"
-    for name in _called(node):
+    for name in called_functions(node):
         if _FUNCTIONS.fullmatch(name):
             return f"Function {name}"
     settings = settings_of(node) if node["type"] == "SetQuery" else {}
     return next((f"Setting {name}" for name in settings if name in FILE_SETTINGS), "")
 
 
-def _called(node: Node) -> list[str]:
+def called_functions(node: Node) -> list[str]:
     """Return the functions that a node calls, including one passed by name in place of a lambda."""
     if node["type"] != "Function":
         return [node.get("func_name", "")]

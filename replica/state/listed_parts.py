@@ -3,24 +3,34 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import lru_cache
+from itertools import count
 from typing import Any
+from urllib.parse import unquote
 
 import pyarrow as pa
 
 from replica.api.errors import NoSuchDataPart
+from replica.expression import compile_expression
 from replica.protocol.part_name import PartName
 from replica.state.scan import Readable, scan_parts
 from replica.state.stored_table import StoredTable
+from replica.storage.checksums import PartChecksums
 from replica.storage.part_store import StoredPart
 
 KEY_PREFIX = "part:"
+
+_reads = count()
 
 
 def listed_parts(table: StoredTable, readable: Readable) -> list[dict[str, Any]]:
     """Return the rows of `ListParts`."""
     active = {part.name: part for part in table.store.active_parts()}
     parts = (active[name] for name in readable(list(active)))
-    return [{"name": str(p.name), "key": _key(table, p), "rows": p.rows, "is_masked": p.has_mask} for p in parts]
+    return [
+        {"name": str(p.name), "key": _key(table, p) + _variant(table, p), "rows": p.rows, "is_masked": p.has_mask}
+        for p in parts
+    ]
 
 
 async def scan_listed(
@@ -35,6 +45,21 @@ async def scan_listed(
         return [active[key] for key in keys]
 
     return await scan_parts(table, columns, listed, enough_rows)
+
+
+def _variant(table: StoredTable, part: StoredPart) -> str:
+    """Return a new suffix if each read of the part computes other defaults, such as now(). A scan takes no suffix."""
+    schema = table.structure.schema
+    if part.metadata_version == table.definition.metadata_version:
+        return ""
+    stored = _stored_columns(part.checksums)
+    defaults = (each.default for each in schema.stored.columns if each.default and each.name not in stored)
+    return "" if all(compile_expression(each, schema).deterministic for each in defaults) else f" {next(_reads)}"
+
+
+@lru_cache(maxsize=4096)
+def _stored_columns(checksums: bytes) -> set[str]:
+    return {unquote(each.name.removesuffix(".bin")) for each in PartChecksums.parse(checksums.decode()).columns}
 
 
 def _key(table: StoredTable, part: StoredPart) -> str:

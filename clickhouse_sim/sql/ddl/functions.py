@@ -14,6 +14,7 @@ from clickhouse_sim.sql.servers import Servers
 from replica.api.commands.entities import CreateEntities, DropEntities
 from replica.api.errors import BadArguments, NumberOfArgumentsDoesntMatch, error_class
 from replica.sql_engine.engine import connect
+from replica.sql_engine.guard import called_functions
 from replica.sql_engine.syntax import (
     Node,
     children,
@@ -71,18 +72,42 @@ def parse_function(tree: Node) -> CreateEntities:
 
 
 def expand_functions(tree: Node, functions: Functions) -> None:
-    """Replace the calls of SQL functions, in place. A result column keeps its name, except in a definition."""
-    if tree["type"] == "CreateSQLFunctionQuery" or not (names := {call["name"] for call in _calls(tree)}):
+    """Make a statement independent of the SQL functions that it calls, in place.
+
+    As in ClickHouse, a query resolves them as lambdas, and other statements get their bodies in place of the calls.
+    """
+    if tree["type"] == "CreateSQLFunctionQuery" or not (names := _used_names(tree)):
         return
-    names -= {node["alias"] for node in walk(tree) if "alias" in node}  # WITH (x -> …) AS name
+    names -= _lambda_names(tree)
     if not names or not (defined := functions()).keys() & names:
         return
-    is_definition = tree["type"] in ("CreateQuery", "AlterQuery")
-    selects = [node for node in walk(tree) if node["type"] == "SelectQuery" and not is_definition]
-    for column in (each for select in selects for each in children(select, "select")):
-        if "alias" not in column and any(call["name"] in defined for call in _calls(column)):
-            column["alias"] = _column_name(column)
-    _expand(tree, defined, names, ())
+    if tree["type"] in ("SelectWithUnionQuery", "ExplainQuery", "InsertQuery", "ObjectQuery"):
+        _expand(copied(tree), defined, names, ())  # for its errors
+        for select in [node for node in walk(tree) if node["type"] == "SelectQuery"]:
+            _declare(select, defined, names)
+    _expand(tree, defined, names - _lambda_names(tree), ())
+
+
+def _lambda_names(tree: Node) -> set[str]:
+    """Return the names that `WITH (x -> …) AS name` defines."""
+    return {node["alias"] for node in walk(tree) if "alias" in node and node.get("name") == "lambda"}
+
+
+def _used_names(tree: Node) -> set[str]:
+    """Return what may name a SQL function: a call, the function of APPLY, or the first argument of arrayMap."""
+    passed = {name for node in walk(tree) for name in called_functions(node)[node["type"] == "Function" :]}
+    return {call["name"] for call in _calls(tree)} | {name for name in passed if name and not _is_built_in(name)}
+
+
+def _declare(select: Node, defined: Mapping[str, str], names: set[str]) -> None:
+    lambdas: dict[str, Node] = {}
+    waiting = sorted(_used_names(select) & names)
+    while waiting:
+        if (name := waiting.pop()) in defined and name not in lambdas:
+            lambdas[name] = {**parse(defined[name])["function_core"], "alias": name}
+            waiting += sorted(_used_names(lambdas[name]))
+    if lambdas:
+        select["with"] = {"type": "ExpressionList", "children": [*lambdas.values(), *children(select, "with")]}
 
 
 def _expand(tree: Node, defined: Mapping[str, str], names: set[str], trail: tuple[str, ...]) -> None:
@@ -127,13 +152,6 @@ def _bind(node: Node, values: Mapping[str, Node]) -> None:
 def _parameters(core: Node) -> list[str]:
     listed = children(children(core, "arguments")[0], "arguments")
     return [each["name"] for each in listed if each["type"] == "Identifier"]
-
-
-def _column_name(column: Node) -> str:
-    """ClickHouse names a column by its expression, with operators as functions."""
-    if column["type"] != "Function" or column["name"] == "lambda" or column.keys() & {"parameters", "window_name"}:
-        return column["name"] if column["type"] == "Identifier" else to_sql(column)
-    return f"{column['name']}({', '.join(map(_column_name, children(column, 'arguments')))})"
 
 
 def _calls(tree: Node) -> Iterator[Node]:

@@ -5,13 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 
-from clickhouse_sim.sql.query.sources import Source
+from clickhouse_sim.sql.query.sources import GivenSource, Source
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
 from replica.api.commands import ListTables
-from replica.api.errors import (
-    BadArguments,
-)
+from replica.api.errors import BadArguments, NotImplementedInModel
 from replica.metadata.merge_patterns import matching_tables
 from replica.protocol.quoting import string_literal
 from replica.sql_engine.syntax import (
@@ -31,6 +29,10 @@ def matched_tables(call: Node, source: Source, database: str, constant: Callable
         patterns = {"databases": constant(children(first, "arguments")[0])}
     else:
         patterns = {"database": (first["name"] if first["type"] == "Identifier" else constant(first)) or database}
+    if isinstance(source, GivenSource) and source.others is None:
+        raise NotImplementedInModel(
+            "merge() is not supported in a materialized view, a mutation or a dictionary: read a Merge table"
+        )
     with source.servers.connect(source.servers.local()) as replica:
         rows = replica.execute(ListTables())
     names = [(row["database"], row["name"]) for row in rows if row["database"] != TEMPORARY_DATABASE]

@@ -15,7 +15,7 @@ from dataclasses import replace
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.mirror.objects import ABSENT, DATABASE, Mirrored
 from clickhouse_sim.sql.query import definitions, system_views
-from clickhouse_sim.sql.query.all_replicas import Stage, gathered
+from clickhouse_sim.sql.query.all_replicas import Stage, gathered, require_same_tables
 from clickhouse_sim.sql.query.inner_settings import restrict_settings, settings_at
 from clickhouse_sim.sql.query.merge_tables import exact_merge, matched_tables
 from clickhouse_sim.sql.query.server_functions import (
@@ -116,6 +116,8 @@ class Plan:
         remote = [each for each in found if each.all_replicas or (each.is_remote and _SHARD_NUM.name in mentioned)]
         paths = self._paths([each for each in found if each.name == ZOOKEEPER])
         places: dict[TableName, TableName] = {}
+        for each in remote:
+            require_same_tables(each, tree, self._context, self._source)
         for each in remote:
             context = replace(self._context, settings=settings_at(each, tree, self._settings))
             table = gathered(each, mentioned, paths, context, self._source, self._stage, whole=whole)

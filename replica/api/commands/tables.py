@@ -294,7 +294,7 @@ class ListTables:
 class ListParts:
     """Returns one row per part that a SELECT would read now: `{name, key, rows, is_masked}`.
 
-    A scan whose `paths` are such keys returns the rows of those parts.
+    A scan whose `paths` are such keys, up to any space, returns the rows of those parts.
     """
 
     database: str

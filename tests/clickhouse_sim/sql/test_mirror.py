@@ -243,3 +243,40 @@ async def test_an_expression_outside_a_query_cannot_read_stale_rows(sql):
     for expression in ("(SELECT max(k) FROM t)", "hasColumnInTable('default', 't', 'k')"):
         with pytest.raises(ClickHouseError, match="cannot be read here"):
             await sql(f"INSERT INTO t VALUES ({expression}, 'd')")
+
+
+async def test_a_default_that_changes_is_computed_at_each_read_of_an_old_part(sql, read):
+    await sql("ALTER TABLE t ADD COLUMN n UInt8 DEFAULT 7")
+    assert {await sql("SELECT sum(n) FROM t") for _ in range(2)} == {"14\n"}
+    assert len(read) == 2
+    await sql("ALTER TABLE t ADD COLUMN u UUID DEFAULT generateUUIDv4()")
+    assert len({await sql("SELECT max(u) FROM t") for _ in range(2)}) == 2
+
+
+@pytest.mark.parametrize("call", ["merge('^t$')", "merge(currentDatabase(), '^t$')", "cluster(default, t)"])
+async def test_a_view_reads_the_database_in_which_it_was_created(sql, call):
+    for statement in (f"CREATE VIEW v AS SELECT count() FROM {call}", "CREATE DATABASE other", "USE other", TABLE):
+        await sql(statement)
+    assert await sql("SELECT * FROM default.v") == "2\n"
+
+
+async def test_what_a_materialized_view_would_read_wrongly_is_refused(sql):
+    await sql("CREATE VIEW total AS SELECT sum(k) AS n FROM t")
+    for table, reason in (
+        ("total", "through another view"),
+        ("(SELECT 1 FROM merge('^t$')) AS m", r"merge\(\) is not"),
+    ):
+        with pytest.raises(ClickHouseError, match=reason):
+            await sql(f"CREATE MATERIALIZED VIEW v ENGINE = Memory AS SELECT k FROM t CROSS JOIN {table}")
+
+
+async def test_a_sql_function_has_its_own_scope_in_a_query(sql):
+    await sql("CREATE FUNCTION known AS (k) -> k IN (SELECT k FROM t)")
+    await sql("CREATE FUNCTION same AS (x) -> x")
+    await sql("CREATE FUNCTION twice AS (x) -> same(x) * 2")
+    assert await sql("SELECT known(2), known(3) FORMAT TSVWithNames") == "known(2)\tknown(3)\n1\t0\n"
+    assert await sql("SELECT count() FROM numbers(twice(2)) WHERE known(number)") == "2\n"
+    assert await sql("SELECT k, -k FROM t ORDER BY same(2), k") == "1\t-1\n2\t-2\n"
+    assert await sql("SELECT arrayMap(twice, [1, 2]), * APPLY twice FROM (SELECT 4)") == "[2,4]\t8\n"
+    await sql("INSERT INTO t SELECT number + 10, '' FROM numbers(5) WHERE known(number)")
+    assert await sql("SELECT sum(k) FROM t") == "26\n"

@@ -1,0 +1,51 @@
+"""clusterAllReplicas never gives one server's rows of a joined table or dictionary to another."""
+
+import pytest
+
+from clickhouse_sim.testing import ThrowawayCluster
+from replica.api.errors import NotImplementedInModel
+
+ALL = "clusterAllReplicas(default, system.one)"
+
+
+@pytest.fixture(scope="module")
+def two():
+    with ThrowawayCluster(2) as cluster:
+        cluster.sql("""
+            CREATE TABLE own ON CLUSTER default (k UInt8, s String) ENGINE = Join(ANY, LEFT, k);
+            CREATE TABLE same ON CLUSTER default (k UInt8, s String, INDEX i s TYPE text(tokenizer = ngrams(2)))
+                ENGINE = ReplicatedMergeTree ORDER BY k;
+            CREATE TABLE merged ON CLUSTER default AS same ENGINE = Merge(default, '^same$');
+            CREATE VIEW looked ON CLUSTER default AS SELECT joinGet('own', 's', toUInt8(0)) AS s;
+            INSERT INTO same VALUES (0, 'abc');
+            INSERT INTO own VALUES (0, 'mine')
+        """)
+        cluster.wait_until_synced()
+        yield cluster
+
+
+@pytest.mark.parametrize(
+    ("query", "reason"),
+    [
+        (f"SELECT joinGet('own', 's', dummy) FROM {ALL}", "default.own differs"),
+        (f"SELECT 1 FROM {ALL} WHERE dummy IN (SELECT k FROM own)", "default.own differs"),
+        (f"WITH c AS (SELECT k FROM own) SELECT 1 FROM {ALL} AS a JOIN c ON dummy = k", "default.own differs"),
+        ("SELECT 1 FROM clusterAllReplicas(default, same) WHERE hasAllTokens(s, 'bc')", "hasAllTokens is not"),
+    ],
+    ids=range(4),
+)
+def test_what_would_differ_is_refused(two, query, reason):
+    with pytest.raises(NotImplementedInModel, match=reason):
+        two.sql(query)
+
+
+def test_equal_tables_global_clauses_and_views_work(two):
+    for rest in (
+        "WHERE dummy IN (SELECT k FROM same)",
+        "WHERE dummy GLOBAL IN (SELECT k FROM own)",
+        "AS a GLOBAL JOIN (SELECT k FROM own) AS b ON dummy = k",
+    ):
+        assert two.sql(f"SELECT count() FROM {ALL} {rest}") == [(2,)]
+    looked = two.sql("SELECT hostName(), s FROM clusterAllReplicas(default, looked) ORDER BY ALL")
+    assert looked == [("r1", "mine"), ("r2", "")]
+    assert two.sql("SELECT _table FROM clusterAllReplicas(default, merged)") == [("same",)] * 2
