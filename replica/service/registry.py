@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from replica.api.commands import (
@@ -11,6 +14,7 @@ from replica.api.commands import (
     CreateDatabase,
     CreateDistributed,
     CreatePlainView,
+    CreateSpecialTable,
     CreateTable,
     CreateView,
     Definition,
@@ -95,21 +99,43 @@ class TableRegistry:
                 )
 
     async def reload_dictionaries(self, command: ReloadDictionaries, reads: Reads) -> None:
-        """Raises the first error, after trying each dictionary."""
+        """Also reloads the dictionaries that they read. Raises the first error, after trying each."""
         name = (command.database, command.table)
         if command.table and not isinstance(self.memory.get(name), Dictionary):
             raise BadArguments(f"Dictionary {'.'.join(name)} not found")
+        dictionaries = self.dictionaries()
+        used = [each for each, table in dictionaries.items() if table.loaded_at is not None or table.error]
         errors = []
-        for each, table in sorted(self.memory.items()):
-            if isinstance(table, Dictionary) and (
-                each == name if command.table else table.loaded_at is not None or table.error
-            ):
+        for each in self._sources_first([name] if command.table else used, set()):
+            if table := dictionaries.get(each):
                 try:
                     await table.reload(reads.neighbours((each,)))
                 except ClickHouseError as problem:
                     errors.append(problem)
         if errors:
             raise errors[0]
+
+    async def load_folded_dictionaries(self, view: CreateView | CreatePlainView, reads: Reads) -> None:
+        """Load the dictionaries that a new view looks up by constants, as constant folding does in ClickHouse."""
+        for name, table in self.dictionaries().items():
+            is_due = name in view.joined and table.loaded_at is None and "refusal" not in table.definition.arguments
+            if is_due and await table.workers.run("check view", partial(table.is_folded_in, view.select)):
+                with suppress(ClickHouseError):  # the first read reports it
+                    await table.reload(reads.neighbours((name,)))
+
+    def dictionaries(self) -> dict[Name, Dictionary]:
+        return {name: each for name, each in sorted(self.memory.items()) if isinstance(each, Dictionary)}
+
+    def _sources_first(self, names: Iterable[Name], seen: set[Name]) -> list[Name]:
+        """Return the names, each after those that it reads as a dictionary or view, directly or not."""
+        found = []
+        for name in names:
+            if name not in seen:
+                seen.add(name)
+                definition = self.views.find(name)
+                sources = definition.joined if isinstance(definition, CreateSpecialTable | CreatePlainView) else ()
+                found += [*self._sources_first(sources, seen), name]
+        return found
 
     def shown(self, name: Name) -> Definition:
         """Return a definition in canonical spelling; that of a view has the current one of its inner table."""

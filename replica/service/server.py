@@ -23,6 +23,8 @@ from replica.api.commands import (
     ControlView,
     CreateDatabase,
     CreateDistributed,
+    CreatePlainView,
+    CreateView,
     DatabaseCommand,
     Definition,
     Dependent,
@@ -253,6 +255,8 @@ class Server:
         match command:
             case _ if isinstance(command, Definition):
                 await self._ddl.create(with_release_defaults(command, self._config.settings.clickhouse_version))
+                if isinstance(command, CreateView | CreatePlainView):
+                    await self._registry.load_folded_dictionaries(command, self._reads)
                 return []
             case DropTable():
                 await self._ddl.drop(command)

@@ -26,6 +26,7 @@ from replica.service.drop_table import Drops
 from replica.service.lifecycle import TableLifecycle
 from replica.service.registry import SYSTEM_DATABASE, TableRegistry
 from replica.service.rename_journal import Moves, commit_renames, complete_renames
+from replica.state.dictionary import Dictionary
 from replica.storage.file_names import table_folder
 
 log = logging.getLogger(__name__)
@@ -150,9 +151,12 @@ class TableNames:
             await self._complete()
             for old, new in moves.items():
                 problem = await self._lifecycle.start(new)
-                if old in memory and not problem and _has_only_memory(new):
-                    renamed = self._registry.memory[new.database, new.table]
-                    await renamed.append(memory[old].rows(), memory[old].schema)
+                if old in memory and not problem:
+                    before, renamed = memory[old], self._registry.memory[new.database, new.table]
+                    if isinstance(before, Dictionary) and isinstance(renamed, Dictionary):
+                        renamed.take_over(before)
+                    elif _has_only_memory(new):
+                        await renamed.append(before.rows(), before.schema)
         finally:
             self._registry.names_are_stable.set()
         return list(moves.values())

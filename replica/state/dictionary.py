@@ -3,14 +3,25 @@
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
 from functools import partial
 
 import pyarrow as pa
 
-from replica.api.errors import ClickHouseError, NotImplementedInModel, SupportIsDisabled, UnknownIdentifier
+from replica.api.errors import (
+    ClickHouseError,
+    NotImplementedInModel,
+    SupportIsDisabled,
+    UnknownIdentifier,
+    error_class,
+)
 from replica.protocol.quoting import backquote, string_literal
 from replica.runtime.environment import OtherTables
-from replica.schema import TableSchema, conform
+from replica.schema import Column, TableSchema, conform
+from replica.sql_engine.engine import connect
+from replica.sql_engine.guard import is_lookup
+from replica.sql_engine.row_binary import encoded_rows
+from replica.sql_engine.syntax import children, parse, string_of, walk
 from replica.state.special import Neighbours, SpecialTable
 
 log = logging.getLogger(__name__)
@@ -28,9 +39,14 @@ class Dictionary(SpecialTable):
     _checked_at = 0.0
     _version: pa.Table | None = None
 
+    @property
+    def is_direct(self) -> bool:
+        """True if every use reads the source."""
+        return self.definition.arguments["layout"].endswith(("direct", "cache"))
+
     async def read(self, others: Neighbours) -> pa.Table:
         arguments, now = self.definition.arguments, self.server.environment.clock.now()
-        if self.loaded_at is None or arguments["layout"].endswith(("direct", "cache")):
+        if self.loaded_at is None or self.is_direct:
             await self.reload(others)
         elif 0 < int(arguments["lifetime_max"]) <= now - self._checked_at:
             self._checked_at = now
@@ -55,6 +71,29 @@ class Dictionary(SpecialTable):
         if not is_unmodified and now >= (self.loaded_at or 0):  # a concurrent load may have begun later
             self._blocks, self._version, self.loaded_at, self._checked_at = [rows], version, now, now
 
+    def take_over(self, old: Dictionary) -> None:
+        """Continue with what the dictionary had loaded before a RENAME or EXCHANGE."""
+        self._blocks, self._version, self.error = old._blocks, old._version, old.error
+        self.loaded_at, self._checked_at = old.loaded_at, old._checked_at
+
+    def is_folded_in(self, select: str) -> bool:
+        """Return True if a SELECT with qualified names looks up this dictionary by constants. Blocks."""
+        return any(
+            (string_of(arguments[0]) or arguments[0].get("name")) == self.full_name
+            and not any(node["type"] == "Identifier" for each in arguments[1:] for node in walk(each))
+            for call in filter(is_lookup, walk(parse(select)))
+            if (arguments := children(call, "arguments"))
+        )
+
+    def element_count(self) -> int:
+        """Return the number of keys, or of ranges. Blocks."""
+        rows, arguments = self.rows(), self.definition.arguments
+        if "range" in arguments["layout"] or not rows.num_rows:
+            return int(rows.num_rows)
+        keys = rows.select(range(int(arguments["keys"])))
+        with connect() as connection:
+            return len(encoded_rows(connection, keys, self.schema).unique())
+
     def _loaded(self, tables: OtherTables) -> tuple[pa.Table | None, pa.Table]:
         """Return the result of the invalidate query, and the rows. Columns match by name, or else by position."""
         arguments, columns = self.definition.arguments, self.schema.columns
@@ -63,20 +102,26 @@ class Dictionary(SpecialTable):
         check = arguments.get("invalidate_query")
         version = self._select(check, TableSchema(columns[:1]), tables) if check else None
 
-        def cast(values: list[str], source: str) -> pa.Table:
-            casts = (
-                f"CAST({value}, {string_literal(each.type.text)}) AS {backquote(each.name)}"
-                for value, each in zip(values, columns, strict=True)
-            )
-            return conform(
-                self._select(f"SELECT {', '.join(casts)} FROM ({source})", self.schema, tables), self.schema
-            )
+        # The engine resolves an identifier that the source lacks to an outer alias, so these avoid the real names.
+        numbered = TableSchema(tuple(Column(f"__value{at}", each.type) for at, each in enumerate(columns)))
 
+        def cast(values: str, source: str) -> pa.Table:
+            types = string_literal(f"Tuple({', '.join(each.type.text for each in columns)})")
+            row = f"SELECT CAST(tuple({values}), {types}) AS __row FROM ({source})"
+            elements = ", ".join(f"__row.{at} AS {name}" for at, name in enumerate(numbered.names, start=1))
+            rows = self._select(f"SELECT {elements} FROM ({row})", numbered, tables)
+            return conform(rows.rename_columns([each.name for each in columns]), self.schema)
+
+        with suppress(UnknownIdentifier):  # if it is in the source's own query, the next attempt raises it again
+            return version, cast(", ".join(backquote(each.name) for each in columns), query)
         try:
-            return version, cast([backquote(each.name) for each in columns], query)
-        except UnknownIdentifier:
-            positions = [f"__row.{at + 1}" for at in range(len(columns))]
-            return version, cast(positions, f"SELECT tuple(*) AS __row FROM ({query})")
+            return version, cast("*", query)
+        except ClickHouseError as problem:
+            if "same number of elements" not in problem.message:
+                raise
+            raise error_class(20, "NUMBER_OF_COLUMNS_DOESNT_MATCH")(
+                f"The QUERY of dictionary {self.full_name} must return {len(columns)} columns, by name or in order"
+            ) from None
 
     def _select(self, select: str, target: TableSchema, tables: OtherTables) -> pa.Table:
         if (engine := self.server.environment.query_engine) is None:

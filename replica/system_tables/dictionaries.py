@@ -53,7 +53,7 @@ async def _rows(asked: Asked) -> list[Row]:
                 "status": "LOADED",
                 "type": arguments["layout"].title().replace("_", ""),
                 "bytes_allocated": table.rows().nbytes,
-                "element_count": table.rows().num_rows,
+                "element_count": await table.workers.run("scan", table.element_count),
                 "source": arguments["source"],
                 **{name: int(arguments[name]) for name in ("lifetime_min", "lifetime_max")},
                 **dict.fromkeys(("loading_start_time", "last_successful_update_time"), int(table.loaded_at)),
