@@ -87,7 +87,9 @@ class Experiment:
             return True
         statements = seen.history.statements
         last_insert = max((each.statement for each in seen.attempts), default=0)
-        if any(each.reads and (each.is_read or each.attempts) for each in statements[:last_insert]):
+        if any(
+            (each.reads or each.local_reads) and (each.is_read or each.attempts) for each in statements[:last_insert]
+        ):
             return True  # the value may be computed from what the program read
         is_failed = any(hit.injection.fault.effect is not Effect.DELAY for hit in hits)
         return is_failed and loss_after_faults(seen, self.clean) is not None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
@@ -28,6 +28,7 @@ class Reads:
     def __init__(self, views: Views, workers: Workers) -> None:
         self._views = views
         self._workers = workers
+        self.on_memory_read: Callable[[MemoryTable], None] = lambda _: None
 
     async def scan(
         self,
@@ -96,7 +97,9 @@ class Reads:
             if name in trail:
                 raise TooDeepRecursion(f"Table {table.full_name} reads itself: drop or replace it")
             rows = await table.read(self.neighbours((*trail, name)))
+            self.on_memory_read(table)
         elif isinstance(table, MemoryTable):
+            self.on_memory_read(table)
             rows = table.rows()
         else:
             await table.state.reach(Point.BEFORE_READ)

@@ -13,6 +13,8 @@ from clickhouse_sim.verify.judging.statement_causes import (
     abandoned_statement,
     deleted_before_retry,
     left_behind,
+    missed_local_write,
+    possible_local_state,
     repeated_statement,
     repeated_update,
     staging_tables,
@@ -29,6 +31,7 @@ _UNEXPLAINED = Cause(
     "The rows differ from those of the run without faults, and no known cause fits.",
     "Compare the statements of this run with the sample rows. --html and --format json list all of them.",
 )
+_CHANGED_ROWS = ("changed-value", "rebuilt-batch")
 _ABANDONED = ("ignored-error", "unknown-status", "dropped-in-outage", "gave-up")
 
 
@@ -142,10 +145,15 @@ def _judge_differences(seen: Observation, clean: Observation, keys: Keys, found:
     lost = {each.table for each in found if each.lost}
     repeated = repeated_statement(seen, clean, is_changed=any(each.changed for each in found))
     loss = loss_after_faults(seen, clean, found)
-    otherwise = left_behind(seen) or started_over(seen, clean) or _UNEXPLAINED
+    local = missed_local_write(seen)
+    otherwise = left_behind(seen) or local or started_over(seen, clean) or _UNEXPLAINED
     if lost or (loss and not duplicated):
         cause = deleted_before_retry(seen, lost) or repeated or loss or deleted_before_retry(seen)
         return Judgement(Verdict.LOST, cause or otherwise, found)
+    if local and duplication and duplication.kind in _CHANGED_ROWS:  # either one may have changed the retry
+        duplication = Cause(
+            local.kind, f"{local.explanation} {duplication.explanation}", f"{local.remedy} {duplication.remedy}"
+        )
     if duplicated:
         return Judgement(Verdict.DUPLICATED, repeated or duplication or loss or otherwise, found)
     if repeated:
@@ -156,7 +164,12 @@ def _judge_differences(seen: Observation, clean: Observation, keys: Keys, found:
         return Judgement(Verdict.DUPLICATED, update, found)
     if deleted := deleted_before_retry(seen, {each.table for each in found}):
         return Judgement(Verdict.LOST, deleted, found)
+    if local:
+        return Judgement(Verdict.LOST, local, found)
     why = f"{found[0].table} has the right number of rows, but some have other values than without the fault."
+    if possible := possible_local_state(seen):
+        remedy = f"Check whether the values that differ come from it. If so: {possible.remedy}"
+        return inconclusive("changed-rows", f"{why} {possible.explanation}", remedy, found)
     remedy = (
         "Retry with the same values. Only if the columns that differ do not matter, such as the number of an "
         "attempt, name the others with --key."

@@ -78,7 +78,8 @@ def _stale_read(statement: Statement, table: str, writes: list[Statement]) -> Ca
             "only the parts that it has, so an ATTACH there does not find the others.",
             f"Run {_SYNC.format(table)} before the DETACH, and again before every attempt of the ATTACH.",
         )
-    read = f"{_first(statement)} read {table} on {statement.replica}"
+    servers = " and ".join(sorted(statement.stale_on.get(table, [statement.replica])))
+    read = f"{_first(statement)} read {table} on {servers}"
     if not any(map(_is_awaited, writes)):
         return Cause(
             "unfinished-mutation",
@@ -374,6 +375,61 @@ def _local_table(seen: Observation) -> Cause | None:
                     "the program never changes servers, verify it with --routing sticky, and avoid Memory tables.",
                 )
     return None
+
+
+def missed_local_write(seen: Observation) -> Cause | None:
+    """Find a read of a dictionary or local table on a server that an earlier reload or insert did not reach."""
+    statements = seen.history.statements
+    for reader, table, server, engine in _local_reads(seen):
+        for writer in reversed(statements[: reader.number - 1]):
+            reached = {on for name, on in writer.reloads if name in (table, "") and engine == "Dictionary"}
+            reached |= {each.replica for each in writer.attempts if table in dict(each.parts())}
+            if server in reached and engine == "Dictionary":
+                break  # a reload replaces all rows
+            is_repeated = any(
+                each.replica == server and each.sql == writer.sql
+                for each in statements[writer.number : reader.number - 1]
+            )
+            if reached and server not in reached and not is_repeated:
+                why = (
+                    f"{_first(reader)} read {table} on {server}, but {writer.label} had reached only "
+                    f"{', '.join(sorted(reached))}. Each server has its own rows of a {_kind(engine)}."
+                )
+                return Cause("local-state", why, _local_remedy(table, engine))
+    return None
+
+
+def possible_local_state(seen: Observation) -> Cause | None:
+    """Name a read of server-local state, for wrong values whose cause is not established."""
+    for reader, table, server, engine in _local_reads(seen):
+        why = f"{_first(reader)} read the {_kind(engine)} {table} on {server}, whose rows may differ between servers"
+        return Cause("local-state", f"{why} and after a restart.", _local_remedy(table, engine))
+    return None
+
+
+def _local_reads(seen: Observation) -> Iterator[tuple[Statement, str, str, str]]:
+    """Yield the statement, table, server and engine of each read from the first fault to the last write."""
+    statements, hits = seen.history.statements, seen.trial.faults.hits
+    last = max((each.number for each in statements if not each.is_read), default=0)
+    for each in statements[hits[0].statement.number - 1 if hits else 0 : last]:
+        for (table, server), engine in each.local_reads.items():
+            yield each, table, server, engine
+
+
+def _kind(engine: str) -> str:
+    return "dictionary" if engine == "Dictionary" else f"{engine} table"
+
+
+def _local_remedy(table: str, engine: str) -> str:
+    if engine == "Dictionary":
+        return (
+            f"After writing to its source, run {_SYNC.format('SOURCE')}, and then SYSTEM RELOAD DICTIONARY "
+            f"ON CLUSTER '{{cluster}}' {table}."
+        )
+    return (
+        f"Keep the rows of {table} in a replicated table, and run {_SYNC.format('TABLE')} before reading it. If the "
+        "program never changes servers, verify it with --routing sticky, and avoid Memory tables."
+    )
 
 
 def _is_stored(attempt: Attempt) -> bool:

@@ -56,6 +56,9 @@ class Statement:
     attempts: list[Attempt] = field(default_factory=list)
     reads: set[str] = field(default_factory=set)
     stale: dict[str, list[Statement]] = field(default_factory=dict)
+    stale_on: dict[str, set[str]] = field(default_factory=dict)  # the servers of each stale read
+    local_reads: dict[tuple[str, str], str] = field(default_factory=dict)  # engines, by table and server
+    reloads: set[tuple[str, str]] = field(default_factory=set)  # a dictionary, or "" for all, and a server
 
     @cached_property
     def without_literals(self) -> str:

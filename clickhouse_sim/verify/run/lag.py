@@ -140,6 +140,7 @@ class Lag:
             await self._catch_up(copy)
         elif missing := [each for each in self._missing.get(copy, ()) if each is not statement]:
             statement.stale[name] = missing
+            statement.stale_on.setdefault(name, set()).add(copy[0])
 
     def check_columns(self, statement: Statement, copy: Copy, name: str) -> None:
         """Mark an insert into a copy that has not executed an ALTER."""

@@ -14,7 +14,7 @@ from clickhouse_sim.verify.run.attempts import Attempt
 from clickhouse_sim.verify.run.daemon import stop_condition
 from clickhouse_sim.verify.run.history import History
 from clickhouse_sim.verify.run.program import Exit, Program
-from clickhouse_sim.verify.run.recording import RecordingServer, observed
+from clickhouse_sim.verify.run.recording import RecordingServer, load_dictionaries, observed
 from clickhouse_sim.verify.run.schedule import Conditions
 from clickhouse_sim.verify.run.trial import Trial
 from clickhouse_sim.verify.tables.contents import Tables, read_tables
@@ -108,6 +108,7 @@ def _start(cluster: ThrowawayCluster, trial: Trial, *, has_data: bool) -> None:
             cluster.wait_until_synced(_SETTLE_SECONDS)
     except ClickHouseError as error:
         raise BadOptions(f"The replicas do not finish --schema and --setup: {error.message}") from None
+    cluster.call(load_dictionaries(trial, cluster.replicas), _SETTLE_SECONDS)
     cluster.failed_inserts.clear()
     cluster.has_abandoned_insert = False
     cluster.call(trial.start(cluster.replicas))

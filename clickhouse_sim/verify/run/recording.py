@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Iterator, Sequence
+from collections.abc import Collection, Coroutine, Iterator, Sequence
 from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
@@ -23,6 +23,7 @@ from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
 from clickhouse_sim.sql.temporary.routing import is_temporary
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.testing.replica_host import ReplicaHost
+from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.run.attempts import Attempt
 from clickhouse_sim.verify.run.history import NO_RESPONSE, Statement
 from clickhouse_sim.verify.run.trial import Trial
@@ -30,14 +31,19 @@ from replica.api.commands import BlockOutcome, Command, CreateRefreshableView, I
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ConnectionDropped, Point
 from replica.dedup.tokens import SourceToken
+from replica.engines.views import Name
+from replica.metadata.clauses import engine_name
 from replica.protocol.log_entry import LogEntry
 from replica.runtime.environment import Environment
 from replica.runtime.fault_points import FaultPoints
 from replica.service.server import Server, ServerConfig
+from replica.state.dictionary import Dictionary
+from replica.state.memory import MemoryTable
 
 T = TypeVar("T")
 
 _HOOK_SECONDS = 3600.0
+_LOCAL_ENGINES = ("Dictionary", "Join", "Set", "Memory")
 _UNREADABLE = "(not one statement)"
 _STATEMENT: ContextVar[Statement | None] = ContextVar("statement", default=None)
 _ATTEMPTS: ContextVar[Sequence[Attempt]] = ContextVar("attempts", default=())
@@ -52,7 +58,7 @@ def _statement() -> Statement | None:
 @contextmanager
 def observed(cluster: ThrowawayCluster, trial: Trial, host: ReplicaHost) -> Iterator[StatementObserver]:
     """Record the statement that a client's thread runs inside the block."""
-    observer, error = _Observer(trial, host), None
+    observer, error = _Observer(trial, host, cluster.replicas), None
     try:
         yield observer
     except ClickHouseError as raised:
@@ -66,9 +72,23 @@ def observed(cluster: ThrowawayCluster, trial: Trial, host: ReplicaHost) -> Iter
                 cluster.call(trial.ended(observer.statement, error))
 
 
+async def load_dictionaries(trial: Trial, replicas: ReplicaSet) -> None:
+    """Load the dictionaries of the schema and the setup once after each start of a server, as on a server in use.
+
+    Otherwise a server that missed a reload would load fresh rows on first use.
+    """
+    for name, host in list(replicas.running.items()):
+        server, known = host.server, trial.dictionaries.get(name)
+        if isinstance(server, RecordingServer) and known != [] and not server.has_loaded_dictionaries:
+            with suppress(ConnectionDropped):
+                trial.dictionaries.setdefault(name, await host.call(server.load_dictionaries(known)))
+                server.has_loaded_dictionaries = True
+
+
 class _Observer(StatementObserver):
-    def __init__(self, trial: Trial, host: ReplicaHost) -> None:
+    def __init__(self, trial: Trial, host: ReplicaHost, replicas: ReplicaSet) -> None:
         self._trial = trial
+        self._replicas = replicas
         self._host = host
         self.statement: Statement | None = None
 
@@ -81,6 +101,7 @@ class _Observer(StatementObserver):
         self.statement.is_read = is_read_only(statement)
         self.statement.is_insert = any(isinstance(step, InsertStatement) for step in statement.steps)
         self.statement.changes_session = _changes_session(statement)
+        self._host.on_loop(load_dictionaries(self._trial, self._replicas), _HOOK_SECONDS)
         self._host.on_loop(self._trial.starting(self.statement, statement), _HOOK_SECONDS)
         return _StatementServers(servers, self.statement)
 
@@ -164,6 +185,8 @@ class _ObservedPoints(FaultPoints):
 
 
 class RecordingServer(Server):
+    has_loaded_dictionaries = False
+
     def __init__(self, trial: Trial, environment: Environment, config: ServerConfig) -> None:
         super().__init__(
             replace(environment, fault_points=_ObservedPoints(environment.fault_points, trial, config.name)),
@@ -171,6 +194,28 @@ class RecordingServer(Server):
         )
         self._trial = trial
         self._queued: list[Attempt] = []
+        self._reads.on_memory_read = self._note_local_read
+
+    def _note_local_read(self, table: MemoryTable) -> None:
+        definition = table.definition
+        if isinstance(table, Dictionary) and table.is_direct:
+            return
+        engine = engine_name(definition)
+        if (statement := _statement()) and engine in _LOCAL_ENGINES and definition.database != TEMPORARY_DATABASE:
+            statement.local_reads[table.full_name, self._config.name] = engine
+
+    async def load_dictionaries(self, names: Collection[Name] | None = None) -> list[Name]:
+        """Load these dictionaries, or all, as a first query would. Return all names. Failures leave no trace."""
+        await self.started.wait()
+        found = self._registry.dictionaries()
+        errors = {table: table.error for table in found.values()}
+        for name, table in found.items():
+            if table.loaded_at is None and (names is None or name in names):
+                with suppress(ClickHouseError):
+                    await table.reload(self._reads.neighbours((name,)))
+        for table in (each for each in errors if each.loaded_at is None):
+            table.error = errors[table]  # SYSTEM RELOAD DICTIONARIES would try a failed one again
+        return list(found)
 
     async def insert(
         self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table

@@ -29,6 +29,7 @@ from replica.api.commands import (
     InsertOptions,
     Mutate,
     Question,
+    ReloadDictionaries,
     SyncReplica,
 )
 from replica.api.errors import ClickHouseError
@@ -51,6 +52,7 @@ class Trial:
         self.history = History(conditions.vocabulary)
         self.is_recording = False
         self.refreshable_views: list[str] = []
+        self.dictionaries: dict[str, list[tuple[str, str]]] = {}  # by server, when the program started
         self._watches: dict[Statement, asyncio.Task[None]] = {}
 
     async def start(self, replicas: ReplicaSet) -> None:
@@ -106,6 +108,8 @@ class Trial:
         if isinstance(command, Question):
             return True
         statement.last_command = command
+        if isinstance(command, ReloadDictionaries):
+            statement.reloads.add((f"{command.database}.{command.table}" if command.table else "", server))
         if server == statement.replica:
             statement.commands.append(command)
         else:

@@ -15,7 +15,7 @@ from clickhouse_sim.sql.query.sources import ClusterSource, GivenSource, Source,
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.tables.column_roles import Roles, column_roles, mentions
-from replica.api.commands import QUEUE_ENGINES
+from replica.api.commands import QUEUE_ENGINES, CreateSpecialTable
 from replica.protocol.quoting import backquote
 from replica.schema import TableSchema
 from replica.schema.virtual_columns import with_part
@@ -105,12 +105,20 @@ def read_tables(cluster: ThrowawayCluster) -> Tables:
             table = contents.setdefault(shown, Contents(schema.names, {}, roles, unmerged))
             partition_columns[shown] = tuple(each for each in table.columns if mentions(partition_key, each))
             copy = replica if engine.startswith("Replicated") else ""
-            table.copies.setdefault(copy, Counter()).update(reader.rows(source, name, storage, roles, final=final))
+            rows, total = reader.rows(source, name, storage, roles, final=final), table.copies.get(copy, Counter())
+            is_keyed = engine in ("Join", "Set") and _keeps_one_row(cluster, replica, name)
+            table.copies[copy] = total | rows if is_keyed else total + rows
             if table.unmerged:
                 rows = reader.rows(source, name, storage, roles, final=False)
                 table.unmerged.copies.setdefault(copy, Counter()).update(rows)
     others = (tuple(sorted(each)) for each in (without_effect, keeper_maps))
     return Tables(contents, views, tuple(sorted(distributed)), partition_columns, *others)
+
+
+def _keeps_one_row(cluster: ThrowawayCluster, replica: str, name: TableName) -> bool:
+    """Return True if a key has one row however often it is inserted, so that a copy elsewhere is no duplicate."""
+    definition = cluster.replicas.host(replica).server.views.definition((name.database, name.table))
+    return isinstance(definition, CreateSpecialTable) and definition.arguments["keeps"] != "all"
 
 
 class _Reader:

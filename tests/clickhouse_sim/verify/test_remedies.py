@@ -43,6 +43,11 @@ run("INSERT INTO events SELECT number + 1, 'n' FROM numbers(4) ORDER BY ALL")
 run("SYSTEM SYNC REPLICA ON CLUSTER default events")
 run("INSERT INTO events SELECT id, name || toString(id) FROM events FINAL ORDER BY ALL"{})
 """
+LOOKS_UP = """
+put("stage", 1, 2, 3, 4); run("SYSTEM SYNC REPLICA ON CLUSTER default stage")
+run("SYSTEM RELOAD DICTIONARY {} names")
+run("INSERT INTO events SELECT number + 1 AS n, dictGet(names, 'name', n) FROM numbers(4) ORDER BY ALL")
+"""
 DETACH, ATTACH = (f"ALTER TABLE events {verb} PARTITION tuple()" for verb in ("DETACH", "ATTACH"))
 RECORDS = "[dict(id=n, name=f'n{n}') for n in (1, 2, 3, 4)]"
 REFILLS = "once('TRUNCATE stage'); once(values('stage', (1, 2, 3, 4)))\n"
@@ -270,6 +275,15 @@ CASES = [
         "put('events', 5)\ntry: once('TRUNCATE events')\nexcept OSError: pass\nput('events', 1, 2, 3, 4)",
         "until it succeeds",
         "put('events', 5); run('TRUNCATE events'); put('events', 1, 2, 3, 4)",
+    ),
+    Case(
+        "local-state",
+        "--faults lost-request --position 2",
+        LOOKS_UP.format(""),
+        "SYSTEM RELOAD DICTIONARY ON CLUSTER",
+        LOOKS_UP.format("ON CLUSTER default"),
+        f"{STAGING} CREATE DICTIONARY names (id UInt64, name String) PRIMARY KEY id "
+        "SOURCE(CLICKHOUSE(TABLE 'stage')) LAYOUT(HASHED()) LIFETIME(0)",
     ),
     Case(
         "local-table",
