@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from clickhouse_sim.testing import ThrowawayCluster
-from replica.sql_engine.engine import connect
+from replica.sql_engine.engine import ENGINE
 
 CREATE = (
     "CREATE TABLE t (p Int32, k Int32, v Int64, m Int64 MATERIALIZED v * 2) "
@@ -25,7 +25,7 @@ CHANGES = (
 
 @pytest.fixture
 def reference():
-    with connect() as connection:
+    with ENGINE.connect() as connection:
         connection.query("CREATE DATABASE random_mutations")
         connection.query("USE random_mutations")
         yield connection

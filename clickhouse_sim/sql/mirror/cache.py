@@ -31,7 +31,7 @@ Objects = Mapping[TableName, Mirrored]
 
 MAX_ENGINES = 4
 MAX_NAMES = 256
-IDLE_SECONDS = 600.0
+IDLE_QUERIES = 10_000  # not a time, which would make simulations depend on the machine
 
 _PATIENCE_SECONDS = 0.5  # about the time that another engine takes to start
 _KEPT_MEMORY_BYTES = 2**24  # of one table that is not on disk
@@ -50,7 +50,7 @@ class _Slot:
     kind: str = ""
     leased: str = ""
     users: list[int] = field(default_factory=list)  # their threads
-    used_at: float = 0
+    used_at: int = 0  # the number of the query
     memory_bytes: int = 0
     disk_bytes: int = 0
     folders: dict[str, dict[tuple[str, str], PartFolder]] = field(default_factory=dict)  # by owner
@@ -68,18 +68,17 @@ class _Mirror:
         slots = ((self.slots.get(name), key) for name, key in keys.items())
         return [user for slot, key in slots if slot and slot.leased != key for user in slot.users]
 
-    def lease(self, keys: Mapping[TableName, str]) -> dict[TableName, _Slot]:
+    def lease(self, keys: Mapping[TableName, str], query: int) -> dict[TableName, _Slot]:
         for name in reversed(list(keys)):  # so that a database is evicted after its tables
             slot = self.slots[name] = self.slots.pop(name) if name in self.slots else _Slot()
-            slot.leased, slot.used_at = keys[name], time.monotonic()
+            slot.leased, slot.used_at = keys[name], query
             slot.users.append(threading.get_ident())
         return {name: self.slots[name] for name in keys}
 
-    def evictable(self) -> TableName | None:
-        """Return the next name to evict."""
+    def evictable(self, expired: int) -> TableName | None:
+        """Return the next name to evict. One whose last query is before `expired` is idle."""
         size = sum(slot.memory_bytes + slot.disk_bytes for slot in self.slots.values())
         is_full = len(self.slots) > MAX_NAMES or size > self.process.limits.mirror_bytes
-        expired = time.monotonic() - IDLE_SECONDS
         for name, slot in self.slots.items():
             if slot.users or not (is_full or slot.used_at < expired or slot.memory_bytes > _KEPT_MEMORY_BYTES):
                 continue
@@ -158,6 +157,7 @@ class Mirrors:
         self._changed = threading.Condition()
         self._mirrors: dict[SqlEngine, _Mirror] = {}
         self._lanes: set[int] = set()
+        self._queries = 0
 
     @contextmanager
     def lane(self) -> Iterator[int]:
@@ -193,14 +193,14 @@ class Mirrors:
     def _lease(
         self, keys: Mapping[TableName, str], check: Callable[[], None]
     ) -> tuple[_Mirror, dict[TableName, _Slot]]:
-        started = time.monotonic()
+        started = waited = 0.0
         with self._changed:
+            self._queries += 1
             while True:
                 self._forget_stopped()
                 blockers = [(mirror, mirror.blockers(keys)) for mirror in self._mirrors.values()]
                 if free := [mirror for mirror, users in blockers if not users]:
-                    return free[0], free[0].lease(keys)
-                waited = time.monotonic() - started
+                    return free[0], free[0].lease(keys, self._queries)
                 is_stuck = all(threading.get_ident() in users for _, users in blockers)
                 if len(self._mirrors) < MAX_ENGINES and (is_stuck or waited > _PATIENCE_SECONDS):
                     engine = SqlEngine(ENGINE.limits)
@@ -212,11 +212,13 @@ class Mirrors:
                     )
                 else:
                     check()
+                    started = started or time.monotonic()
                     self._changed.wait(_PATIENCE_SECONDS / 5)
+                    waited = time.monotonic() - started
 
     def _forget_stopped(self) -> None:
         """A new process has an empty mirror. An overflow engine stops when it has been idle."""
-        process, expired = ENGINE.start(), time.monotonic() - IDLE_SECONDS / 10
+        process, expired = ENGINE.start(), self._queries - IDLE_QUERIES // 10
         if ENGINE not in self._mirrors or self._mirrors[ENGINE].process is not process:
             self._mirrors[ENGINE] = _Mirror(process)
         for engine, mirror in list(self._mirrors.items())[1:]:
@@ -229,7 +231,7 @@ class Mirrors:
     def _evict(self, mirror: _Mirror) -> None:
         while mirror.process.is_running:
             with self._changed:
-                if (name := mirror.evictable()) is None:
+                if (name := mirror.evictable(self._queries - IDLE_QUERIES)) is None:
                     return
                 slot = mirror.slots[name]
                 slot.leased = ""  # no query can share this lease
