@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import pyarrow as pa
 
@@ -25,6 +25,8 @@ from replica.sql_engine.syntax import Node, children, parse, string_of, to_sql, 
 __all__ = ["Answer", "Query", "TableName", "parse_select", "query_of", "scanned"]
 
 _SEQUENTIAL = "select_sequential_consistency"
+_KEPT_OUTLINES, _KEPT_CHARACTERS = 256, 20_000
+_OUTLINES: dict[tuple[str, str], Query] = {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,19 +90,34 @@ def query_of(tree: Node, context: Context) -> Query:
         context = parse_change(last.pop("settings", {})).applied_to(context)
     selects = [node for node in walk(tree) if node["type"] == "SelectQuery" and "settings" in node]
     inner = [parse_change(each["settings"]).applied_to(context) for each in selects]
-    znodes = [each for each in references(tree, context.database) if each.name == ZOOKEEPER]
-    paths = {string_of(value) for each in znodes for value in path_expressions(each)}
-    query = Query(
-        to_sql(tree),
-        tuple(sorted(table_references(tree, context.database))),
-        tuple(sorted(mentioned_names(tree))),
-        frozenset(node["alias"] for node in walk(tree) if "alias" in node),
-        takes_all_columns(tree),
-        znode_paths=tuple(sorted(filter(None, paths))),
+    sql = to_sql(tree)
+    query = replace(
+        _outline(sql, context.database, tree),
         sequential_consistency=any(each.is_on(_SEQUENTIAL) for each in (context, *inner)),
         context=context,
     )
     if TableName("system", "events") in query.tables:
         refuse_settings("system.events", context.settings)
     object.__setattr__(query, "_tree", tree)
+    return query
+
+
+def _outline(sql: str, database: str, tree: Node) -> Query:
+    """Return what the text alone determines. Clients repeat their statements, so the last few are kept."""
+    if known := _OUTLINES.get((sql, database)):
+        return known
+    znodes = [each for each in references(tree, database) if each.name == ZOOKEEPER]
+    paths = {string_of(value) for each in znodes for value in path_expressions(each)}
+    query = Query(
+        sql,
+        tuple(sorted(table_references(tree, database))),
+        tuple(sorted(mentioned_names(tree))),
+        frozenset(node["alias"] for node in walk(tree) if "alias" in node),
+        takes_all_columns(tree),
+        znode_paths=tuple(sorted(filter(None, paths))),
+    )
+    if len(_OUTLINES) >= _KEPT_OUTLINES:
+        _OUTLINES.clear()
+    if len(sql) <= _KEPT_CHARACTERS:
+        _OUTLINES[sql, database] = query
     return query

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
@@ -168,14 +169,10 @@ class TableRegistry:
             if found.merging_mode:
                 row["copy_engine"] = Merging.of(found).copy_engine
                 row["columns"] = self.views.schema((found.database, found.table)).stored.to_text()
-        return (
-            row
-            | self.views.mirrored((command.database, command.table))
-            | {
-                "engine": engine_name(found),
-                "select": found.select if isinstance(found, CreatePlainView) else "",
-            }
-        )
+        row |= self.views.mirrored((command.database, command.table))
+        columns = [] if "is_parameterized" in row else self.describe(DescribeTable(command.database, command.table))
+        select = found.select if isinstance(found, CreatePlainView) else ""
+        return row | {"engine": engine_name(found), "select": select, "described": json.dumps(columns)}
 
     def create_query(self, command: ShowCreateTable) -> str:
         """Return the CREATE statement on one line."""

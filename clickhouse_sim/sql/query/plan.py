@@ -106,11 +106,13 @@ class Plan:
         check_access(tree)
         self._context.check_select(tree)
         database = self._context.database
-        for select in [node for node in walk(tree) if node["type"] == "SelectQuery"]:
+        nodes = list(walk(tree))
+        for select in [node for node in nodes if node["type"] == "SelectQuery"]:
             restrict_settings(select)
             keep_column_names(select)
             self.has_totals |= bool(select.get("group_by_with_totals"))
         mentioned, whole = mentioned_names(tree), takes_all_columns(tree)
+        has_shard_calls = any(map(is_shard_call, nodes))
         self._mentioned |= mentioned
         found, unsure = list(references(tree, database)), list(possible_tables(tree, database))
         remote = [each for each in found if each.all_replicas or (each.is_remote and _SHARD_NUM.name in mentioned)]
@@ -123,7 +125,7 @@ class Plan:
             table = gathered(each, mentioned, paths, context, self._source, self._stage, whole=whole)
             places[each.name] = self._add_private(each.name, table)
             each.move_to(places[each.name])
-        for each in found:
+        for each in found if has_shard_calls else ():
             calls = own_calls(each.select, is_shard_call) if each.table_expression and each not in remote else []
             if calls and (each.is_remote or self._clause(each.name, "own_engine") == "Distributed"):
                 for call in calls:
@@ -135,14 +137,14 @@ class Plan:
                 groups[each.name].append(each)
         outer = self._settings
         for name, group in groups.items():
-            self._settings = settings_at(group[0], tree, outer)
+            self._settings = settings_at(group[0], tree, outer) if any("settings" in n for n in nodes) else outer
             takes_all = whole or not all(each.table_expression for each in group)
             if place := self._referenced(name, group, mentioned, paths, whole=takes_all):
                 places[name] = place
                 for each in group:
                     each.move_to(place)
             self._settings = outer
-        for call in [node["table_function"] for node in walk(tree) if "table_function" in node]:
+        for call in [node["table_function"] for node in nodes if "table_function" in node]:
             if call["name"].lower() == "merge":
                 self._merge(call, mentioned, whole=whole)
         for function, name in lookups(tree, database, self._constant):

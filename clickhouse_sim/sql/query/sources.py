@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
@@ -35,6 +36,9 @@ class Storage:
     clauses: Mapping[str, str]
 
 
+_SYSTEM_TABLES: dict[tuple[str, TableName], Storage] = {}  # by server; their columns never change
+
+
 class Source(Protocol):
     @property
     def servers(self) -> Servers:
@@ -55,17 +59,18 @@ class Source(Protocol):
 
 
 def described_schema(replica: Replica, database: str, table: str) -> TableSchema:
-    return _schema_of(
-        tuple(
-            (row["name"], row["type"], row["default_expression"] or None, row.get("default_type") or "DEFAULT")
-            for row in replica.execute(DescribeTable(database, table))
-        )
-    )
+    return _schema_of(json.dumps(replica.execute(DescribeTable(database, table))))
 
 
 @lru_cache(maxsize=256)
-def _schema_of(columns: tuple[tuple[str, str, str | None, str], ...]) -> TableSchema:
-    return TableSchema.from_definitions(ColumnDefinition(*each) for each in columns)
+def _schema_of(described: str) -> TableSchema:
+    """Take the rows of `DescribeTable` as JSON. A parameterized view has none, but a schema cannot be empty."""
+    return TableSchema.from_definitions(
+        ColumnDefinition(
+            row["name"], row["type"], row["default_expression"] or None, row.get("default_type") or "DEFAULT"
+        )
+        for row in json.loads(described) or [{"name": "dummy", "type": "UInt8", "default_expression": ""}]
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,13 +83,16 @@ class ClusterSource:
     has_rows: bool = True
 
     def describe(self, name: TableName) -> Storage:
-        with self.servers.connect(self.servers.local()) as replica:
+        local = self.servers.local()
+        if known := _SYSTEM_TABLES.get((local.address, name)):
+            return known
+        with self.servers.connect(local) as replica:
             if name.database == SYSTEM:
-                return Storage(described_schema(replica, name.database, name.table), {})
+                found = Storage(described_schema(replica, name.database, name.table), {})
+                return _SYSTEM_TABLES.setdefault((local.address, name), found)
             clauses = replica.execute(DescribeStorage(name.database, name.table))[0]
-            if "is_parameterized" in clauses:  # a schema cannot be empty
-                return Storage(_schema_of((("dummy", "UInt8", None, "DEFAULT"),)), clauses)
-            schema = described_schema(replica, name.database, name.table)
+            described = clauses.get("described")  # a temporary table lacks it
+            schema = _schema_of(described) if described else described_schema(replica, name.database, name.table)
         return Storage(with_queue_columns(schema, clauses.get("own_engine", "")), clauses)
 
     def scan(self, name: TableName, columns: TableSchema, paths: Sequence[str], member: Member | None) -> pa.Table:

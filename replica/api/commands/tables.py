@@ -270,7 +270,8 @@ class DescribeStorage:
     """Returns one row about the table that holds the rows: {engine, select, order_by, partition_by, sample_by}.
 
     `select` is empty except for a plain view. An engine that supports FINAL adds {copy_engine, columns}: see
-    `Merging` and `TableSchema.to_text`. The other keys describe the name itself: see `Views.mirrored`.
+    `Merging` and `TableSchema.to_text`. The other keys describe the name itself: `described` is the rows of
+    `DescribeTable` as JSON, and the rest are those of `Views.mirrored`.
     """
 
     database: str
