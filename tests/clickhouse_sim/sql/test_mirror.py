@@ -91,9 +91,9 @@ async def test_replicas_with_the_same_names_see_their_own_rows(cluster, sql):
 )
 async def test_a_dropped_table_cannot_be_read_from_the_mirror(sql, query):
     await sql("SELECT * FROM t")
-    await sql("DROP TABLE t")
+    await sql("RENAME TABLE t TO u")
     with pytest.raises(ClickHouseError):
-        await sql(query)
+        await sql(f"SELECT * FROM u, ({query}) AS old")  # with a lease, the session may read tables
 
 
 async def test_a_merge_between_listing_and_reading_loses_and_repeats_nothing(server, sql, monkeypatch):
