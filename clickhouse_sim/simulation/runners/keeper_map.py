@@ -53,7 +53,7 @@ class KeeperMapPlan:
 
 @dataclass(frozen=True, slots=True)
 class KeeperMapReport(RunReport):
-    """`acknowledged` has the client that was told that it owns each key."""
+    """`acknowledged` has the client whose insert of each key succeeded."""
 
     faults: dict[Name, int]
     rates: dict[Name, int]

@@ -11,7 +11,7 @@ import os
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 
 from clickhouse_sim.sql.mirror.objects import ABSENT, Mirrored
@@ -238,11 +238,15 @@ class Mirrors:
                 slot.users.append(0)
             try:
                 if name != TableName("default", ""):  # sessions start in it
-                    with suppress(ClickHouseError):  # the engine has stopped
-                        mirror.load(name, slot, ABSENT, lambda: None)
+                    mirror.load(name, slot, ABSENT, lambda: None)
+                slot.held = ABSENT.key
+            except ClickHouseError:
+                return  # the engine may still hold it, so the slot stays
             finally:
                 with self._changed:
-                    del mirror.slots[name]
+                    slot.users.remove(0)
+                    if slot.held == ABSENT.key:
+                        del mirror.slots[name]
                     self._changed.notify_all()
 
 

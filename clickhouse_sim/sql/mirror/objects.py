@@ -43,8 +43,8 @@ class Parts:
 class Mirrored:
     """`CREATE kind name definition`, and its content. Without a kind, the name must not exist.
 
-    The content is `parts` or `rows` with `schema`, or else `native` blocks or the table named by `filled_from`. Any
-    change of `version` makes the engine create the object again.
+    The content is `parts` or `rows` with `schema`, or else `native` blocks or the table named by `filled_from`. An
+    object that copies the rows of another has that one as its `origin`.
     """
 
     kind: str = ""
@@ -54,18 +54,20 @@ class Mirrored:
     rows: pa.Table | None = None
     native: bytes = b""
     filled_from: str = ""
-    version: str = ""
+    origin: Mirrored | None = None
 
     @cached_property
     def key(self) -> str:
         """Equal for objects that no query can distinguish."""
         parts = [(str(each.name), each.key) for each in self.parts.listed] if self.parts else []
-        digest = hashlib.sha256(ascii((self.kind, self.definition, self.version, parts)).encode())
+        digest = hashlib.sha256(ascii((self.kind, self.definition, self.origin and self.origin.key, parts)).encode())
         digest.update(self.native if self.rows is None else arrow_stream(self.rows))
         return digest.hexdigest()
 
     @property
     def memory_bytes(self) -> int:
+        if self.origin is not None:
+            return self.origin.memory_bytes
         return len(self.native) if self.rows is None else int(self.rows.nbytes)
 
 

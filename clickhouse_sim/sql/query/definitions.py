@@ -72,7 +72,7 @@ def engine_clause(statement: str) -> str:
     return to_sql({**storage, "settings": {"type": "SetQuery", "changes": changes}})
 
 
-def dictionary(statement: str, rows: TableName, version: str) -> Mirrored:
+def dictionary(statement: str, rows: TableName, origin: Mirrored) -> Mirrored:
     """Return a dictionary over the table `rows`, which holds what its real source gave at the last load."""
     tree = parse(statement)
     for attribute in children(tree, "dictionary_attributes_list"):
@@ -89,4 +89,4 @@ def dictionary(statement: str, rows: TableName, version: str) -> Mirrored:
         clauses["layout"] = {**own["dictionary"]["layout"], "layout_type": kind.replace(simple, _LAYOUTS[simple])}
     own["dictionary"].update(clauses)
     own["dictionary_attributes_list"] = tree["dictionary_attributes_list"]
-    return Mirrored("DICTIONARY", to_sql(own).removeprefix("CREATE DICTIONARY d "), version=version)
+    return Mirrored("DICTIONARY", to_sql(own).removeprefix("CREATE DICTIONARY d "), origin=origin)

@@ -243,9 +243,9 @@ class Plan:
             return rows
         source = self._add(TableName(name.database, f"{name.table}{PRIVATE_MARK}"), rows)
         if engine == "Dictionary":
-            return definitions.dictionary(clauses["statement"], source, rows.key)
+            return definitions.dictionary(clauses["statement"], source, rows)
         definition = f"{definitions.column_list(schema.columns)} {definitions.engine_clause(clauses['statement'])}"
-        return Mirrored("TABLE", definition, schema.stored, filled_from=definitions.quoted(source), version=rows.key)
+        return Mirrored("TABLE", definition, schema.stored, filled_from=definitions.quoted(source), origin=rows)
 
     def _forwarder(self, engine: str, storage: Storage, target: TableName) -> Mirrored:
         schema = storage.schema

@@ -280,3 +280,16 @@ async def test_a_sql_function_has_its_own_scope_in_a_query(sql):
     assert await sql("SELECT arrayMap(twice, [1, 2]), * APPLY twice FROM (SELECT 4)") == "[2,4]\t8\n"
     await sql("INSERT INTO t SELECT number + 10, '' FROM numbers(5) WHERE known(number)")
     assert await sql("SELECT sum(k) FROM t") == "26\n"
+
+
+async def test_a_table_that_could_not_be_evicted_is_replaced_when_it_changes(sql, monkeypatch):
+    def fail(*_):
+        raise ClickHouseError("out of memory")
+
+    await sql("SELECT sum(k) FROM t")
+    with monkeypatch.context() as patch:
+        patch.setattr(cache, "IDLE_QUERIES", 0)
+        patch.setattr(cache, "_replace", fail)
+        await sql("SELECT 1")
+    await sql("INSERT INTO t VALUES (4, 'c')")
+    assert await sql("SELECT sum(k) FROM t") == "7\n"
