@@ -132,7 +132,7 @@ class _Settled:
         rows = []
         for replica, storage in self.holders(name):
             rows.append(ClusterSource(self.cluster.servers(replica)).scan(name, columns, (), None))
-            if storage.clauses["engine"].startswith("Replicated"):
+            if storage.clauses["engine"].startswith(("Replicated", "KeeperMap", "Dictionary")):
                 break
         return rows
 

@@ -24,3 +24,9 @@ def test_notes_name_what_has_no_effect_or_is_not_compared(verify):
 def test_a_retry_duplicates_the_rows_of_a_join_table(verify):
     schema = f"{TABLE.replace('events', 'model')}; CREATE TABLE events AS model ENGINE = Join(ALL, LEFT, id)"
     assert finding(verify("--faults lost-response", "retry(EVENTS)", schema))[0] == "duplicated"
+
+
+def test_an_assertion_sees_each_row_of_a_keeper_map_once(verify):
+    schema = f"{TABLE}; CREATE TABLE m (k UInt8) ENGINE = KeeperMap('/m') PRIMARY KEY k; INSERT INTO m VALUES (1)"
+    options = "--faults lost-request --position 1 --assert SELECT(count()=1)FROM`m`"  # options are split at spaces
+    assert verify(options, "retry(EVENTS)", schema).exit_code == 0
