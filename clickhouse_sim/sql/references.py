@@ -110,6 +110,9 @@ def references(tree: Node, database: str) -> Iterator[Reference]:
 
 def possible_tables(tree: Node, database: str) -> Iterator[TableName]:
     """Yield every name that stands where a table could, even if it seems to be an alias or a WITH clause."""
+    for call in _lookup_calls(tree):
+        if (first := children(call, "arguments")[0])["type"] == "Identifier":
+            yield _name(name_parts(first), database)
     for node in walk(tree):
         after_in = (
             children(node, "arguments")[1:] if node["type"] == "Function" and _IN.fullmatch(node["name"]) else []
@@ -124,19 +127,28 @@ def lookups(tree: Node, database: str, evaluate: Callable[[Node], str | None]) -
 
     `evaluate` returns the value of a constant argument, or None to skip the call.
     """
-    calls = _lookup_calls(tree)
-    aliased = {node["alias"]: node for node in walk(tree) if "alias" in node} if calls else {}
-    for call in calls:
+    for call in _lookup_calls(tree):
         arguments = children(call, "arguments")[: 2 if call["name"].lower() == "hascolumnintable" else 1]
-        values = [aliased.get(each["name"], each) if each["type"] == "Identifier" else each for each in arguments]
-        if any(each["type"] == "Identifier" and each["name"] in _lambda_parameters(tree) for each in values):
-            raise NotImplementedInModel(
-                f"A function's parameter cannot name the table of {call['name']}: use a string"
-            )
+        values = [_unaliased(each, tree, call["name"]) for each in arguments]
         texts = [each["name"] if each["type"] == "Identifier" else evaluate(each) for each in values]
         if all(texts):
             parts = [each for each in texts if each]
             yield call["name"], _name(parts if parts[1:] else parts[0].split(".", 1), database)
+
+
+def _unaliased(argument: Node, tree: Node, function: str) -> Node:
+    """Follow aliases. Scopes are not resolved, so a name with several meanings raises NotImplementedInModel."""
+    seen = set()
+    while argument["type"] == "Identifier" and (name := argument["name"]) not in seen:
+        seen.add(name)
+        meanings = [node for node in walk(tree) if node.get("alias") == name and node["type"] != "TableIdentifier"]
+        if name in _lambda_parameters(tree) or any(each != meanings[0] for each in meanings):
+            raise NotImplementedInModel(
+                f"{name} is a parameter or has several meanings, so it cannot name the table of {function}: "
+                "use a string"
+            )
+        argument = meanings[0] if meanings else argument
+    return argument
 
 
 def _lambda_parameters(tree: Node) -> set[str]:

@@ -293,3 +293,17 @@ async def test_a_table_that_could_not_be_evicted_is_replaced_when_it_changes(sql
         await sql("SELECT 1")
     await sql("INSERT INTO t VALUES (4, 'c')")
     assert await sql("SELECT sum(k) FROM t") == "7\n"
+
+
+async def test_a_lookup_through_aliases_reads_current_rows_or_is_refused(sql):
+    await sql("CREATE TABLE j (k UInt32, v String) ENGINE = Join(ANY, LEFT, k)")
+    await sql("INSERT INTO j VALUES (1, 'old')")
+    assert await sql("SELECT joinGet(j, 'v', k) FROM t AS j LIMIT 1") == "old\n"
+    await sql("TRUNCATE TABLE j")
+    for query in (
+        "SELECT (WITH 'j' AS n SELECT joinGet(n, 'v', 1::UInt32)), (WITH 't' AS n SELECT n)",
+        "SELECT joinGet(j, 'v', k), (SELECT 't' AS j) FROM t",
+    ):
+        with pytest.raises(ClickHouseError):
+            await sql(query)
+    assert await sql("WITH 'j' AS a, a AS b SELECT joinGet(b, 'v', k) FROM t LIMIT 1") == "\n"
