@@ -366,9 +366,10 @@ class Server:
         if memory is None:
             return await mutate(self.table(command.database, command.table).state, command)
         assert self._share is not None
-        await (memory.mutate if isinstance(memory, SpecialTable) else partial(mutate_memory, self._share, memory))(
-            command
-        )
+        if isinstance(memory, SpecialTable):
+            await memory.mutate(command)
+        else:
+            await mutate_memory(self._share, memory, command)
         return ""
 
     async def _alter_partition(self, command: PartitionCommand) -> None:

@@ -7,7 +7,6 @@ table or an inserted block, go into a private database, and the query is changed
 from __future__ import annotations
 
 import json
-import re
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
@@ -62,7 +61,6 @@ from replica.sql_engine.syntax import (
 
 _MAX_DEPTH = 32
 _SHARD_NUM = Column("_shard_num", parse_type("UInt32"), "1", "ALIAS")
-_LOOKUP = re.compile(r"dict|joinGet", re.IGNORECASE)
 
 
 class Plan:
@@ -188,7 +186,6 @@ class Plan:
             storage = self._source.describe(name)
             self.reads_tables = True
             clauses, is_own = storage.clauses, name.database in (SYSTEM, TEMPORARY_DATABASE)
-            self._computed_columns(name, storage)
             if "statement" in clauses or not (is_own or "is_given" in clauses):
                 return self._add(name, self._table(name, storage))
             if "mirror_engine" in clauses:
@@ -264,13 +261,6 @@ class Plan:
                 merge = f"Merge{exact_merge([place])[0]}"
                 return Mirrored("TABLE", f"{definitions.column_list((*schema.columns, *extra))} ENGINE = {merge}")
         return definitions.forwarder((*schema.columns, *extra), place)
-
-    def _computed_columns(self, name: TableName, storage: Storage) -> None:
-        """Add the dictionaries and Join tables that ALIAS columns read."""
-        for column in storage.schema.columns:
-            if column.default_kind == "ALIAS" and _LOOKUP.search(column.default or ""):
-                for call, other in lookups(parse(f"SELECT {column.default}"), name.database, self._constant):
-                    self._looked_up(call, other)
 
     def _looked_up(self, call: str, name: TableName) -> None:
         """Add what a function such as dictGet names. If nothing has that name, the engine reports it."""
