@@ -2,9 +2,25 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
 from clickhouse_sim.sql.servers import Servers
-from replica.api.commands import Command, CreateTable, CreateView, Engine, UseCluster
+from replica.api.commands import Command, CreateTable, CreateView, DescribeCluster, Engine, UseCluster
 from replica.api.errors import ClusterDoesntExist
+from replica.protocol.topology import Shard
+
+
+def cluster_shards(name: str, servers: Servers) -> list[Shard]:
+    """Return the shards of a cluster name as the local server knows them. Raises BadArguments for a bad macro."""
+    with servers.connect(servers.local()) as replica:
+        return described_shards(replica.execute(DescribeCluster(name))[0], servers)
+
+
+def described_shards(row: Mapping[str, Any], servers: Servers) -> list[Shard]:
+    """Return the shards in a row of `DescribeCluster`. Without a topology, all servers form one shard."""
+    shards = [Shard(**{**each, "replicas": tuple(each["replicas"])}) for each in row.get("shards", ())]
+    return shards or [Shard(tuple(each.name for each in servers.members()))]
 
 
 def use_cluster(name: str, servers: Servers) -> str:

@@ -39,10 +39,11 @@ from clickhouse_sim.sql.table_name import parse_table_name
 from clickhouse_sim.testing.replica_host import ReplicaHost, ServerFactory, owned_task
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from replica.api.commands import ArmFault, ListFaults
-from replica.api.errors import BadArguments, ClickHouseError, TimeoutExceeded
+from replica.api.errors import ClickHouseError, TimeoutExceeded
 from replica.api.fault_points import ConnectionDropped
 from replica.metadata.settings import ServerSettings
 from replica.protocol.macros import ConfiguredNames
+from replica.protocol.topology import Topology
 from replica.runtime.workers import ThreadWorkers
 from replica.service.server import Server
 
@@ -54,6 +55,7 @@ _STOP_SECONDS = 120.0
 class ThrowawayCluster:
     """Replicas named r1, r2, … on loopback ports, which accept any user and password. Use it in a `with` block.
 
+    Each of the `shards` has `replicas` servers: with two of each, r1 and r2 are shard 01, and r3 and r4 shard 02.
     `url`, `host`, `port` and `native_port` are those of a load balancer that uses one replica until it goes down.
     `urls` and `native_ports` have those of each replica. `clusters` and `macros` are `--cluster` and `--macro`.
     Methods block, and raise `replica.api.errors.ClickHouseError`.
@@ -65,14 +67,14 @@ class ThrowawayCluster:
         self,
         replicas: int = 3,
         *,
+        shards: int = 1,
         port: int = 0,
         native_port: int = 0,
         clickhouse_version: str = "current",
         clusters: str | Sequence[str] = (),
         macros: Mapping[str, str] | None = None,
     ) -> None:
-        if replicas < 1:
-            raise BadArguments("A cluster needs at least one replica")
+        self.topology = Topology.uniform(shards, replicas)
         self._settings = ServerSettings.from_text({"clickhouse_version": clickhouse_version})
         self._names = ConfiguredNames(
             (clusters,) if isinstance(clusters, str) else tuple(clusters), {**(macros or {})}
@@ -87,7 +89,7 @@ class ThrowawayCluster:
         with ExitStack() as stack:
             balancer = stack.enter_context(listen(LOOPBACK, port))
             native_balancer = stack.enter_context(listen(LOOPBACK, native_port))
-            sockets = {f"r{n}": stack.enter_context(listen(LOOPBACK, 0)) for n in range(1, replicas + 1)}
+            sockets = {name: stack.enter_context(listen(LOOPBACK, 0)) for name in self.topology.servers}
             self.port: int = balancer.getsockname()[1]
             self.url = _url(balancer)
             self.urls = {name: _url(each) for name, each in sockets.items()}
@@ -201,7 +203,11 @@ class ThrowawayCluster:
         return self.call(run())
 
     def _new_replicas(self, make_server: ServerFactory) -> ReplicaSet:
-        return self._run(lambda: ReplicaSet(list(self.urls), self._settings, self._workers, make_server, self._names))
+        return self._run(
+            lambda: ReplicaSet(
+                list(self.urls), self._settings, self._workers, make_server, self._names, self.topology
+            )
+        )
 
     async def _listen(self, sockets: Sequence[tuple[str | None, socket.socket]]) -> list[asyncio.Task[None]]:
         guard = HttpGuard(LOOPBACK, environment={"CHSIM_ALLOWED_HOSTS": "localhost"})
@@ -265,10 +271,11 @@ class _Servers:
     host: ReplicaHost
 
     def local(self) -> Member:
-        return Member(self.host.name, f"{LOOPBACK}:0")
+        return Member(self.host.name, f"{LOOPBACK}:0", self.replicas.topology.shard_of(self.host.name))
 
     def members(self) -> Sequence[Member]:
-        return [Member(name, f"{LOOPBACK}:0" * (name in self.replicas.running)) for name in self.replicas.names]
+        running, topology = self.replicas.running, self.replicas.topology
+        return [Member(n, f"{LOOPBACK}:0" * (n in running), topology.shard_of(n)) for n in self.replicas.names]
 
     def connect(self, member: Member) -> AbstractContextManager[Replica]:
         host = self.host if member.name == self.host.name else self.replicas.host(member.name)

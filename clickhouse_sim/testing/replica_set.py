@@ -22,6 +22,7 @@ from replica.background.attach import FORCE_FILE
 from replica.metadata.settings import ServerSettings
 from replica.protocol.log_entry import MERGE_TYPES
 from replica.protocol.macros import ConfiguredNames
+from replica.protocol.topology import Topology
 from replica.runtime.environment import Workers
 from replica.service.server import ServerConfig
 from replica.state.replicated import TableState
@@ -39,8 +40,10 @@ class ReplicaSet:
         workers: Workers,
         make_server: ServerFactory,
         configured: ConfiguredNames | None = None,
+        topology: Topology | None = None,
     ) -> None:
         self.names = names
+        self.topology = topology or Topology.one_shard(names)
         self.primary = names[0]
         self.restarts = False
         self.hosts: list[ReplicaHost] = []  # including those that have ended
@@ -78,7 +81,10 @@ class ReplicaSet:
                 # In a tiny table, one uncommitted part exceeds replicated_max_ratio_of_wrong_parts.
                 self._images[name].make_folder(FORCE_FILE.rpartition("/")[0])
                 self._images[name].write(FORCE_FILE, b"")
-            config = ServerConfig(name, settings=self._settings, names=self._configured)
+            shard = self.topology.shard_of(name)
+            config = ServerConfig(
+                name, shard, settings=self._settings, names=self._configured, topology=lambda: self.topology
+            )
             self.hosts.append(ReplicaHost(self._shared, config, self._images[name]))
         host = self.running[name]
         while not host.server.is_writable and self.running.get(name) is host:

@@ -1,15 +1,17 @@
-"""The names in system.clusters: those that the configuration declares, and those that ON CLUSTER has used.
+"""The clusters in system.clusters: those that the configuration declares, and those that ON CLUSTER has used.
 
-All of them mean the same servers. ClickHouse refuses an undeclared name; here a schema runs without configuration.
+ClickHouse refuses an undeclared name. Here it means all servers, so that a schema runs without configuration.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+from dataclasses import asdict
 from typing import Any
 
 from replica.protocol.macros import expanded
+from replica.protocol.topology import Shard
 from replica.runtime.cancellation import to_the_end
 from replica.runtime.environment import Disk
 from replica.service.identity import ServerConfig
@@ -24,8 +26,9 @@ _log = logging.getLogger(__name__)
 class ClusterNames:
     def __init__(self, disk: Disk, config: ServerConfig) -> None:
         self._disk = disk
+        self._config = config
         self._macros = config.macros
-        self._declared = {"default", self._macros["cluster"], *config.names.clusters}
+        self._declared = {"default", self._macros["cluster"], *config.names.clusters, *config.topology().clusters}
         self._used: set[str] | None = None
         self._last_listed: set[str] | None = None
         self._lock = asyncio.Lock()
@@ -34,7 +37,18 @@ class ClusterNames:
         """See `ListClusters`."""
         async with self._lock:
             self._last_listed = self._declared | await self._loaded()
-            return [{"name": name} for name in sorted(self._last_listed)]
+            return [self._row(name) for name in sorted(self._last_listed)]
+
+    def describe(self, text: str) -> dict[str, Any]:
+        """See `DescribeCluster`. Raises BadArguments for an unknown macro."""
+        return self._row(expanded(text, self._macros))
+
+    def layout(self, text: str) -> tuple[Shard, ...]:
+        """Return the shards of a cluster name, which may contain macros. Raises BadArguments for an unknown macro."""
+        return self._config.topology().layout(expanded(text, self._macros)) or (Shard((self._config.name,)),)
+
+    def _row(self, name: str) -> dict[str, Any]:
+        return {"name": name, "shards": [asdict(each) for each in self._config.topology().layout(name)]}
 
     async def use(self, text: str) -> dict[str, Any]:
         """See `UseCluster`. Raises BadArguments for an unknown macro."""

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import uuid
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from replica.metadata.settings import ServerSettings
 from replica.protocol.macros import DEFAULT_MACROS, ConfiguredNames
+from replica.protocol.topology import Topology
 from replica.runtime.environment import Chance, Environment
 
 SERVER_UUID_FILE = "uuid"
@@ -18,6 +20,8 @@ class ServerConfig:
 
     With `preserves_rows`, no merge applies TTL, and merging engines merge only on OPTIMIZE. The rows of a table
     then do not depend on when background merges run.
+
+    `topology` returns the current layout of the clusters. Without shards in it, the server is its only member.
     """
 
     name: str
@@ -26,6 +30,7 @@ class ServerConfig:
     settings: ServerSettings = field(default_factory=ServerSettings)
     preserves_rows: bool = False
     names: ConfiguredNames = field(default_factory=ConfiguredNames)
+    topology: Callable[[], Topology] = Topology
 
     @property
     def macros(self) -> dict[str, str]:

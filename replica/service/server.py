@@ -28,6 +28,7 @@ from replica.api.commands import (
     DatabaseCommand,
     Definition,
     Dependent,
+    DescribeCluster,
     DescribeStorage,
     DescribeTable,
     DropDatabase,
@@ -343,6 +344,8 @@ class Server:
                 return []
             case ListClusters():
                 return await self._clusters.listed()
+            case DescribeCluster():
+                return [self._clusters.describe(command.name)]
             case UseCluster():
                 return [await self._clusters.use(command.name)]
             case ListTables():

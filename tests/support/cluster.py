@@ -40,6 +40,7 @@ from replica.api.commands import (
 from replica.api.errors import ClickHouseError, TableIsReadOnly
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.metadata.settings import ServerSettings
+from replica.protocol.topology import Topology
 from replica.protocol.znodes import sequence_number
 from replica.runtime.environment import Environment
 from replica.service.server import Server, ServerConfig
@@ -49,7 +50,7 @@ from tests.support.image_path import ImagePath
 T = TypeVar("T")
 
 ROOT = "/clickhouse/tables/01/t"
-MACHINES = [f"r{number}" for number in range(1, 6)]
+MACHINES = [f"r{number}" for number in range(1, 7)]
 SESSION_SECONDS = 30
 
 PATIENT = ServerSettings(insert_keeper_max_retries=30, insert_keeper_retry_initial_backoff_ms=10)
@@ -93,16 +94,18 @@ class Replica:
 
 
 class Cluster:
-    """Servers named r1 to r5. Methods that take no table name refer to `default.t`.
+    """Servers named r1 to r6. Methods that take no table name refer to `default.t`.
 
     `settings` apply to the servers that start afterwards, and `names` gives a machine another replica name.
     `loses` selects messages to lose by their label, such as `r1 s3 reply 7 Multi`. `folder` leads to the disks.
+    Without a `topology`, the running servers form one shard.
     """
 
     def __init__(self, tape: Tape) -> None:
         self.settings = PATIENT
         self.tape = tape
         self.names: dict[str, str] = {}
+        self.topology: Topology | None = None
         self.loses: Callable[[str], bool] | None = None
         self.world: World[Server] = World(tape, MACHINES, self._new_server, query_engine=ViewEngine())
         self.service = self.world.service
@@ -115,7 +118,12 @@ class Cluster:
         )
 
     def _new_server(self, name: str, environment: Environment) -> Server:
-        return Server(environment, ServerConfig(self.names.get(name, name), settings=self.settings))
+        def topology() -> Topology:
+            return self.topology or Topology.one_shard(self.world.running)
+
+        shard = topology().shard_of(name)
+        config = ServerConfig(self.names.get(name, name), shard, settings=self.settings, topology=topology)
+        return Server(environment, config)
 
     # --- processes -------------------------------------------------------------------------------------------
 
@@ -132,6 +140,11 @@ class Cluster:
         for name in names:
             await self.server(name).started.wait()
         return self.replicas[names[-1]]
+
+    async def start_shards(self, shards: int | Topology = 2, replicas: int = 2) -> None:
+        """Start a sharded cluster. By default, r1 and r2 are shard 01, and r3 and r4 are shard 02."""
+        self.topology = shards if isinstance(shards, Topology) else Topology.uniform(shards, replicas)
+        await self.start(*self.topology.servers)
 
     async def stop(self, name: str) -> None:
         """Shut a server down. It must leave no task behind."""
@@ -288,7 +301,9 @@ class _Servers:
         return Member(self.name, f"{self.name}:9000")
 
     def members(self) -> Sequence[Member]:
-        return [Member(name, f"{name}:9000") for name in self.cluster.replicas]
+        running = self.cluster.replicas
+        topology = self.cluster.topology or Topology.one_shard(running)
+        return [Member(n, f"{n}:9000" * (n in running), topology.shard_of(n)) for n in topology.servers]
 
     def connect(self, member: Member) -> AbstractContextManager[LocalReplica]:
         return nullcontext(LocalReplica(self.cluster.server(member.name), lambda work, seconds: wait(work)))

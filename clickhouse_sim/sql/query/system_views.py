@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Sequence
 
+from clickhouse_sim.sql.cluster_names import described_shards
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.sources import SYSTEM
 from clickhouse_sim.sql.references import TableName
-from clickhouse_sim.sql.servers import Servers
+from clickhouse_sim.sql.servers import Member, Servers
 from replica.api.commands import ListClusters
 from replica.protocol.quoting import string_literal
 
@@ -107,16 +108,18 @@ def constant_select(columns: str, rows: Iterable[Sequence[object]]) -> str:
 
 
 def clusters_select(servers: Servers) -> str:
-    local, members = servers.local().name, servers.members()
+    local, members = servers.local().name, {each.name: each for each in servers.members()}
     with servers.connect(servers.local()) as replica:
         clusters = replica.execute(ListClusters())
     rows = [
         (
-            *(cluster["name"], 1, 1, 1, number, each.name, each.host, each.port, int(each.name == local)),
+            *(cluster["name"], shard_number, shard.weight, int(shard.internal_replication), number),
+            *(each.name, each.host, each.port, int(each.name == local)),
             *("default", "", 0, 0, 0, int(bool(each.address))),
         )
         for cluster in clusters
-        for number, each in enumerate(members, start=1)
+        for shard_number, shard in enumerate(described_shards(cluster, servers), start=1)
+        for number, each in enumerate((members.get(name, Member(name)) for name in shard.replicas), start=1)
     ]
     return constant_select(_CLUSTER_COLUMNS, rows)
 

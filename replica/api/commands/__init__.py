@@ -1,7 +1,7 @@
 """Requests to a server and their results, as immutable values."""
 
 from replica.api.commands.alter import AlterTable, ModifyQuery
-from replica.api.commands.clients import KillQuery, ListClusters, ReportQuery, UseCluster
+from replica.api.commands.clients import DescribeCluster, KillQuery, ListClusters, ReportQuery, UseCluster
 from replica.api.commands.faults import ArmFault, FaultCommand, ListFaults
 from replica.api.commands.inserts import (
     BlockOutcome,
@@ -108,6 +108,7 @@ __all__ = [
     "DeduplicateInsertSelect",
     "Definition",
     "Dependent",
+    "DescribeCluster",
     "DescribeStorage",
     "DescribeTable",
     "DetachTable",

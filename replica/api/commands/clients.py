@@ -11,7 +11,17 @@ REPORT_SECONDS = 1.0
 
 @dataclass(frozen=True, slots=True)
 class ListClusters:
-    """Return the `name` of each cluster, for a client that reads system.clusters."""
+    """Return a row as `DescribeCluster` for each cluster, for a client that reads system.clusters."""
+
+
+@dataclass(frozen=True, slots=True)
+class DescribeCluster:
+    """Return one row: the `name` with its macros expanded, and its `shards`, each with the fields of a `Shard`.
+
+    There are no shards if the server has not been given a topology.
+    """
+
+    name: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,4 +65,4 @@ class KillQuery:
     query_id: str
 
 
-ClientCommand = ListClusters | UseCluster | ReportQuery | KillQuery
+ClientCommand = ListClusters | DescribeCluster | UseCluster | ReportQuery | KillQuery
