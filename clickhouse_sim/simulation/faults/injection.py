@@ -18,7 +18,9 @@ from clickhouse_sim.simulation.faults.kinds import (
 )
 from clickhouse_sim.simulation.faults.swarm import drawn_rates
 from clickhouse_sim.simulation.harness.report import Course
+from clickhouse_sim.simulation.harness.sharded import ShardedCluster
 from clickhouse_sim.simulation.model.names import DISPLAY_NAMES, Name, display, named
+from replica.runtime.environment import Chance
 
 
 class Faults:
@@ -48,6 +50,13 @@ class Faults:
         self.rates = drawn_rates(scene.chance, (kind.name for kind in kinds), always)
         self._enabled = [kind for kind in kinds for _ in range(self.rates[kind.name])]
         self.seen: Counter[Name] = Counter()
+
+    @classmethod
+    def of_shards(cls, cluster: ShardedCluster, chance: Chance, longest_down_seconds: int) -> Faults:
+        """Return the faults of all servers of a sharded cluster. None of them destroys data."""
+        return cls(
+            Scene(cluster.world, chance, cluster.replicas, cluster.start, cluster.habits), longest_down_seconds
+        )
 
     async def inject(self, count: int, pause_seconds: int) -> None:
         """Inject faults at random replicas, each after a random pause of up to `pause_seconds`."""

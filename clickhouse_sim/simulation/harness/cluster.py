@@ -76,8 +76,9 @@ class SimulatedCluster:
     ) -> None:
         def make_server(name: str, environment: Environment) -> Server:
             environment = self.ports(name, replace(environment, fault_points=fault_points(name, environment)))
-            return Server(environment, ServerConfig(name, settings=settings))
+            return Server(environment, self.config(name))
 
+        self.settings = settings
         if recording is not None:
             listeners = (*listeners, recording.hear)
         self.world: World[Server] = World(
@@ -109,6 +110,10 @@ class SimulatedCluster:
         """Start the replicas of a new cluster."""
         for name in self.replicas:
             self.start(name)
+
+    def config(self, name: str) -> ServerConfig:
+        """Return the configuration of a replica's server."""
+        return ServerConfig(name, settings=self.settings)
 
     def ports(self, name: str, environment: Environment) -> Environment:
         """Return the ports that a replica's server gets."""
@@ -206,16 +211,17 @@ class SimulatedCluster:
     async def _why_table_not_quiet(self, session: Session, table_name: tuple[str, str], past_log: int) -> str | None:
         table = self.tables[table_name]
         for name in self.replicas:
-            if reason := await self._why_not_idle(session, name, table_name, past_log):
+            if reason := await self.why_not_idle(session, name, table_name, table, past_log):
                 return f"{name} {reason}"
         for partition in await session.children(table.block_numbers):
             if locks := await session.children(table.partition(partition)):
                 return f"partition {partition} of {table_name[1]} has the locks {', '.join(locks[:5])}"
         return None
 
-    async def _why_not_idle(
-        self, session: Session, name: str, table_name: tuple[str, str], past_log: int
+    async def why_not_idle(
+        self, session: Session, name: str, table_name: tuple[str, str], table: TableZnodes, past_log: int
     ) -> str | None:
+        """Return what one replica of a table still has to do, if anything."""
         if name not in self.world.running:
             return "is down"
         rows = (await self.server(name).scan("system", "replicas")).to_pylist()
@@ -229,7 +235,7 @@ class SimulatedCluster:
             return f"has copied the log up to {state['log_pointer']} of {past_log}: {why}"
         if state["parts_to_check"]:
             return f"has {state['parts_to_check']} parts to check"
-        if waiting := await session.children(self.tables[table_name].replica(name).queue):
+        if waiting := await session.children(table.replica(name).queue):
             why = {
                 each.znode_name: each.postpone_reason or each.last_exception for each in self._queue(name, table_name)
             }
