@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from signal import SIGINT, SIGTERM
 from types import MappingProxyType
 
-from clickhouse_sim.cluster import runtime, zookeeper
+from clickhouse_sim.cluster import layout, runtime, zookeeper
 from clickhouse_sim.cluster.coordination import (
     Coordination,
     EmbeddedCoordinator,
@@ -17,6 +18,7 @@ from clickhouse_sim.cluster.coordination import (
 )
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
 from clickhouse_sim.cluster.folder import ClusterFolder, Link, Ready, link_between
+from clickhouse_sim.cluster.layout import ConfigPaths, chosen_topology, require_own_shard_macro
 from clickhouse_sim.cluster.process_runtime import (
     NO_NETWORK,
     Launcher,
@@ -31,8 +33,9 @@ from clickhouse_sim.terminal.interrupts import signals_held
 from coordinator.api import CoordinationError
 from replica.protocol.macros import DEFAULT_MACROS, ConfiguredNames
 from replica.protocol.plurals import counted
+from replica.protocol.topology import Topology
 
-DEFAULT_REPLICAS = 3
+DEFAULT_REPLICAS = layout.DEFAULT_REPLICAS
 DEFAULT_SESSION_TIMEOUT = 6.0
 
 
@@ -54,20 +57,25 @@ class Cluster:
         backend: Backend | None = None,
         partitionable: bool | None = None,
         names: ConfiguredNames | None = None,
+        *,
+        shards: int | None = None,
+        config: ConfigPaths = (),
     ) -> Settings:
         """Start a new cluster, or restart the one in this folder, and return when every member is ready.
 
         Omitted options keep their last values. A new cluster has 3 replicas, a session timeout of 6 seconds, the
         embedded coordinator, directly connected processes and default server settings. Network partitions are
-        removed. `names` are added to the saved ones.
+        removed. `names` are added to the saved ones. Each of the `shards` has `replicas` servers; alternatively,
+        ClickHouse's configuration files in `config` describe the clusters.
 
-        Raises ClusterError if the cluster is running or has another replica count, coordinator, backend or value of
+        Raises ClusterError if the cluster is running or has another topology, coordinator, backend or value of
         a macro, or if a member fails to start; the started members are then stopped. Raises ClusterUnreachable, with
         nothing started, if the external ZooKeeper does not respond or the backend is unavailable.
         """
         with self.folder.locked():
             is_new = not self.folder.has_cluster()
-            settings = self._settings_for(replicas, session_timeout, coordination, backend)
+            topology = self._topology_for(replicas, shards, config, names or ConfiguredNames())
+            settings = self._settings_for(topology, session_timeout, coordination, backend)
             settings = replace(
                 settings,
                 server_settings={**settings.server_settings, **server_settings},
@@ -288,26 +296,46 @@ class Cluster:
             raise ClusterError(f"{member} is not running")
         return members
 
+    def _topology_for(
+        self, replicas: int | None, shards: int | None, config: ConfigPaths, names: ConfiguredNames
+    ) -> Topology:
+        """A cluster keeps its topology: with another, rows and znodes would belong to the wrong servers."""
+        if not self.folder.has_cluster():
+            return chosen_topology(replicas, shards, config, names)
+        known = self.folder.settings().topology
+        require_own_shard_macro(known, names)
+        has_shards, has_replicas = len(known.shards), len(known.shards[0].replicas)
+        if config and chosen_topology(replicas, shards, config, names) != known:
+            differs, flag = "with another topology or other macros", "config"
+        elif shards not in (None, has_shards):
+            differs, flag = f"of {counted(has_shards, 'shard')}, not {shards}", "shards"
+        elif replicas not in (None, has_replicas):
+            each = " in each shard" * (has_shards > 1)
+            differs, flag = f"of {counted(has_replicas, 'replica')}{each}, not {replicas}", "replicas"
+        else:
+            return known
+        raise ClusterError(
+            f"{self.folder.root} holds a cluster {differs}: omit --{flag} to restart it, or choose another "
+            "directory with --dir"
+        )
+
     def _settings_for(
         self,
-        replicas: int | None,
+        topology: Topology,
         session_timeout: float | None,
         coordination: Coordination | None,
         backend: Backend | None,
     ) -> Settings:
         if not self.folder.has_cluster():
+            is_plain = topology == Topology.one_shard(topology.servers)
             new = Settings(
-                *(replicas or DEFAULT_REPLICAS, session_timeout or DEFAULT_SESSION_TIMEOUT, 0),
+                *(len(topology.servers), session_timeout or DEFAULT_SESSION_TIMEOUT, 0),
                 backend=backend or Backend.PROCESS,
                 project=self.folder.project,
+                layout={} if is_plain else json.loads(json.dumps(asdict(topology))),
             )
             return with_coordination(new, coordination or EmbeddedCoordinator())
         known = self.folder.settings()
-        if replicas not in (None, known.replicas):
-            raise ClusterError(
-                f"{self.folder.root} holds a cluster of {counted(known.replicas, 'replica')}, not {replicas}: omit "
-                "--replicas to restart it, or choose another directory with --dir"
-            )
         if backend not in (None, known.backend):
             raise ClusterError(
                 f"{self.folder.root} holds a cluster whose backend is {known.backend}, not {backend}: omit "
@@ -338,7 +366,7 @@ class Cluster:
 
 def _with_names(settings: Settings, names: ConfiguredNames, *, is_new: bool) -> Settings:
     """A macro keeps its value: with another, replicas would not find the znodes of their tables."""
-    current = {} if is_new else {**DEFAULT_MACROS, **settings.macros}
+    current = {} if is_new else {**DEFAULT_MACROS, **settings.topology.macros.get("r1", {}), **settings.macros}
     for name, value in names.macros.items():
         if current.get(name, value) != value:
             raise ClusterError(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 from clickhouse_sim.cluster import zookeeper
 from clickhouse_sim.cluster.settings import COORDINATOR, Settings
 
@@ -22,4 +24,5 @@ def service_arguments(settings: Settings, member: str, data: str) -> list[str]:
         *(f"--setting={name}={value}" for name, value in sorted(settings.server_settings.items())),
         *(f"--cluster={name}" for name in settings.clusters),
         *(f"--macro={name}={value}" for name, value in sorted(settings.macros.items())),
+        *([f"--layout={json.dumps(settings.layout)}"] if settings.layout else []),
     ]

@@ -7,6 +7,7 @@ from dataclasses import MISSING, asdict, dataclass, field, fields
 from enum import StrEnum
 from typing import Any
 
+from replica.protocol.topology import Topology
 from replica.storage import versioned_json
 
 FORMAT_VERSION = 1
@@ -34,7 +35,8 @@ class Settings:
     its servers are members of the cluster (0 if it is external); with `keeper` they are ClickHouse Keepers.
     `server_settings` holds the replicas' non-default settings. Links between processes can be cut only if the cluster
     is `partitionable`; links between containers always can.
-    `clusters` and `macros` are the replicas' `ConfiguredNames`.
+    `clusters` and `macros` are the replicas' `ConfiguredNames`. `replicas` counts the servers of all shards, and
+    `layout` is the record of their `Topology`, or empty for one shard.
 
     Containers are labelled with `project`, and their addresses are those inside the container network. `endpoints`
     maps the names of replicas that run elsewhere to their addresses.
@@ -53,6 +55,7 @@ class Settings:
     partitionable: bool = False
     clusters: list[str] = field(default_factory=list)
     macros: dict[str, str] = field(default_factory=dict)
+    layout: dict[str, Any] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "backend", Backend(self.backend))
@@ -60,6 +63,10 @@ class Settings:
     @property
     def replica_names(self) -> tuple[str, ...]:
         return tuple(self.endpoints) or tuple(f"r{number}" for number in range(1, self.replicas + 1))
+
+    @property
+    def topology(self) -> Topology:
+        return Topology.from_record(self.layout) if self.layout else Topology.one_shard(self.replica_names)
 
     @property
     def coordinator_names(self) -> tuple[str, ...]:
@@ -89,7 +96,8 @@ class Settings:
 
 def encode_settings(settings: Settings) -> bytes:
     # Earlier releases refuse keys that they do not know.
-    record = {key: value for key, value in asdict(settings).items() if value or key not in ("clusters", "macros")}
+    optional = ("clusters", "macros", "layout")
+    record = {key: value for key, value in asdict(settings).items() if value or key not in optional}
     return versioned_json.encode(record, FORMAT_VERSION)
 
 
@@ -102,6 +110,8 @@ def decode_settings(data: bytes) -> Settings:
         if each.default is MISSING and each.default_factory is MISSING and each.name not in record:
             raise ValueError(f"the key {each.name!r} is missing")
     settings = Settings(**record)
+    if set(settings.topology.servers) != set(settings.replica_names):
+        raise ValueError(f"'layout' must name exactly the servers {', '.join(settings.replica_names)}")
     if settings.zookeeper_servers:
         servers = settings.zookeeper.partition("/")[0].split(",")
         if len(servers) != settings.zookeeper_servers or not all(map(_is_address, servers)):
@@ -139,6 +149,8 @@ def _check_value(key: str, value: Any) -> None:
         case "macros":
             valid = isinstance(value, dict) and all(isinstance(each, str) for each in value.values())
             expected = "an object of macro names and strings"
+        case "layout":
+            valid, expected = isinstance(value, dict), "an object with the key 'shards'"
         case "endpoints":
             valid = isinstance(value, dict) and all(map(_is_address, value.values()))
             expected = "an object of replica names and HOST:PORT addresses"

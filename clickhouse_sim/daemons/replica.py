@@ -14,8 +14,8 @@ from pathlib import Path
 
 from clickhouse_sim.access.credentials import Credentials
 from clickhouse_sim.access.secret import exposure_warning, secret_from
-from clickhouse_sim.cluster.folder import hold, write_ready
-from clickhouse_sim.daemons.ports import free_port
+from clickhouse_sim.cluster.folder import ClusterFolder, hold, write_ready
+from clickhouse_sim.daemons.ports import ddl_port, free_port
 from clickhouse_sim.daemons.process_host import ProcessHost
 from clickhouse_sim.daemons.process_log import log_to_stderr
 from clickhouse_sim.endpoints.http.listener import HttpListener
@@ -26,12 +26,14 @@ from clickhouse_sim.endpoints.servers import EndpointServers, LocalReplica
 from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.faults.injector import Injector
 from clickhouse_sim.sql.context import network_profile
+from clickhouse_sim.sql.ddl_statements import DispatchedStatements
 from clickhouse_sim.sql.servers import Member
 from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.clients.kazoo_client import KazooCoordinator
 from replica.api.errors import CorruptedData, UnknownFormatVersion
 from replica.metadata.settings import ServerSettings
 from replica.protocol.macros import ConfiguredNames
+from replica.protocol.topology import Topology
 from replica.runtime.clock import WallClock
 from replica.runtime.environment import Environment, PartSource
 from replica.runtime.insert_memory import INSERT_MEMORY
@@ -48,6 +50,7 @@ from replica.transfer.flight_transfer import FlightTransfer
 _log = logging.getLogger(__name__)
 
 _ACTIVATION_SECONDS = 20
+_CATCH_UP_SECONDS = 5  # for the ON CLUSTER statements that it has missed
 _FILES_PER_QUERY = 4  # the client's socket, channels to the SQL engine and a response buffer
 
 
@@ -76,6 +79,7 @@ class ReplicaOptions:
     native: tuple[str, int] | None = None
     native_insecure: bool = False
     names: ConfiguredNames = field(default_factory=ConfiguredNames)
+    topology: Topology | None = None
 
 
 def serve(options: ReplicaOptions) -> None:
@@ -85,6 +89,9 @@ def serve(options: ReplicaOptions) -> None:
     """
     log_to_stderr()
     _apply_limits(options.settings)
+    if options.cluster_folder and options.settings.distributed_ddl_port == ServerSettings().distributed_ddl_port:
+        port = ddl_port(ClusterFolder(options.cluster_folder), options.settings.distributed_ddl_port)
+        options = replace(options, settings=replace(options.settings, distributed_ddl_port=port))
     options.folder.mkdir(parents=True, exist_ok=True)
     with hold(options.folder / "lock", f"another process is using {options.folder}"):
         (options.folder / "ready.json").unlink(missing_ok=True)  # of a life that ended by force
@@ -118,9 +125,14 @@ async def _serve(options: ReplicaOptions) -> None:
     environment = _environment(options, workers, transfer)
     injector = Injector(ProcessHost(options.folder / "data" / "data"), environment.coordinator)
     environment = replace(environment, merge_workers=merge_workers, fault_points=injector)
-    config = ServerConfig(options.name, options.shard, tcp_port=port, settings=options.settings, names=options.names)
+    topology = _topology(options)
+    config = ServerConfig(
+        options.name, options.shard, port, options.settings, names=options.names, topology=lambda: topology
+    )
     server = Server(environment, config)
     endpoint = Endpoint(server, host, port, secret)
+    service = _service(options, server, endpoint)
+    server.ddl_queue.start(DispatchedStatements(service.servers, service.profile))
     running = asyncio.create_task(server.run())
     started = asyncio.create_task(_wait_until_ready(server))
     stopping = asyncio.create_task(told_to_stop.wait())
@@ -128,7 +140,6 @@ async def _serve(options: ReplicaOptions) -> None:
     try:
         await asyncio.wait([running, started, stopping], return_when=asyncio.FIRST_COMPLETED)
         if started.done():
-            service = _service(options, server, endpoint)
             serving += (asyncio.create_task(each.serve(service)) for each in (http, native))
             write_ready(
                 options.folder,
@@ -161,11 +172,21 @@ async def _serve(options: ReplicaOptions) -> None:
         raise problem
 
 
+def _topology(options: ReplicaOptions) -> Topology:
+    if options.topology is not None:
+        return options.topology
+    names = (
+        ClusterFolder(options.cluster_folder).settings().replica_names if options.cluster_folder else options.peers
+    )
+    return Topology.one_shard(list(dict.fromkeys([*names, options.name])))
+
+
 async def _wait_until_ready(server: Server) -> None:
     await server.started.wait()
     with suppress(TimeoutError):  # a stalled coordinator must not keep clients from reading
         async with asyncio.timeout(_ACTIVATION_SECONDS):
             await server.wait_for_stored_tables()
+            await server.ddl_queue.catch_up(_CATCH_UP_SECONDS)
 
 
 def _apply_limits(settings: ServerSettings) -> None:
@@ -184,7 +205,7 @@ def _service(options: ReplicaOptions, server: Server, endpoint: Endpoint) -> Ser
     folder, name = options.cluster_folder, options.name
     peers = partial(peers_in_folder, folder, name) if folder else partial(listed_peers, options.peers)
     member = Member(name, options.peers.get(name, f"{options.listen[0]}:{endpoint.port}"), options.shard)
-    servers = EndpointServers(member, LocalReplica(server, endpoint.answer), peers)
+    servers = EndpointServers(member, LocalReplica(server, endpoint.answer), peers, options.topology)
     queries = RunningQueries(options.settings.max_concurrent_queries, server.queries)
     return Service(
         servers,

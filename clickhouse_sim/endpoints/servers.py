@@ -14,6 +14,7 @@ from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.sql.servers import BlockSink, Member, Replica
 from replica.api.commands import BlockOutcome, Command, InsertOptions
 from replica.api.errors import NetworkError
+from replica.protocol.topology import Topology
 from replica.service.flight_endpoint import Server
 
 T = TypeVar("T")
@@ -78,13 +79,15 @@ class EndpointServers:
     member: Member
     replica: Replica
     peers: Callable[[], dict[str, str]]
+    topology: Topology | None = None
 
     def local(self) -> Member:
         return self.member
 
     def members(self) -> Sequence[Member]:
         addresses = {**self.peers(), self.member.name: self.member.address}
-        return [Member(name, address, self.member.shard) for name, address in addresses.items()]
+        shard_of = self.topology.shard_of if self.topology else lambda name: self.member.shard
+        return [Member(name, address, shard_of(name)) for name, address in addresses.items()]
 
     def connect(self, member: Member) -> AbstractContextManager[Replica]:
         if member.name == self.member.name:

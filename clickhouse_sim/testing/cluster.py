@@ -19,6 +19,7 @@ import pyarrow as pa
 from clickhouse_sim.access.credentials import Credentials
 from clickhouse_sim.access.http_guard import HttpGuard
 from clickhouse_sim.cluster.client_ports import listen
+from clickhouse_sim.cluster.layout import DEFAULT_REPLICAS, ConfigPaths, chosen_topology
 from clickhouse_sim.cluster.settings import LOOPBACK
 from clickhouse_sim.endpoints.http.application import serve
 from clickhouse_sim.endpoints.native.server import serve as serve_native
@@ -43,7 +44,6 @@ from replica.api.errors import ClickHouseError, TimeoutExceeded
 from replica.api.fault_points import ConnectionDropped
 from replica.metadata.settings import ServerSettings
 from replica.protocol.macros import ConfiguredNames
-from replica.protocol.topology import Topology
 from replica.runtime.workers import ThreadWorkers
 from replica.service.server import Server
 
@@ -57,7 +57,8 @@ class ThrowawayCluster:
 
     Each of the `shards` has `replicas` servers: with two of each, r1 and r2 are shard 01, and r3 and r4 shard 02.
     `url`, `host`, `port` and `native_port` are those of a load balancer that uses one replica until it goes down.
-    `urls` and `native_ports` have those of each replica. `clusters` and `macros` are `--cluster` and `--macro`.
+    `urls` and `native_ports` have those of each replica. `clusters`, `macros` and `config` are `--cluster`,
+    `--macro` and `--config` of `chsim up`.
     Methods block, and raise `replica.api.errors.ClickHouseError`.
     """
 
@@ -68,17 +69,19 @@ class ThrowawayCluster:
         replicas: int = 3,
         *,
         shards: int = 1,
+        config: ConfigPaths = (),
         port: int = 0,
         native_port: int = 0,
         clickhouse_version: str = "current",
         clusters: str | Sequence[str] = (),
         macros: Mapping[str, str] | None = None,
     ) -> None:
-        self.topology = Topology.uniform(shards, replicas)
         self._settings = ServerSettings.from_text({"clickhouse_version": clickhouse_version})
         self._names = ConfiguredNames(
             (clusters,) if isinstance(clusters, str) else tuple(clusters), {**(macros or {})}
         )
+        given = (None if replicas == DEFAULT_REPLICAS else replicas, None if shards == 1 else shards)
+        self.topology = chosen_topology(*given, config, self._names)
         self._services: dict[ReplicaHost, Service] = {}
         self.failed_inserts: list[ClickHouseError] = []
         """The errors that INSERT statements have returned to clients."""

@@ -21,13 +21,17 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     for flag, metavar, meaning in (
         ("cluster", "NAME", "A cluster name"),
         ("macro", "NAME=VALUE", "A macro"),
+        ("config", "FILE", "A ClickHouse configuration file"),
     ):
         text = f"{meaning} of the fixture chsim_cluster. Repeatable."
         group.addoption(f"--chsim-{flag}", action="append", default=[], metavar=metavar, help=text)
+    group.addoption(
+        "--chsim-shards", type=int, metavar="N", help="The number of shards of the fixture chsim_cluster."
+    )
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "chsim(clusters, macros, ...): arguments of the fixture chsim_cluster")
+    config.addinivalue_line("markers", "chsim(shards, replicas, ...): arguments of the fixture chsim_cluster")
 
 
 def _arguments(request: pytest.FixtureRequest) -> dict[str, Any]:
@@ -37,7 +41,13 @@ def _arguments(request: pytest.FixtureRequest) -> dict[str, Any]:
         "clusters": request.config.getoption("chsim_cluster", []),
         "macros": {name: value for name, _, value in pairs},
     }
-    for marker in reversed(list(request.node.iter_markers("chsim"))):
+    markers = list(request.node.iter_markers("chsim"))
+    if not any({"shards", "replicas", "config"} & set(each.kwargs) for each in markers):
+        arguments["config"] = request.config.getoption("chsim_config", [])
+    if not any("config" in each.kwargs for each in markers):
+        shards = request.config.getoption("chsim_shards", None)
+        arguments["shards"] = 1 if shards is None else shards
+    for marker in reversed(markers):
         if marker.args:
             pytest.fail('The marker chsim takes keywords, as in chsim(clusters=["main"])', pytrace=False)
         arguments |= marker.kwargs

@@ -20,6 +20,7 @@ from replica.api.commands import (
     CreateTable,
     Definition,
     Engine,
+    MovePartToShard,
     OptimizeTable,
     PartitionCommand,
     SyncMode,
@@ -31,6 +32,7 @@ from replica.engines.with_parts import TableWithParts
 from replica.membership.registration import add_later_znodes, create_or_join
 from replica.membership.restoration import check_registered
 from replica.membership.unregistration import drop_other_replica
+from replica.part_moves.statements import kill_part_move, move_part_to_shard
 from replica.partition_commands import carry_out
 from replica.partition_commands.logged import Logged, wait_until_done
 from replica.protocol.macros import expanded
@@ -163,7 +165,15 @@ class ReplicatedTable(TableWithParts[TableState]):
     async def alter_partition(self, command: PartitionCommand) -> None:
         """Execute a command on whole partitions or parts. Raises as `carry_out`, but KeeperException."""
         with self._as_keeper_exception("ALTER"):
-            await self.state.requests.wait_for(carry_out(self.state, command))
+            if isinstance(command, MovePartToShard):
+                await self.state.requests.wait_for(move_part_to_shard(self.state, command))
+            else:
+                await self.state.requests.wait_for(carry_out(self.state, command))
+
+    async def kill_part_move(self, task_uuid: str) -> str:
+        """Return the `kill_status`. Raises BadArguments, TableIsReadOnly and KeeperException."""
+        with self._as_keeper_exception("KILL PART_MOVE_TO_SHARD"):
+            return await self.state.requests.wait_for(kill_part_move(self.state, task_uuid))
 
     async def drop_replica(self, name: str) -> None:
         """SYSTEM DROP REPLICA. Raises BadArguments, TableWasNotDropped, TableIsReadOnly and KeeperException."""
@@ -249,13 +259,13 @@ def known_znodes(definition: Definition, macros: dict[str, str]) -> ReplicaZnode
     return None
 
 
-def replica_znodes(definition: CreateTable, macros: dict[str, str]) -> ReplicaZnodes:
-    """Path and replica name with this server's macros filled in. Raises BadArguments."""
+def replica_znodes(definition: CreateTable, macros: dict[str, str], *, is_stored: bool = True) -> ReplicaZnodes:
+    """Return the znodes for the path and replica name with this server's macros. Raises BadArguments."""
     values = {
         **macros,
         "database": definition.database,
         "table": definition.table,
         "uuid": definition.uuid,
     }
-    table = TableZnodes(checked_table_path(expanded(definition.zookeeper_path, values)))
-    return table.replica(checked_replica_name(expanded(definition.replica_name, values)))
+    table = TableZnodes(checked_table_path(expanded(definition.zookeeper_path, values, is_stored=is_stored)))
+    return table.replica(checked_replica_name(expanded(definition.replica_name, values, is_stored=is_stored)))

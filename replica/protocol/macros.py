@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from replica.api.commands import CreateTable
 from replica.api.errors import BadArguments
 
-_MACRO = re.compile(r"\{(\w+)\}")
+_MACRO = re.compile(r"\{([\w-]+)\}")
 DEFAULT_MACROS = {"cluster": "default", "layer": "01", "shard": "01"}
 _SET_BY_SERVER = ("replica", "database", "table", "uuid")
 
@@ -18,7 +18,7 @@ _SET_BY_SERVER = ("replica", "database", "table", "uuid")
 class ConfiguredNames:
     """The cluster names and macros of a server's configuration. Raises BadArguments.
 
-    The value of a macro may contain {replica}, so that it differs between servers.
+    The value of a macro may contain {replica} and {shard}, so that it differs between servers.
     """
 
     clusters: tuple[str, ...] = ()
@@ -30,12 +30,12 @@ class ConfiguredNames:
                 raise BadArguments(f"{name!r} is not a cluster name: use printable text without braces")
         for name, value in self.macros.items():
             if not _MACRO.fullmatch(f"{{{name}}}"):
-                raise BadArguments(f"{name!r} is not a macro name: use letters, digits and underscores")
+                raise BadArguments(f"{name!r} is not a macro name: use letters, digits, underscores and hyphens")
             if name in _SET_BY_SERVER:
                 raise BadArguments(f"The macro {{{name}}} is set by each server: choose another name")
-            if not isinstance(value, str) or not _is_plain(value.replace("{replica}", "r")):
+            if not isinstance(value, str) or not _is_plain(re.sub(r"\{(replica|shard)\}", "r", value)):
                 raise BadArguments(
-                    f"The macro {name} needs printable text as its value, with no macro but {{replica}}"
+                    f"The macro {name} needs printable text as its value, with no macro but {{replica}} and {{shard}}"
                 )
 
 
@@ -43,10 +43,13 @@ def _is_plain(text: str) -> bool:
     return bool(text) and text.isprintable() and not set(text) & set("{}")
 
 
-def expanded(text: str, values: Mapping[str, str]) -> str:
-    """Return the text with every macro expanded. Raises BadArguments for one that has no value."""
+def expanded(text: str, values: Mapping[str, str], *, is_stored: bool = False) -> str:
+    """Return the text with every macro expanded. Raises BadArguments for one that has no value.
+
+    A stored path may have a name with a hyphen in braces, which earlier releases took literally.
+    """
     for name in _MACRO.findall(text):
-        if name not in values:
+        if name not in values and not (is_stored and "-" in name):
             raise BadArguments(
                 f"No macro {{{name}}}: this server has {', '.join(sorted(values))}. Define it with "
                 f"--macro {name}=VALUE (in Python, macros={{{name!r}: ...}})"

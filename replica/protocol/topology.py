@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-
-from replica.api.errors import BadArguments
+from typing import Any
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,16 +18,33 @@ class Shard:
 
 @dataclass(frozen=True, slots=True)
 class Topology:
-    """`shards` is the layout of every cluster name that `clusters` lacks. Shards are numbered from 1."""
+    """`shards` is the layout of every cluster name that `clusters` lacks. Shards are numbered from 1.
+
+    A user's configuration also gives each server its `macros`, and in `labels` the host that it stands for.
+    """
 
     shards: tuple[Shard, ...] = ()
     clusters: Mapping[str, tuple[Shard, ...]] = field(default_factory=dict)
+    macros: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    labels: Mapping[str, str] = field(default_factory=dict)
+
+    @classmethod
+    def from_record(cls, record: Any) -> Topology:
+        """Return the topology whose `asdict` went through JSON. Raises ValueError."""
+        try:
+            clusters = {name: _layout(each) for name, each in record.get("clusters", {}).items()}
+            topology = cls(**{**record, "shards": _layout(record["shards"]), "clusters": clusters})
+            maps = (topology.labels, *topology.macros.values())
+            is_valid = all(isinstance(value, str) for each in maps for value in each.values())
+        except (TypeError, KeyError, AttributeError):
+            is_valid = False
+        if not is_valid:
+            raise ValueError('a topology looks like {"shards": [{"replicas": ["r1", "r2"]}, {"replicas": ["r3"]}]}')
+        return topology
 
     @classmethod
     def uniform(cls, shards: int, replicas: int) -> Topology:
-        """Return `shards` shards of `replicas` servers each, named r1, r2, … shard by shard. Raises BadArguments."""
-        if shards < 1 or replicas < 1:
-            raise BadArguments("A cluster needs at least one replica and one shard")
+        """Return `shards` shards of `replicas` servers each, named r1, r2, … shard by shard."""
         names = [f"r{number}" for number in range(1, shards * replicas + 1)]
         return cls(tuple(Shard(tuple(names[at : at + replicas])) for at in range(0, len(names), replicas)))
 
@@ -47,5 +63,24 @@ class Topology:
         return self.clusters.get(cluster, self.shards)
 
     def shard_of(self, server: str) -> str:
-        """Return the default value of a server's {shard} macro: 01, 02, …"""
-        return f"{next((n for n, each in enumerate(self.shards, start=1) if server in each.replicas), 1):02}"
+        """Return a server's {shard} macro: the configured one, or 01, 02, … Other clusters continue the numbers."""
+        if configured := self.macros.get(server, {}).get("shard"):
+            return configured
+        number, seen = 0, set[str]()
+        for shard in (*self.shards, *(shard for layout in self.clusters.values() for shard in layout)):
+            number += not seen.issuperset(shard.replicas)
+            if server in shard.replicas:
+                return f"{number:02}"
+            seen.update(shard.replicas)
+        return "01"
+
+
+def _layout(records: Any) -> tuple[Shard, ...]:
+    shards = [Shard(**each) for each in records]
+    for each in shards:
+        has_names = isinstance(each.replicas, list | tuple) and all(isinstance(name, str) for name in each.replicas)
+        if not (has_names and each.replicas and type(each.weight) is int and each.weight >= 0):
+            raise TypeError
+    if not any(each.weight for each in shards):
+        raise TypeError
+    return tuple(Shard(tuple(each.replicas), each.weight, bool(each.internal_replication)) for each in shards)

@@ -70,10 +70,10 @@ class Drops:
         self._tasks.create_task(self._finish_delayed(definition))
 
     async def claim_path(self, new: CreateTable) -> None:
-        """Raise ReplicaAlreadyExists while a dropped table holds the new one's znodes."""
-        if not self._delayed or new.engine is not Engine.REPLICATED_MERGE_TREE:
+        """Raise ReplicaAlreadyExists while a dropped table holds the new one's znodes, and BadArguments."""
+        if new.engine is not Engine.REPLICATED_MERGE_TREE:
             return
-        path = replica_znodes(new, self._macros).root
+        path = replica_znodes(new, self._macros, is_stored=False).root
         if (old := self._delayed.get(path)) is None:
             return
         if self._removing.locked() or not await self._is_absent(path):

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from replica.metadata.settings import ServerSettings
-from replica.protocol.macros import DEFAULT_MACROS, ConfiguredNames
+from replica.protocol.macros import DEFAULT_MACROS, ConfiguredNames, expanded_where_known
 from replica.protocol.topology import Topology
 from replica.runtime.environment import Chance, Environment
 
@@ -34,8 +34,9 @@ class ServerConfig:
 
     @property
     def macros(self) -> dict[str, str]:
-        configured = {name: value.replace("{replica}", self.name) for name, value in self.names.macros.items()}
-        return {**DEFAULT_MACROS, "shard": self.shard, "replica": self.name, **configured}
+        own = {"shard": self.shard, "replica": self.name}
+        configured = {name: expanded_where_known(value, own) for name, value in self.names.macros.items()}
+        return {**DEFAULT_MACROS, **self.topology().macros.get(self.name, {}), **own, **configured}
 
 
 async def load_server_uuid(environment: Environment) -> str:

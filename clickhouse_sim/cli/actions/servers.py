@@ -18,7 +18,9 @@ class FlightServers:
 
     def __init__(self, cluster: Cluster, replica: str | None) -> None:
         self._cluster = cluster
-        self._local = Member(*cluster.chosen_replica(replica))
+        name, address = cluster.chosen_replica(replica)
+        self._topology = cluster.folder.settings().topology
+        self._local = Member(name, address, self._topology.shard_of(name))
         self._clients: dict[str, EndpointClient] = {}
 
     def local(self) -> Member:
@@ -26,7 +28,7 @@ class FlightServers:
 
     def members(self) -> Sequence[Member]:
         running = {**self._cluster.living_replicas(), self._local.name: self._local.address}
-        return [Member(name, running.get(name, "")) for name in self._cluster.folder.settings().replica_names]
+        return [Member(name, running.get(name, ""), self._topology.shard_of(name)) for name in self._topology.servers]
 
     def connect(self, member: Member) -> AbstractContextManager[Replica]:
         if member.address not in self._clients:

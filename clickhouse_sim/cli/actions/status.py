@@ -15,12 +15,13 @@ from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterUnreachable
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.runtime import MemberState
-from clickhouse_sim.cluster.settings import COORDINATOR
+from clickhouse_sim.cluster.settings import COORDINATOR, Settings
 from clickhouse_sim.inspector import znodes
 from clickhouse_sim.inspector.pending_quorums import PendingQuorum, pending_quorums
 from clickhouse_sim.inspector.sources.readers import concurrently
 from coordinator.api import CoordinationError, Session
 from replica.api.errors import AuthenticationFailed, ClickHouseError
+from replica.protocol.macros import expanded_where_known
 from replica.protocol.quoting import string_literal
 
 ANSWER_SECONDS = 2.0
@@ -42,6 +43,7 @@ _COLUMNS = (
     "log",
     "http",
     "native",
+    "shard",
 )
 
 
@@ -74,7 +76,8 @@ def status_listing(folder: Path) -> Listing:
     """
     cluster = Cluster(ClusterFolder(folder))
     members = cluster.status()
-    replicas = set(cluster.folder.settings().replica_names)
+    settings = cluster.folder.settings()
+    replicas, topology = set(settings.replica_names), settings.topology
     with ThreadPoolExecutor(len(members)) as threads:
         read = threads.submit(_read_znodes, cluster)
         asked = {each.name: threads.submit(_tables_of, each) for each in members if each.name in replicas}
@@ -82,12 +85,21 @@ def status_listing(folder: Path) -> Listing:
         known = read.result()
     backlogs = None if known is None else known.backlogs
     rows = [
-        _replica_row(each, reports[each.name], backlogs)
+        (*_replica_row(each, reports[each.name], backlogs), _shard(settings, each.name))
         if each.name in replicas
         else _coordinator_row(each, answered=known is not None and _has_quorum(each))
         for each in members
     ]
-    spare = ("log", "interserver", "pid", "tables", "endpoint", "native", "http")
+    spare = (
+        *["shard"] * (len(topology.shards) == 1),
+        "log",
+        "interserver",
+        "pid",
+        "tables",
+        "endpoint",
+        "native",
+        "http",
+    )
     cuts = cluster.network_notes()
     waiting = [] if known is None else [f"{each.sentence()} See chsim queue for details." for each in known.quorums]
     slow = [
@@ -98,6 +110,11 @@ def status_listing(folder: Path) -> Listing:
     ]
     notes = [*cuts, *slow, *waiting, *_what_grows(backlogs or [])]
     return Listing(_COLUMNS, rows, key=("name",), spare=spare, notes=notes)
+
+
+def _shard(settings: Settings, name: str) -> str:
+    own = {"shard": settings.topology.shard_of(name), "replica": name}
+    return expanded_where_known(settings.macros.get("shard", "{shard}"), own)
 
 
 def _has_quorum(member: MemberState) -> bool:
@@ -167,7 +184,7 @@ async def _backlog(session: Session, path: str, name: str) -> _Backlog:
 
 def _coordinator_row(member: MemberState, *, answered: bool) -> Sequence[Any]:
     state = SILENT if member.running and not answered else member.condition.value
-    return (member.name, state, member.pid, member.endpoint, *[None] * 6, member.log, None, None)
+    return (member.name, state, member.pid, member.endpoint, *[None] * 6, member.log, None, None, None)
 
 
 def _replica_row(

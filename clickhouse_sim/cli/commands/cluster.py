@@ -39,7 +39,18 @@ _WHAT_NEXT = """Try next:
 
 
 @click.command()
-@click.option("--replicas", type=click.IntRange(1, 32), help="Number of replicas. Default: the saved value, or 3.")
+@click.option(
+    "--replicas", type=click.IntRange(1, 32), help="Number of replicas of each shard. Default: the saved value, or 3."
+)
+@click.option("--shards", type=click.IntRange(1, 32), help="Number of shards. Default: the saved value, or 1.")
+@click.option(
+    "--config",
+    multiple=True,
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="Take the clusters and macros from a ClickHouse XML or YAML file, or a directory of them. Its hosts are "
+    "never contacted. Repeatable.",
+)
 @click.option(
     "--session-timeout",
     type=FiniteRange(0.5, 600),
@@ -85,11 +96,15 @@ def up(
     clickhouse_version: str | None = None,
     clusters: tuple[str, ...] = (),
     macros: dict[str, str] | None = None,
+    shards: int | None = None,
+    config: tuple[Path, ...] = (),
 ) -> None:
     """Start a coordinator and replicas in the background.
 
     \b
     chsim up --replicas 3
+    chsim up --shards 2 --replicas 2
+    chsim up --config config.d/cluster.xml
     chsim up --coordinator zookeeper --servers 3
     chsim up --zookeeper 127.0.0.1:2181/chsim
     chsim up --backend docker
@@ -111,15 +126,40 @@ def up(
     if clickhouse_version:
         settings += (("clickhouse_version", clickhouse_version),)
     with terminated_as_interrupted():
-        started = cluster.up(replicas, session_timeout, coordination, dict(settings), chosen, partitionable, names)
+        started = cluster.up(
+            replicas,
+            session_timeout,
+            coordination,
+            dict(settings),
+            chosen,
+            partitionable,
+            names,
+            shards=shards,
+            config=config,
+        )
     last = started.replica_names[-1]
     narrate(_who_coordinates(started, cluster))
     verb = "is" if len(started.replica_names) == 1 else "are"
     narrate(f"{counted(len(started.replica_names), 'replica')} {verb} running: {', '.join(started.replica_names)}.")
+    for line in _layout_lines(started):
+        narrate(line)
     for name in started.replica_names:
         state = cluster.member(name)
         narrate(_client_addresses(name, state.http, state.native))
-    narrate(_WHAT_NEXT % (last, last, last))
+    peer = started.topology.shards[0].replicas[-1]
+    narrate(_WHAT_NEXT % (peer, last, last))
+
+
+def _layout_lines(settings: Settings) -> list[str]:
+    topology = settings.topology
+    lines = [
+        f"Cluster {cluster}: " + "; ".join(f"shard {n} is {', '.join(s.replicas)}" for n, s in enumerate(shards, 1))
+        for cluster, shards in (topology.clusters or {"default": topology.shards}).items()
+    ]
+    for name, label in topology.labels.items():
+        macros = {**topology.macros.get(name, {}), "shard": topology.shard_of(name), **settings.macros}
+        lines.append(f"{name} stands for {label}, with {', '.join(f'{k}={v}' for k, v in sorted(macros.items()))}")
+    return lines if settings.layout else []
 
 
 @click.command()

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
 from clickhouse_sim.cli.commands.options import FiniteRange, configured_names
 from clickhouse_sim.cli.commands.zookeeper_address import ZooKeeperAddress
+
+if TYPE_CHECKING:
+    from replica.protocol.topology import Topology
 
 _data_folder = click.option(
     "--dir", "folder", required=True, type=click.Path(file_okay=False, path_type=Path), help="Data directory."
@@ -70,6 +75,17 @@ def _replica_name(context: click.Context, option: click.Parameter, value: str) -
         raise click.BadParameter(problem.message) from None
 
 
+def _layout(context: click.Context, option: click.Parameter, text: str | None) -> Topology | None:
+    if text is None:
+        return None
+    from replica.protocol.topology import Topology
+
+    try:
+        return Topology.from_record(json.loads(text))
+    except (ValueError, RecursionError) as problem:
+        raise click.BadParameter(f"{problem}.") from None
+
+
 def _peers(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
     pairs = [value.partition("=") for value in values]
     if not all(name and address for name, _, address in pairs):
@@ -128,7 +144,14 @@ def replica() -> None:
     "--zookeeper", required=True, type=ZooKeeperAddress(), help="Coordinator address. The chroot must exist."
 )
 @_data_folder
-@click.option("--shard", default="01", show_default=True, help="Value of the {shard} macro.")
+@click.option("--shard", help="Value of the {shard} macro. Default: the shard's number in --layout, or 01.")
+@click.option(
+    "--layout",
+    metavar="JSON",
+    callback=_layout,
+    help='The servers of each shard, as in {"shards": [{"replicas": ["r1"]}, {"replicas": ["r2"]}]}. '
+    "Default: this server and its peers are one shard.",
+)
 @click.option(
     "--listen", type=Address(), default="127.0.0.1:0", show_default=True, help="Address to listen on for clients."
 )
@@ -181,7 +204,7 @@ def serve_replica(
     name: str,
     zookeeper: str,
     folder: Path,
-    shard: str,
+    shard: str | None,
     listen: tuple[str, int],
     interserver_host: str,
     proxy: tuple[str, int] | None,
@@ -195,6 +218,7 @@ def serve_replica(
     settings: tuple[tuple[str, str], ...],
     clusters: tuple[str, ...] = (),
     macros: dict[str, str] | None = None,
+    layout: Topology | None = None,
 ) -> None:
     """Run in the foreground until SIGTERM.
 
@@ -205,12 +229,16 @@ def serve_replica(
     from replica.metadata.settings import ServerSettings
     from replica.protocol.macros import ConfiguredNames
 
+    if layout is not None:
+        needed = {name} if cluster_dir else {name, *peers}
+        if not needed <= set(layout.servers) or not (cluster_dir or set(layout.servers) <= needed):
+            raise click.UsageError("--layout must name this server and each --peer, and no other server.")
     chosen = ServerSettings.from_text(dict(settings))
     by_way_of = "{}:{}".format(*proxy) if proxy else ""
     serve(
         ReplicaOptions(
             name,
-            shard,
+            shard or (layout.shard_of(name) if layout else "01"),
             zookeeper,
             folder,
             listen,
@@ -225,5 +253,6 @@ def serve_replica(
             peers=peers,
             cluster_folder=cluster_dir,
             names=ConfiguredNames(clusters, macros or {}),
+            topology=layout,
         )
     )

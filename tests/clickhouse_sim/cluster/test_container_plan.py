@@ -79,7 +79,7 @@ def test_every_keeper_knows_the_others() -> None:
     assert "<hostname>keeper3</hostname>" in plan.files[KEEPER_FILE]
 
 
-@pytest.mark.parametrize("kind", ["embedded", "zookeeper", "keeper"])
+@pytest.mark.parametrize("kind", ["embedded", "zookeeper", "keeper", "shards"])
 def test_the_folders_of_compose_name_the_same_cluster(kind: str) -> None:
     host = ClusterFolder(_COMPOSE / kind).settings()
     assert host.backend is Backend.COMPOSE
