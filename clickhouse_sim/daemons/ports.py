@@ -1,11 +1,15 @@
-"""Ports to listen on."""
+"""Ports to listen on, and the one that identifies a cluster's servers in the DDL queue."""
 
 from __future__ import annotations
 
 import errno
+import os
+import secrets
 import socket
+from contextlib import suppress
 
 from clickhouse_sim.cluster.errors import ClusterError
+from clickhouse_sim.cluster.folder import ClusterFolder
 
 
 def free_port(host: str, port: int) -> int:
@@ -23,3 +27,25 @@ def free_port(host: str, port: int) -> int:
                 "--listen (0 picks a free one)"
             ) from None
         raise ClusterError(f"cannot listen on {host}:{port}: {problem.strerror or problem}") from None
+
+
+def ddl_port(folder: ClusterFolder, default: int) -> int:
+    """Return `distributed_ddl_port` for a cluster. Raises ClusterError.
+
+    Other clusters may have an r1 in the same external ZooKeeper, so such a cluster draws a number once.
+    """
+    settings, path = folder.settings(), folder.root / "ddl-port"
+    if not settings.zookeeper or settings.zookeeper_servers:
+        return default
+    if not path.exists():
+        draft = path.with_name(f"ddl-port.{os.getpid()}")
+        with draft.open("w") as file:
+            file.write(str(10_000 + secrets.randbelow(55_000)))
+            file.flush()
+            os.fsync(file.fileno())
+        with suppress(FileExistsError):  # another server was first
+            os.link(draft, path)
+        draft.unlink()
+    if not (text := path.read_text(errors="replace").strip()).isdecimal():
+        raise ClusterError(f"{path} must hold a number. Restore it, or remove it to ignore the queued DDL tasks")
+    return int(text)

@@ -131,7 +131,7 @@ async def _serve(options: ReplicaOptions) -> None:
     )
     server = Server(environment, config)
     endpoint = Endpoint(server, host, port, secret)
-    service = _service(options, server, endpoint)
+    service = _service(options, server, endpoint, port)
     server.ddl_queue.start(DispatchedStatements(service.servers, service.profile))
     running = asyncio.create_task(server.run())
     started = asyncio.create_task(_wait_until_ready(server))
@@ -201,10 +201,10 @@ def _apply_limits(settings: ServerSettings) -> None:
             )
 
 
-def _service(options: ReplicaOptions, server: Server, endpoint: Endpoint) -> Service:
+def _service(options: ReplicaOptions, server: Server, endpoint: Endpoint, port: int) -> Service:
     folder, name = options.cluster_folder, options.name
     peers = partial(peers_in_folder, folder, name) if folder else partial(listed_peers, options.peers)
-    member = Member(name, options.peers.get(name, f"{options.listen[0]}:{endpoint.port}"), options.shard)
+    member = Member(name, options.peers.get(name, f"{options.listen[0]}:{port}"), options.shard)
     servers = EndpointServers(member, LocalReplica(server, endpoint.answer), peers, options.topology)
     queries = RunningQueries(options.settings.max_concurrent_queries, server.queries)
     return Service(

@@ -16,8 +16,9 @@ from clickhouse_sim.inspector.model.entries import DecodedEntry as DecodedEntry
 from clickhouse_sim.inspector.model.entries import decode_entry
 from clickhouse_sim.inspector.sources.discovery import find_tables
 from clickhouse_sim.inspector.sources.readers import NotRecorded, Reader, concurrently
+from clickhouse_sim.inspector.sources.secrets import shown_znode, task_of
 from clickhouse_sim.inspector.sources.snapshot import NO_STAT, child_of
-from coordinator.api import CoordinatorUnreachable, NoNode, RequestRefused, Session, Stat
+from coordinator.api import CoordinatorUnreachable, NoNode, RequestRefused, Session, Stat, Watch
 from coordinator.clients.kazoo_client import KazooCoordinator
 
 T = TypeVar("T")
@@ -114,13 +115,23 @@ async def is_waited_for(session: Reader, table_path: str, replica: str) -> bool:
     return is_active is None and is_lost is not None and is_lost[0] != b"1"
 
 
+async def shown(session: Reader, path: str, watch: Watch | None = None) -> tuple[bytes, Stat]:
+    """As `get`, without the credentials in a DDL task and in its errors."""
+    data, stat = await session.get(path, watch)
+    task = None
+    if task_of(path) not in ("", path):
+        with contextlib.suppress(RequestRefused):
+            task, _ = await session.get(task_of(path))
+    return shown_znode(path, data, task), stat
+
+
 async def subtree(session: Reader, path: str, depth: int) -> list[Znode]:
     """Return the znode and those up to `depth` levels below it, each before its children. Raises NoNode."""
     found: list[Znode] = []
 
     async def visit(current: str) -> list[str]:
         try:
-            node = Znode(current, *await session.get(current))
+            node = Znode(current, *await shown(session, current))
         except RequestRefused as refusal:
             if current == path:
                 if not isinstance(refusal, NotRecorded):

@@ -3,24 +3,34 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, suppress
 from dataclasses import dataclass, field, replace
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 import pyarrow as pa
 
 from clickhouse_sim.sql import run
-from clickhouse_sim.sql.alter import is_logged
 from clickhouse_sim.sql.cancellation import Cancellation
-from clickhouse_sim.sql.cluster_names import require_replicated, use_cluster
+from clickhouse_sim.sql.cluster_names import use_cluster
 from clickhouse_sim.sql.columns import select_columns, with_pretty_types
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.ddl.replacement import replacement
+from clickhouse_sim.sql.implied import (
+    CatalogChange,
+    SomeServers,
+    is_for_all_shards,
+    is_replicated,
+    is_sharded,
+    logged_table,
+    one_per_log,
+    one_per_shard,
+)
 from clickhouse_sim.sql.insert import ClientBlocks, InsertSelect, InsertStatement, parse_insert
 from clickhouse_sim.sql.kill_query import KillQueries
-from clickhouse_sim.sql.mutations import KILL_COLUMNS, KillMutations
+from clickhouse_sim.sql.mutations import KillMutations
+from clickhouse_sim.sql.on_cluster import cluster_members, run_on_cluster
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import SYSTEM, GivenSource
@@ -35,30 +45,16 @@ from clickhouse_sim.sql.statements import Parsed, Statement
 from clickhouse_sim.sql.table_statements import run_check
 from clickhouse_sim.sql.temporary.routing import SessionServers, is_temporary
 from replica.api.commands import (
-    AlterSettings,
     AlterTable,
     CheckTable,
     Command,
-    CreateDatabase,
     Definition,
-    DescribeStorage,
     DescribeTable,
-    DropDatabase,
-    DropDetached,
-    DropTable,
-    FetchPartition,
     InsertOptions,
-    ListTables,
-    ModifyQuery,
-    ModifyRefresh,
     Mutate,
-    NameCommand,
-    OptimizeTable,
-    PartitionCommand,
     ShowCreateTable,
     TableDefinition,
 )
-from replica.api.commands.entities import EntityCommand
 from replica.api.errors import (
     CannotAssignOptimize,
     NetworkError,
@@ -71,23 +67,6 @@ from replica.mutations.commands import unknown_status
 from replica.runtime.insert_memory import INSERT_MEMORY, Reservation
 from replica.schema import TableSchema
 from replica.sql_engine.syntax import parse
-
-CatalogChange = (
-    Definition
-    | DropTable
-    | AlterSettings
-    | AlterTable
-    | ModifyQuery
-    | ModifyRefresh
-    | CreateDatabase
-    | DropDatabase
-    | NameCommand
-    | EntityCommand
-)
-"""Commands that change one server's catalog. Only an AlterTable can also be replicated."""
-
-Logged = PartitionCommand | Mutate | OptimizeTable
-"""Commands that reach the other replicas of a replicated table through its log."""
 
 Kill = KillMutations | KillQueries
 
@@ -118,6 +97,9 @@ class Dispatcher:
         """Run each step as its result is requested. Raises ClickHouseError."""
         _check_permissions(parsed, self.session.context)
         parsed = self.with_listed_cluster(parsed)
+        if self._is_queued(parsed):
+            yield from run_on_cluster(parsed, self._servers, self.cancellation, self.new_uuid)
+            return
         for step in parsed.steps:
             self.cancellation.check()
             with suppress(*((UnknownTable, UnknownDatabase) if parsed.if_exists else ())):
@@ -125,9 +107,9 @@ class Dispatcher:
 
     def with_listed_cluster(self, parsed: Parsed) -> Parsed:
         """Add the name after ON CLUSTER to system.clusters, once."""
-        if parsed.cluster in ("", "default"):
+        if parsed.is_listed or parsed.cluster in ("", "default"):
             return parsed
-        return replace(parsed, cluster="", missed_cluster=use_cluster(parsed.cluster, self.servers))
+        return replace(parsed, is_listed=True, missed_cluster=use_cluster(parsed.cluster, self.servers))
 
     def require_database(self, name: str) -> None:
         """Raises UnknownDatabase."""
@@ -209,111 +191,113 @@ class Dispatcher:
         insert = parse_insert({"select": parse(step.fill_select)}, parsed.context)
         assert isinstance(insert, InsertSelect)
         schema = TableSchema.from_definitions(getattr(definition, "columns", ()) or selected)
+        is_implied = self._implies_cluster(parsed) and not is_temporary(definition)
+        servers = self._servers if is_implied else self._only([self._servers.local()])
         # Select first: a failure then creates nothing, and OR REPLACE may read the table that it replaces.
-        rows = run.inserted_blocks(insert, schema, self._servers, self.data, self.cancellation, memory)
-        with closing(rows):
-            blocks = memory.kept(rows)
+        blocks = {}
+        for member in one_per_shard(servers):
+            source = SomeServers(self._servers, member, self._servers.members())
+            with closing(run.inserted_blocks(insert, schema, source, self.data, self.cancellation, memory)) as rows:
+                blocks[member.shard] = memory.kept(rows)
         if not replaces or is_temporary(definition) or not isinstance(definition, TableDefinition):
             yield self._command(definition, parsed)
-            yield from self._fill(definition, parsed, insert.options, blocks)
+            yield from _fill(definition, servers, insert.options, blocks)
             return
-        scope = self._scope(definition, parsed)
-        with replacement(definition, str(self.new_uuid()), self._servers, scope) as temporary:
-            yield from self._fill(temporary, parsed, insert.options, blocks)
-        if _is_for_cluster(definition, parsed):
+        scope = servers.members()
+        with replacement(definition, str(self.new_uuid()), servers, scope) as temporary:
+            yield from _fill(temporary, servers, insert.options, blocks)
+        if parsed.context.profile.ddl_on_cluster:
             outcomes = [run.DdlOutcome(each.name, None) for each in scope if each.address]
             yield ExecutedOnCluster(definition, outcomes, [each.name for each in scope if not each.address])
         else:
             yield Executed(definition, [])
 
-    def _fill(
-        self, definition: Definition, parsed: Parsed, options: InsertOptions, blocks: list[pa.Table]
-    ) -> Iterator[PendingInsert]:
-        name = (definition.database, definition.table)
-        members = [self._servers.local()] if self._is_replicated(*name) else self._scope(definition, parsed)
-        for member in filter(lambda each: each.address, members):
-            with self._servers.connect(member) as replica:
-                yield PendingInsert(replica, *name, options, iter(blocks))
-
     def _mutate(self, step: Mutate, parsed: Parsed) -> Result:
+        if self._implies_cluster(parsed) and is_sharded(self._servers):
+            return self._command(step, parsed)  # it reports each server's outcome
         try:
             return self._command(step, parsed)
         except NetworkError as lost:
             raise NetworkError(unknown_status(f"{step.database}.{step.table}", step.commands, lost.message)) from lost
 
     def _kill(self, step: Kill, parsed: Parsed) -> Answer:
+        members = cluster_members(parsed.cluster, self._servers)[1] if parsed.on_cluster else [self._servers.local()]
         if isinstance(step, KillQueries):
-            return step.run(self._servers, parsed.context, self.cancellation, on_cluster=parsed.on_cluster)
+            return step.run(self._only(members), parsed.context, self.cancellation, on_cluster=parsed.on_cluster)
         answers = []
-        for member in self._servers.members() if parsed.on_cluster else [self._servers.local()]:
+        for member in members:
             if member.address or not parsed.on_cluster:
                 with self._servers.connect(member) as replica:
                     answers.append(step.run(replica))
-        return Answer(KILL_COLUMNS, tuple(row for each in answers for row in each.rows))
+        return Answer(step.columns, tuple(row for each in answers for row in each.rows))
+
+    def _is_queued(self, parsed: Parsed) -> bool:
+        """`chsim sql` lists what KILL has found, which the queue cannot return, unless a stopped server needs it."""
+        step = next(iter(parsed.steps), None)
+        if not (parsed.on_cluster and parsed.context.profile.ddl_on_cluster and isinstance(step, Kill)):
+            return parsed.on_cluster
+        members = cluster_members(parsed.cluster, self._servers)[1]
+        return isinstance(step, KillMutations) and not step.test and not all(each.address for each in members)
 
     def _optimize(self, step: Optimization, parsed: Parsed) -> Result:
         with self._local() as replica:
-            result = self._command(run.optimize_command(step, replica), parsed)
+            command = run.optimize_command(step, replica)
         must_merge = parsed.context.is_on("optimize_throw_if_noop")
-        if must_merge and isinstance(result, Executed) and not any(row["new_part"] for row in result.rows):
-            reasons = "; ".join(row["reason"] for row in result.rows) or "the table is empty"
-            raise CannotAssignOptimize(f"Cannot select parts for optimization: {reasons}")
-        return result
+        return self._command(command, parsed, _require_merge if must_merge else lambda rows: None)
 
-    def _command(self, command: Command, parsed: Parsed) -> Executed | ExecutedOnCluster:
-        require_replicated(command, parsed.missed_cluster)
+    def _command(
+        self, command: Command, parsed: Parsed, check: run.RowCheck = lambda rows: None
+    ) -> Executed | ExecutedOnCluster:
         if is_temporary(command):
             rows = self.session.temporary.execute(command)
             self.session.context = replace(self.session.context, temporary_tables=self.session.temporary.names)
             return Executed(command, rows)
-        if not _is_for_cluster(command, parsed):
+        is_implied = self._implies_cluster(parsed)
+        changes_catalog = parsed.context.profile.ddl_on_cluster and isinstance(command, CatalogChange)
+        if not (changes_catalog or (is_implied and is_for_all_shards(command, self._servers))):
             with self._local() as replica:
-                return Executed(command, replica.execute(command))
-        if isinstance(command, AlterTable) and is_logged(command) and self._has_log(command.database, command.table):
-            command = replace(command, wait_for_peers=parsed.on_cluster or not self.pinned)
-            members = [self._servers.local()]
-        else:
-            members = self._scope(command, parsed)
+                check(rows := replica.execute(command))
+            return Executed(command, rows)
+        members = self._servers.members() if is_implied else [self._servers.local()]
+        with self._local() as replica:
+            if is_implied and (table := logged_table(command, replica)):
+                members = one_per_log(self._servers, *table)
+                command = replace(command, wait_for_peers=True) if isinstance(command, AlterTable) else command
         if isinstance(command, Definition) and not command.uuid:
             command = replace(command, uuid=str(self.new_uuid()))
         with ExitStack() as stack:
             clients = {
                 each.name: stack.enter_context(self._servers.connect(each)) for each in members if each.address
             }
-            outcomes = run.run_on_each(command, clients)
+            outcomes = run.run_on_each(command, clients, check)
         errors = [each.error for each in outcomes if each.error is not None]
         if len(errors) == len(outcomes):
             raise errors[0]
         return ExecutedOnCluster(command, outcomes, [each.name for each in members if not each.address])
 
-    def _scope(self, command: Command, parsed: Parsed) -> list[Member]:
-        """Return the servers that run a command (DDLWorker.cpp, `taskShouldBeExecutedOnLeader`)."""
-        local = self._servers.local()
-        is_implied = parsed.context.profile.ddl_on_cluster and not self.pinned
-        if is_temporary(command) or not (parsed.on_cluster or is_implied):
-            return [local]
-        if (
-            isinstance(command, Logged)
-            and not isinstance(command, DropDetached | FetchPartition)
-            and self._is_replicated(command.database, command.table)
-        ):
-            return [local]
-        return list(self._servers.members())
+    def _implies_cluster(self, parsed: Parsed) -> bool:
+        return parsed.context.profile.ddl_on_cluster and not self.pinned
 
-    def _has_log(self, database: str, table: str) -> bool:
-        """Unlike `_is_replicated`, this is false for a Distributed table or a view, whose columns are its own."""
-        with self._local() as replica:
-            engines = {(row["database"], row["name"]): row["engine"] for row in replica.execute(ListTables())}
-        engine: str = engines.get((database, table), "")
-        return engine.startswith("Replicated") or (engine == "Alias" and self._is_replicated(database, table))
-
-    def _is_replicated(self, database: str, table: str) -> bool:
-        with self._local() as replica:
-            return bool(replica.execute(DescribeStorage(database, table))[0]["engine"].startswith("Replicated"))
+    def _only(self, members: Sequence[Member]) -> Servers:
+        return SomeServers(self._servers, self._servers.local(), members)
 
 
-def _is_for_cluster(command: Command, parsed: Parsed) -> bool:
-    return parsed.on_cluster or (parsed.context.profile.ddl_on_cluster and isinstance(command, CatalogChange))
+def _fill(
+    definition: Definition, servers: Servers, options: InsertOptions, blocks: Mapping[str, list[pa.Table]]
+) -> Iterator[PendingInsert]:
+    """`blocks` has the rows of each shard."""
+    name = (definition.database, definition.table)
+    with servers.connect(servers.local()) as replica:
+        members = one_per_log(servers, *name) if is_replicated(replica, *name) else servers.members()
+    for member in filter(lambda each: each.address, members):
+        with servers.connect(member) as replica:
+            yield PendingInsert(replica, *name, options, iter(blocks[member.shard]))
+
+
+def _require_merge(rows: Sequence[Mapping[str, Any]]) -> None:
+    if not any(row["new_part"] for row in rows):
+        reasons = "; ".join(row["reason"] for row in rows) or "the table is empty"
+        raise CannotAssignOptimize(f"Cannot select parts for optimization: {reasons}")
 
 
 def is_read_only(parsed: Parsed) -> bool:

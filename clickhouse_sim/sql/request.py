@@ -13,26 +13,20 @@ import pyarrow as pa
 
 from clickhouse_sim.formats.streams import prepended
 from clickhouse_sim.sql.cancellation import Cancellation
-from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.functions import stored_functions
 from clickhouse_sim.sql.dispatch import Dispatcher, is_read_only
 from clickhouse_sim.sql.insert import ClientBlocks
 from clickhouse_sim.sql.progress import Progress, Summary
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.query.sources import GivenSource
-from clickhouse_sim.sql.query.system_views import constant_select
 from clickhouse_sim.sql.query_settings import amount, checked_settings
-from clickhouse_sim.sql.results import ExecutedOnCluster, PendingInsert
+from clickhouse_sim.sql.results import HostStatuses, PendingInsert
 from clickhouse_sim.sql.script import StatementText, is_insert, next_statement, tokens
 from clickhouse_sim.sql.servers import BlockSink, Servers
 from clickhouse_sim.sql.session import ContextChange, Session
 from clickhouse_sim.sql.statements import Parsed, parse_statement
-from replica.api.errors import ClickHouseError, MemoryLimitExceeded, Readonly, SqlSyntaxError, TimeoutExceeded
+from replica.api.errors import ClickHouseError, MemoryLimitExceeded, Readonly, SqlSyntaxError
 
 _LARGEST_QUERY_BYTES = 2**26
-_HOST_COLUMNS = (
-    "host String, port UInt16, status Int64, error String, num_hosts_remaining UInt64, num_hosts_active UInt64"
-)
 
 
 class StatementObserver:
@@ -112,9 +106,9 @@ def _run(request: Request, sql: str, dispatcher: Dispatcher) -> Response:
     with closing(dispatcher.execute(parsed)) as results:
         for result in results:
             if isinstance(result, PendingInsert):
-                _insert(result, summary, dispatcher.cancellation)
-            elif isinstance(result, ExecutedOnCluster):
-                rows = _host_statuses(result, dispatcher.servers, parsed.context)
+                run_insert(result, summary, dispatcher.cancellation)
+            elif isinstance(result, HostStatuses):
+                rows = result.rows
             elif isinstance(result, QueryResult):
                 rows = result
     request.observer.executed()
@@ -149,7 +143,8 @@ def _is_blank(data: BinaryIO) -> bool:
     return isinstance(data, io.BytesIO) and data.getvalue().strip() in (b"", b";")
 
 
-def _insert(insert: PendingInsert, summary: Summary, cancellation: Cancellation) -> None:
+def run_insert(insert: PendingInsert, summary: Summary, cancellation: Cancellation) -> None:
+    """Send the blocks until one fails. Raises ClickHouseError."""
     try:
         insert.run(partial(_send, summary, cancellation))
     except MemoryLimitExceeded as error:
@@ -163,28 +158,6 @@ def _send(summary: Summary, cancellation: Cancellation, sink: BlockSink, block: 
     if error := sink.send(block).failure():
         raise error
     summary.add_written(block)
-
-
-def _host_statuses(result: ExecutedOnCluster, servers: Servers, context: Context) -> QueryResult | None:
-    """Return the result of ON CLUSTER, or raise, as `distributed_ddl_output_mode` asks."""
-    mode = context.settings.get("distributed_ddl_output_mode", "throw")
-    if mode != "never_throw":
-        result.check()
-    if result.absent and mode in ("throw", "none"):
-        raise TimeoutExceeded(
-            f"The statement ran on all servers except {', '.join(result.absent)}: not running. It is not queued, "
-            "so repeat it there after the restart"
-        )
-    if mode.startswith("none"):
-        return None
-    errors = {each.replica: each.error for each in result.outcomes}
-    done = [each for each in servers.members() if each.address]
-    rows = []
-    for number, member in enumerate(done, start=1):
-        error = errors.get(member.name)
-        status = (0, "") if error is None else (error.code, error.message)
-        rows.append((member.name, member.port, *status, len(done) + len(result.absent) - number, 0))
-    return QueryResult(constant_select(_HOST_COLUMNS, rows), context, GivenSource({}))
 
 
 def _chunks(rows: QueryResult | None, format: str, summary: Summary) -> Generator[bytes]:

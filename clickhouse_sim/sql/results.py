@@ -26,17 +26,28 @@ class Executed:
 
 @dataclass(frozen=True, slots=True)
 class ExecutedOnCluster:
-    """A command that was sent to each running server. It may have failed on some. `absent` are the other servers."""
+    """A command of `chsim sql` for several servers. It may have failed on some.
+
+    The `absent` servers have not executed it. If it `is_queued`, they will.
+    """
 
     command: Command
     outcomes: Sequence[DdlOutcome]
     absent: Sequence[str]
+    is_queued: bool = False
 
     def check(self) -> None:
         """Raise the first error."""
         for each in self.outcomes:
             if each.error is not None:
                 raise type(each.error)(f"There was an error on [{each.replica}]: {each.error.message}")
+
+
+@dataclass(frozen=True, slots=True)
+class HostStatuses:
+    """What a network client gets for ON CLUSTER. Some settings leave it without `rows`."""
+
+    rows: QueryResult | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +77,7 @@ class PendingInsert:
             yield zip(repeat(sink), chain([first], self.blocks))
 
 
-Result = QueryResult | PendingInsert | Executed | ExecutedOnCluster
+Result = QueryResult | PendingInsert | Executed | ExecutedOnCluster | HostStatuses
 
 
 def queued_only_if_small(

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 import pyarrow as pa
 
@@ -26,6 +26,9 @@ from replica.schema import TableSchema
 
 OPTIMIZE_COLUMNS = ("partition_id", "new_part", "reason")
 
+RowCheck = Callable[[Sequence[Mapping[str, Any]]], None]
+"""Raises ClickHouseError if the rows of a command mean that it failed."""
+
 
 @dataclass(frozen=True, slots=True)
 class DdlOutcome:
@@ -40,14 +43,16 @@ def create(statement: Definition, clients: Mapping[str, Replica]) -> list[DdlOut
     return run_on_each(statement if statement.uuid else replace(statement, uuid=str(uuid.uuid4())), clients)
 
 
-def run_on_each(statement: Command, clients: Mapping[str, Replica]) -> list[DdlOutcome]:
+def run_on_each(
+    statement: Command, clients: Mapping[str, Replica], check: RowCheck = lambda rows: None
+) -> list[DdlOutcome]:
     """Run a command on each replica in turn, continuing after errors."""
-    return [DdlOutcome(name, _error_of(client, statement)) for name, client in clients.items()]
+    return [DdlOutcome(name, _error_of(client, statement, check)) for name, client in clients.items()]
 
 
-def _error_of(client: Replica, statement: Command) -> ClickHouseError | None:
+def _error_of(client: Replica, statement: Command, check: RowCheck) -> ClickHouseError | None:
     try:
-        client.execute(statement)
+        check(client.execute(statement))
     except ClickHouseError as error:
         return error
     return None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.sql.alter import parse_alter, parse_index_statement, parse_truncate
 from clickhouse_sim.sql.alter_partition import with_partition_in_tuple
@@ -32,7 +32,7 @@ from replica.api.commands import Command, CreateMemoryTable, DropTable
 from replica.api.commands.entities import CreateEntities, DropEntities
 from replica.api.errors import BadArguments, ClickHouseError, NotImplementedInModel, SqlSyntaxError
 from replica.sql_engine.guard import check_access
-from replica.sql_engine.syntax import Node, check_nesting, children, name_parts, parse, to_sql
+from replica.sql_engine.syntax import Node, check_nesting, children, copied, name_parts, parse, to_sql
 
 __all__ = [
     "Parsed",
@@ -63,9 +63,11 @@ class Parsed:
     format: str = ""
     on_cluster: bool = False
     if_exists: bool = False
-    cluster: str = ""  # the name after ON CLUSTER, until the dispatcher has listed it
+    cluster: str = ""  # the name after ON CLUSTER
     missed_cluster: str = ""  # set by the dispatcher: see `use_cluster`
     sql: str = ""  # as the client sent it, without data
+    is_listed: bool = False  # set by the dispatcher: the cluster is in system.clusters
+    tree: Node = field(default_factory=dict)  # with ON CLUSTER, for the DDL queue
 
 
 def parse_statements(text: str) -> list[Statement]:
@@ -129,15 +131,17 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
     expand_functions(tree, context.functions)
     check_access(tree)
     context = parse_change(tree.pop("settings_ast", {})).applied_to(context)
-    apply_statement_settings(tree, context)
     output_format = tree.pop("format_ast", {}).get("name", "")
+    queued = copied(tree) if tree.get("cluster") else {}
+    apply_statement_settings(tree, context)
     cluster = tree.pop("cluster") if isinstance(tree.get("cluster"), str) else ""
     on_cluster = bool(cluster)
     steps: list[Statement] = []
     for each in _for_each_table(tree):
         bind_temporary(each, context, on_cluster=on_cluster)
         steps += _steps(each, context, text.data)
-    return Parsed(steps, context, output_format, on_cluster, bool(tree.get("if_exists")), cluster, sql=text.sql)
+    if_exists = bool(tree.get("if_exists"))
+    return Parsed(steps, context, output_format, on_cluster, if_exists, cluster, sql=text.sql, tree=queued)
 
 
 def _steps(tree: Node, context: Context, data: str | None) -> Sequence[Statement]:

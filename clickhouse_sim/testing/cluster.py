@@ -10,7 +10,7 @@ import socket
 import threading
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, nullcontext
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from typing import Any, Self, TypeVar
 
@@ -24,7 +24,6 @@ from clickhouse_sim.cluster.settings import LOOPBACK
 from clickhouse_sim.endpoints.http.application import serve
 from clickhouse_sim.endpoints.native.server import serve as serve_native
 from clickhouse_sim.endpoints.running_queries import RunningQueries
-from clickhouse_sim.endpoints.servers import LocalReplica
 from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.sql.context import CLI, network_profile
 from clickhouse_sim.sql.ddl.functions import stored_functions
@@ -33,12 +32,12 @@ from clickhouse_sim.sql.progress import Progress, Summary, reported
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.request import StatementObserver
 from clickhouse_sim.sql.results import ExecutedOnCluster, PendingInsert
-from clickhouse_sim.sql.servers import BlockSink, Member, Replica, Servers
+from clickhouse_sim.sql.servers import BlockSink, Servers
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.statements import parse_script
 from clickhouse_sim.sql.table_name import parse_table_name
 from clickhouse_sim.testing.replica_host import ReplicaHost, ServerFactory, owned_task
-from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.testing.replica_set import HostServers, ReplicaSet
 from replica.api.commands import ArmFault, ListFaults
 from replica.api.errors import ClickHouseError, TimeoutExceeded
 from replica.api.fault_points import ConnectionDropped
@@ -49,6 +48,7 @@ from replica.service.server import Server
 
 T = TypeVar("T")
 
+_DDL_SECONDS = 10.0  # a task may wait for a replica that is still down
 _STOP_SECONDS = 120.0
 
 
@@ -152,8 +152,9 @@ class ThrowawayCluster:
         self._run(lambda: self.replicas.host(replica).kill())
 
     def start(self, replica: str) -> None:
-        """Start a replica unless it runs, and wait until it is writable."""
+        """Start a replica unless it runs, and wait until it is writable and has executed the queued DDL."""
         self.call(self.replicas.start(replica))
+        self.call(self.replicas.catch_up_with_ddl([replica], _DDL_SECONDS))
 
     def wait_until_synced(self, timeout: float = 60.0) -> None:
         """Flush asynchronous inserts, and wait for parts, merges, ALTERs and mutations on the running replicas.
@@ -173,12 +174,12 @@ class ThrowawayCluster:
         self.replicas = self._new_replicas(make_server)
         self.call(self.replicas.heal())
 
-    def servers(self, replica: str | None = None) -> _Servers:
+    def servers(self, replica: str | None = None) -> HostServers:
         """Return the cluster as the dispatcher sees it from a replica. `chsim verify` reads tables through it.
 
         :meta private:
         """
-        return _Servers(self.replicas, self.call(self.replicas.route(replica)))
+        return HostServers(self.replicas, self.call(self.replicas.route(replica)))
 
     def call(self, work: Coroutine[Any, Any, T], timeout: float = 120.0) -> T:
         """Run a coroutine on the cluster's event loop, which has its own thread, and return the result.
@@ -232,7 +233,7 @@ class ThrowawayCluster:
         host = await self.replicas.route(name)
         if host not in self._services:
             self._services[host] = Service(
-                _Servers(self.replicas, host),
+                HostServers(self.replicas, host),
                 _AnyCredentials(),
                 RunningQueries(self._settings.max_concurrent_queries, host.server.queries),
                 host.on_loop,
@@ -266,23 +267,6 @@ class ThrowawayCluster:
             for task in left:
                 task.cancel()
             await asyncio.wait(left)
-
-
-@dataclass(frozen=True, slots=True)
-class _Servers:
-    replicas: ReplicaSet
-    host: ReplicaHost
-
-    def local(self) -> Member:
-        return Member(self.host.name, f"{LOOPBACK}:0", self.replicas.topology.shard_of(self.host.name))
-
-    def members(self) -> Sequence[Member]:
-        running, topology = self.replicas.running, self.replicas.topology
-        return [Member(n, f"{LOOPBACK}:0" * (n in running), topology.shard_of(n)) for n in self.replicas.names]
-
-    def connect(self, member: Member) -> AbstractContextManager[Replica]:
-        host = self.host if member.name == self.host.name else self.replicas.host(member.name)
-        return nullcontext(LocalReplica(host.server, host.on_loop))
 
 
 class _AnyCredentials(Credentials):

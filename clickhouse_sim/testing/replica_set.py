@@ -8,10 +8,16 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
+from dataclasses import dataclass
 from typing import Any
 
+from clickhouse_sim.cluster.settings import LOOPBACK
+from clickhouse_sim.endpoints.servers import LocalReplica
 from clickhouse_sim.simulation.world.disk_image import DiskImage
+from clickhouse_sim.sql.context import network_profile
+from clickhouse_sim.sql.ddl_statements import DispatchedStatements
+from clickhouse_sim.sql.servers import Member, Replica
 from clickhouse_sim.testing.replica_host import NO_TIMEOUT_SECONDS, ReplicaHost, ServerFactory, Shared
 from coordinator.api import SessionLost
 from coordinator.clients.local_service import LocalService
@@ -85,7 +91,9 @@ class ReplicaSet:
             config = ServerConfig(
                 name, shard, settings=self._settings, names=self._configured, topology=lambda: self.topology
             )
-            self.hosts.append(ReplicaHost(self._shared, config, self._images[name]))
+            self.hosts.append(host := ReplicaHost(self._shared, config, self._images[name]))
+            profile = network_profile(self._settings.clickhouse_version)
+            host.server.ddl_queue.start(DispatchedStatements(HostServers(self, host), profile))
         host = self.running[name]
         while not host.server.is_writable and self.running.get(name) is host:
             if host.running.done():
@@ -101,6 +109,12 @@ class ReplicaSet:
             with suppress(ConnectionDropped):
                 await host.call(host.server.execute(FlushAsyncInserts()))
 
+    async def catch_up_with_ddl(self, names: Sequence[str], seconds: float | None = None) -> None:
+        """Wait until those of these replicas that run have executed the DDL queue."""
+        for host in filter(None, map(self.running.get, names)):
+            with suppress(ConnectionDropped):
+                await host.call(host.server.ddl_queue.catch_up(seconds))
+
     async def sync(self) -> None:
         """Wait until every running replica has the parts in the log."""
         for host in list(self.running.values()):
@@ -114,6 +128,7 @@ class ReplicaSet:
 
     async def drain(self) -> None:
         """Wait until the running replicas have executed the log and the mutations. Raises Unfinished."""
+        await self.catch_up_with_ddl(self.names)
         await self.sync()
         await self._finish_mutations()  # first, because a failing mutation never leaves the queue
         for host in list(self.running.values()):
@@ -152,6 +167,25 @@ class ReplicaSet:
         if name not in self.names:
             raise BadArguments(f"There is no replica {name!r}: use one of {', '.join(self.names)}")
         return name
+
+
+@dataclass(frozen=True, slots=True)
+class HostServers:
+    """The cluster as the dispatcher sees it from one replica. See `Servers`."""
+
+    replicas: ReplicaSet
+    host: ReplicaHost
+
+    def local(self) -> Member:
+        return Member(self.host.name, f"{LOOPBACK}:0", self.replicas.topology.shard_of(self.host.name))
+
+    def members(self) -> Sequence[Member]:
+        running, topology = self.replicas.running, self.replicas.topology
+        return [Member(n, f"{LOOPBACK}:0" * (n in running), topology.shard_of(n)) for n in self.replicas.names]
+
+    def connect(self, member: Member) -> AbstractContextManager[Replica]:
+        host = self.host if member.name == self.host.name else self.replicas.host(member.name)
+        return nullcontext(LocalReplica(host.server, host.on_loop))
 
 
 async def _finish_queue(state: TableState) -> None:

@@ -289,6 +289,10 @@ class ServerSettings:
     database_atomic_delay_before_drop_table_sec: int = 480
     max_insert_memory_mib: int = 4096
     max_server_insert_memory_mib: int = 8192
+    task_max_lifetime: int = 7 * 86400  # seconds; this and the next two are ClickHouse's <distributed_ddl>
+    cleanup_delay_period: int = 60
+    max_tasks_in_queue: int = 1000
+    distributed_ddl_port: int = 9000  # in the id of a host, which must outlive the real port
 
     @property
     def merges_mutations_at_once(self) -> int:

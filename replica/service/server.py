@@ -17,6 +17,7 @@ from replica.api.commands import (
     AlterSettings,
     AlterTable,
     ArmFault,
+    AwaitDdl,
     BlockOutcome,
     CheckTable,
     Command,
@@ -35,6 +36,7 @@ from replica.api.commands import (
     DropPartition,
     DropReplica,
     DropTable,
+    EnqueueDdl,
     FetchPartition,
     FlushAsyncInserts,
     InsertOptions,
@@ -71,6 +73,8 @@ from replica.api.errors import (
 )
 from replica.api.fault_points import Point
 from replica.async_insert.queue import AsyncInserts
+from replica.ddl_queue.queue import DdlQueue
+from replica.ddl_queue.worker import Host
 from replica.dedup.chunk_number import chunk_number
 from replica.dedup.tokens import SourceToken
 from replica.engines.reads import Reads
@@ -106,6 +110,7 @@ from replica.service.refreshes import Refreshes
 from replica.service.registry import DEFAULT_DATABASE, SYSTEM_DATABASE, TableRegistry
 from replica.service.rename_journal import complete_renames
 from replica.service.table_names import TableNames
+from replica.state.replicated import TableState
 from replica.state.special import SpecialTable
 from replica.state.stored_table import ServerShare, StoredTable
 from replica.system_tables import SYSTEM_TABLES, Asked, scan_system_table, system_table
@@ -138,6 +143,7 @@ class Server:
         self.queries = QueryLog(environment.clock)
         self._clusters = ClusterNames(environment.disk, config)
         self._definition_times = DefinitionTimes()
+        self.ddl_queue = DdlQueue()
         self._share: ServerShare | None = None
         self.started = asyncio.Event()
 
@@ -188,7 +194,11 @@ class Server:
                 await self._ddl.start(contents)
                 self._catalog_changed()
                 self.started.set()
-                await self._async_inserts.run()
+                self.ddl_queue.open(self._ddl_host(self._share), tasks)
+                try:
+                    await self._async_inserts.run()
+                finally:
+                    await self.ddl_queue.close()
         finally:
             await environment.transfer.stop()
             for _, each in sorted(self._tables.items()):
@@ -348,6 +358,12 @@ class Server:
                 return [self._clusters.describe(command.name)]
             case UseCluster():
                 return [await self._clusters.use(command.name)]
+            case EnqueueDdl():
+                await self.started.wait()
+                return [await self.ddl_queue.enqueue(command)]
+            case AwaitDdl():
+                await self.started.wait()
+                return await self.ddl_queue.statuses(command)
             case ListTables():
                 return self._registry.list_tables()
             case ListParts():
@@ -481,6 +497,7 @@ class Server:
             paths,
             dependents,
             entities=self._entities.all,
+            ddl_statements=self.ddl_queue.worker.statements if self.ddl_queue.worker else None,
             memory=list(self._registry.memory.values()),
             refreshes=list(self._refreshes.tasks.values()),
             modified=self._note_definitions(),
@@ -501,6 +518,14 @@ class Server:
     def table(self, database: str, name: str) -> Table:
         """Return a table. Raises as `TableRegistry.table`."""
         return self._registry.table(database, name)
+
+    def _ddl_host(self, share: ServerShare) -> Host:
+        name = f"{self._config.name}:{self._config.settings.distributed_ddl_port}"
+        return Host(name, share, self._clusters.layout, self._replicated_state, self.wait_for_stored_tables)
+
+    def _replicated_state(self, database: str, name: str) -> TableState | None:
+        table = self._tables.get((database, name))
+        return table.state if isinstance(table, ReplicatedTable) else None
 
     def stored_tables(self) -> list[StoredTable]:
         """Return the state of each table that has parts."""

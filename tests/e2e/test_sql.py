@@ -154,12 +154,15 @@ def test_scripts(folder, case):
 def test_ddl_reaches_other_servers_only_on_cluster(send):
     send("CREATE TABLE single (a Int8) ENGINE = Memory")
     assert (send("EXISTS single"), send("EXISTS single", "r2")) == ("1\n", "0\n")
-    with pytest.raises(ClickHouseError, match="except r3"):
-        send("CREATE TABLE shared ON CLUSTER anything (a Int8) ENGINE = ReplicatedMergeTree ORDER BY a")
+    create = "CREATE TABLE shared ON CLUSTER anything (a Int8) ENGINE = ReplicatedMergeTree ORDER BY a"
+    with pytest.raises(ClickHouseError, match=r"is not finished on . of 3 hosts.* r3$"):
+        send(create, settings={"distributed_ddl_task_timeout": "1"})
     send("SET distributed_ddl_output_mode = 'throw_only_active'")
+    send("SYSTEM FLUSH LOGS ON CLUSTER c")  # tasks run in order, so the table exists afterwards
     for replica in ("r1", "r2"):
         send("INSERT INTO shared VALUES (1)", replica)
-    assert [row[:2] for row in send("SYSTEM SYNC REPLICA ON CLUSTER c shared").splitlines()] == ["r1", "r2"]
+    statuses = [row.split("\t") for row in send("SYSTEM SYNC REPLICA ON CLUSTER c shared").splitlines()]
+    assert [(row[0], row[2]) for row in statuses] == [("r1", "0"), ("r2", "0"), ("r3", "\\N")]
     everywhere = "SELECT hostName(), getMacro('replica'), * FROM clusterAllReplicas(c, default.shared) ORDER BY 1"
     assert outcome(send, everywhere) == "ALL_CONNECTION_TRIES_FAILED"
     assert send(everywhere, settings={"skip_unavailable_shards": "1"}) == "r1\tr1\t1\nr2\tr2\t1\n"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import uuid
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, replace
@@ -16,7 +17,7 @@ from clickhouse_sim.simulation.faults.destruction import Destruction
 from clickhouse_sim.simulation.model.client_history import block_of
 from clickhouse_sim.simulation.model.standard_table import DEFINITION, FOLDER, TABLE
 from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
-from clickhouse_sim.simulation.scenarios.sql import in_greenlet, wait
+from clickhouse_sim.simulation.scenarios.sql import in_greenlet, start_ddl_workers, wait
 from clickhouse_sim.simulation.world.gate import Gate
 from clickhouse_sim.simulation.world.loop import SimulatedLoop
 from clickhouse_sim.simulation.world.tape import Tape
@@ -32,6 +33,7 @@ from replica.api.commands import (
     BlockOutcome,
     Command,
     CreateTable,
+    EnqueueDdl,
     InsertOptions,
     InsertStatus,
     ListTables,
@@ -123,7 +125,7 @@ class Cluster:
 
         shard = topology().shard_of(name)
         config = ServerConfig(self.names.get(name, name), shard, settings=self.settings, topology=topology)
-        return Server(environment, config)
+        return _Server(self, environment, config)
 
     # --- processes -------------------------------------------------------------------------------------------
 
@@ -288,6 +290,19 @@ class Cluster:
 
     async def lost_parts(self) -> int:
         return int((await (await self.observer()).get(TABLE.lost_part_count))[0] or b"0")
+
+
+class _Server(Server):
+    """The first ON CLUSTER starts the DDL workers."""
+
+    def __init__(self, cluster: Cluster, environment: Environment, config: ServerConfig) -> None:
+        super().__init__(environment, config)
+        self._cluster = cluster
+
+    async def execute(self, command: Command) -> list[dict[str, Any]]:
+        if isinstance(command, EnqueueDdl):
+            await start_ddl_workers(self._cluster.world, lambda name: _Servers(self._cluster, name), uuid.uuid4)
+        return await super().execute(command)
 
 
 @dataclass(frozen=True)

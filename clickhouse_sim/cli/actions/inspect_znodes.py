@@ -51,7 +51,7 @@ def subtree_listing(path: str, depth: int, stat: bool, folder: Path | Origin) ->
 
 def show_value(path: str, folder: Path | Origin, renderer: Renderer) -> None:
     """The whole value of one znode."""
-    data, _ = Origin.of(folder).source().read(lambda session: session.get(_clean(path)))
+    data, _ = Origin.of(folder).source().read(lambda session: znodes.shown(session, _clean(path)))
     renderer.record({"path": _clean(path), "data": _text(data)}, _text(data).removesuffix("\n"))
 
 
@@ -129,7 +129,7 @@ async def _look(session: Reader, path: str) -> _Sight:
     while True:
         data, children = Watch(), Watch()
         try:
-            node = await session.get(path, data)
+            node = await znodes.shown(session, path, data)
             names = await session.children(path, children)
             return _Sight(node, tuple(names), (data, children))
         except NoNode:

@@ -31,7 +31,8 @@ from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.sql.context import CLI
 from clickhouse_sim.sql.ddl.functions import stored_functions
-from clickhouse_sim.sql.dispatch import Dispatcher, Logged
+from clickhouse_sim.sql.dispatch import Dispatcher
+from clickhouse_sim.sql.implied import Logged, is_sharded
 from clickhouse_sim.sql.insert import InsertStatement
 from clickhouse_sim.sql.progress import Progress, Summary, reported
 from clickhouse_sim.sql.query.result import QueryResult
@@ -113,9 +114,11 @@ class SqlClient:
                     case PendingInsert():
                         self._insert(result, local, progress)
                     case ExecutedOnCluster():
-                        self._show_outcomes(result, parsed)
+                        self._show_outcomes(result)
                     case Executed():
                         self._show_executed(result, local)
+                        if isinstance(result.command, Logged) and is_sharded(servers):
+                            narrate(f"The statement ran on shard {local.shard} only.")
 
     def _show_rows(self, result: QueryResult, clickhouse_format: str, summary: Summary) -> None:
         if not clickhouse_format:
@@ -174,7 +177,7 @@ class SqlClient:
         else:
             narrate(f"Done on {local.name}; a SYSTEM statement affects one server only.")
 
-    def _show_outcomes(self, result: ExecutedOnCluster, parsed: Parsed) -> None:
+    def _show_outcomes(self, result: ExecutedOnCluster) -> None:
         database, table = (getattr(result.command, key, "") for key in ("database", "table"))
         errors = {each.replica: each.error.message for each in result.outcomes if each.error is not None}
         rows = [(each.replica, database, table, errors.get(each.replica, "")) for each in result.outcomes]
@@ -184,9 +187,12 @@ class SqlClient:
         if errors:
             raise ClusterError(f"{not_done} on {', '.join(errors)}: {next(iter(errors.values()))}")
         for name in result.absent:
+            if result.is_queued:
+                narrate(f"{name} has not executed the statement yet. It is queued: see system.distributed_ddl_queue.")
+                continue
             narrate(
                 f"{not_done} on {name}, which is not running. Run `chsim start {name}`, then repeat the statement "
-                f"with `--replica {name}`{' and without ON CLUSTER' * parsed.on_cluster}."
+                f"with `--replica {name}`."
             )
 
 

@@ -35,6 +35,7 @@ PLAN_NAMES = (
     "engines",
     "table-statements",
     "keeper-map",
+    "ddl",
     "dedupe",
     "partition-log",
 )

@@ -130,7 +130,7 @@ def _unresolved(host: str, missed: list[Task], tasks: list[Task]) -> list[Task]:
     """Leave out what reached the host by replication, was repeated on it, or concerns an object dropped since."""
     if not missed:
         return []
-    done = {_effect(task): task.number for task in tasks if host in task.finished and task.finished[host].code == 0}
+    done = {_effect(task): task.number for task in tasks if host in _succeeded(task)}
     dropped = {task.target[1:]: task.number for task in tasks if task.target and _is_dropped_everywhere(task)}
     return [
         task
@@ -154,7 +154,7 @@ def _is_dropped_everywhere(task: Task) -> bool:
 
 
 def _succeeded(task: Task) -> list[str]:
-    return [host for host, status in task.finished.items() if status.code == 0]
+    return [host for host, status in task.finished.items() if status.code == 0 and host not in task.unreplicated]
 
 
 def _cluster(task: Task) -> str:

@@ -12,9 +12,9 @@ from urllib.parse import unquote
 from clickhouse_sim.inspector.sources.secrets import unescaped
 from clickhouse_sim.inspector.sources.shapes import TASK
 from clickhouse_sim.inspector.sources.snapshot import Node, Snapshot, Structure, child_of, name_of, parent_of
+from replica.api.errors import CannotParseText
+from replica.ddl_queue.entry import DdlEntry
 
-# Later format versions only add lines.
-_ENTRY = re.compile(r"version: [1-9][0-9]*\nquery: (.*)\n(?:hosts: \[(.*)\]\n|(?!hosts))(?:initiator: (.*)\n)?")
 _NAME = r"(?:`(?:[^`\\]|\\.)*`|\w+)"
 _OBJECT = re.compile(
     rf"(CREATE|DROP) (TABLE|DATABASE|DICTIONARY|(?:MATERIALIZED )?VIEW|USER|ROLE|FUNCTION) (?:IF (?:NOT )?EXISTS )?"
@@ -39,7 +39,8 @@ class Task:
     """One `query-N` znode. `query` has no credentials, and `problem` says why the task could not be decoded.
 
     `active` has the time at which each host started. `replicated` has the hosts of the shards in which one replica
-    has executed the statement for all. `is_complete` is false if some of this is unknown.
+    has executed the statement for all, and `unreplicated` of those in which it failed on that replica; the
+    others then report success. `is_complete` is false if some of this is unknown.
     """
 
     name: str
@@ -52,6 +53,7 @@ class Task:
     active: dict[str, float] = field(default_factory=dict)
     finished: dict[str, Status] = field(default_factory=dict)
     replicated: set[str] = field(default_factory=set)
+    unreplicated: set[str] = field(default_factory=set)
     children: list[str] = field(default_factory=list)
     is_complete: bool = True
 
@@ -189,18 +191,23 @@ class _Decoder:
     def _task(self, path: str) -> Task:
         gaps, node = len(self._gaps), self.node(path)
         task = Task(name_of(path), node.stat.ctime / 1000, node.stat.czxid, children=node.children)
-        if found := _ENTRY.match(node.text):
-            task.query, task.initiator = unescaped(found[1]).strip(), unquote(found[3] or "")
-            task.hosts = list(dict.fromkeys(map(unquote, re.findall(r"'([^']*)'", found[2] or ""))))
-        elif node.data is not None:
-            task.problem = "it does not start with the lines version, query and hosts"
+        try:
+            entry = DdlEntry.from_text(node.text)
+            task.query, task.initiator, task.hosts = entry.query.strip(), entry.initiator, list(entry.hosts)
+        except CannotParseText as error:
+            task.problem = "" if node.data is None else error.message
         for each in self.children(f"{path}/active"):
             task.active[unquote(name_of(each))] = self.node(each).stat.ctime / 1000
         for each in self.children(f"{path}/finished"):
             task.finished[unquote(name_of(each))] = self._status(each)
         for shard in self.children(f"{path}/shards"):
             if "executed" in self.node(shard).children:
-                task.replicated.update(map(unquote, name_of(shard).split(",")))
+                hosts = set(map(unquote, name_of(shard).split(",")))
+                executor = unquote(self.node(f"{shard}/executed").text)
+                if executor in task.finished and task.finished[executor].code:
+                    task.unreplicated |= hosts
+                else:
+                    task.replicated |= hosts
         task.is_complete = len(self._gaps) == gaps
         return task
 

@@ -11,6 +11,7 @@ import re
 from clickhouse_sim.access.redaction import HIDDEN, redacted
 from clickhouse_sim.inspector.sources.shapes import TASK
 from clickhouse_sim.inspector.sources.snapshot import Node, Snapshot, Structure, child_of
+from clickhouse_sim.sql.passwords import without_passwords
 from replica.protocol.quoting import escape
 
 _TOKEN = re.compile(
@@ -48,6 +49,32 @@ def hide_secrets(snapshot: Snapshot) -> None:
             if TASK.fullmatch(task.rpartition("/")[2]):
                 statuses = [snapshot.nodes[each] for each in children(f"{task}/finished")]
                 _hide_in_task(snapshot.nodes[task], statuses)
+
+
+def shown_znode(path: str, data: bytes, task: bytes | None) -> bytes:
+    """Return a znode's data for display. `task` is the data of `task_of(path)`, if it could be read."""
+    if not task_of(path):
+        return data
+    if task_of(path) == path:
+        text = data.decode(errors="replace")
+        lines = [_shown_line(line) for line in text.split("\n")]
+        return data if lines == text.split("\n") else "\n".join(lines).encode()
+    code, newline, message = data.partition(b"\n")
+    may_quote_secret = task is None or shown_znode(task_of(path), task, None) != task
+    return code + newline + HIDDEN.encode() if message and may_quote_secret else data
+
+
+def task_of(path: str) -> str:
+    """Return the path of the DDL task that a znode holds the text or a status of, or ""."""
+    found = re.fullmatch(rf"(.*/{TASK.pattern})(/finished/[^/]+)?", path)
+    return found[1] if found else ""
+
+
+def _shown_line(line: str) -> str:
+    """Unlike a snapshot, which is passed on, this keeps the strings that cannot be credentials."""
+    text = line if line.startswith("settings: ") else unescaped(line)
+    hidden = text if _PLAIN_LINE.match(line) else without_passwords(text)
+    return line if hidden == text else hidden if text == line else escape(hidden)
 
 
 def without_secrets(sql: str, found: set[str]) -> str:

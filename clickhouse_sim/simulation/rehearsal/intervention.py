@@ -31,6 +31,7 @@ class Intervention:
         self._world, self._incident, self._failures = stage.world, stage.incident, stage.failures
         self._killed: set[str] = set()
         self._attached: set[str] = set()
+        self._refusals: list[NotRehearsed] = []
         self._identifiers = Identifiers()
         self._sql_session = Session()
         self._sql_session.context = replace(self._sql_session.context, database=stage.incident.name[0])
@@ -72,7 +73,9 @@ class Intervention:
         if replica not in self._world.running:
             raise NotRehearsed(f"{replica} is not running")
         client = self._stage.client("operator")
-        link = PlaceholderLink(self._stage, client, replica, self._identifiers, self._incident, self._before)
+        link = PlaceholderLink(
+            self._stage, client, replica, self._identifiers, self._incident, self._before, self._refusals
+        )
         await link.rehearse(sql, self._sql_session)
 
     def _before(self, replica: str, command: commands.Command) -> None:

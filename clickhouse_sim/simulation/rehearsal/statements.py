@@ -70,6 +70,7 @@ class PlaceholderLink(Link):
 
     incident: Incident
     before: Callable[[str, Command], None]
+    refusals: list[NotRehearsed]  # of the DDL workers, which outlive the link that started them
 
     async def rehearse(self, sql: str, session: Session) -> None:
         """Run one statement. A query changes nothing, so it is skipped."""
@@ -77,11 +78,21 @@ class PlaceholderLink(Link):
         if any(isinstance(step, _WRITES_ROWS) for step in steps):  # they would fail on the placeholder's columns
             raise NotRehearsed(_NEEDS_ROWS)
         if not all(isinstance(step, Question) for step in steps):
-            await self.run(sql, session)
+            try:
+                await self.run(sql, session)
+            finally:
+                if self.refusals:
+                    raise self.refusals.pop()
 
     def execute(self, command: Command) -> list[dict[str, Any]]:
         if not isinstance(command, commands.Question):
-            command = self._translated(command)
+            try:
+                command = self._translated(command)
+            except NotRehearsed as refusal:
+                if not self.is_worker:
+                    raise
+                self.refusals[:] = [refusal]
+                raise ClickHouseError(str(refusal)) from None
             self.before(self.replica, command)
         return Link.execute(self, command)
 

@@ -22,15 +22,24 @@ from clickhouse_sim.simulation.model.plans import (
     PlainPlan,
     Plan,
 )
+from clickhouse_sim.simulation.runners.ddl_queue import DdlPlan, DdlReport, simulate_ddl
 from clickhouse_sim.simulation.runners.keeper_map import KeeperMapPlan, KeeperMapReport, simulate_keeper_map
 from clickhouse_sim.simulation.runners.mutating import MutationReport, simulate_mutations
 from clickhouse_sim.simulation.runners.non_replicated import PlainReport, simulate_plain
 from clickhouse_sim.simulation.runners.replicated import simulate
 from clickhouse_sim.simulation.world.tape import Tape
 
-SinglePlan = Plan | PlainPlan | MutationPlan | KeeperMapPlan | dedupe.DedupePlan | partition_log.PartitionLogPlan
+SinglePlan = (
+    Plan | PlainPlan | MutationPlan | KeeperMapPlan | DdlPlan | dedupe.DedupePlan | partition_log.PartitionLogPlan
+)
 AnyReport = (
-    Report | PlainReport | MutationReport | KeeperMapReport | dedupe.DedupeReport | partition_log.PartitionLogReport
+    Report
+    | PlainReport
+    | MutationReport
+    | KeeperMapReport
+    | DdlReport
+    | dedupe.DedupeReport
+    | partition_log.PartitionLogReport
 )
 
 
@@ -53,6 +62,7 @@ ALL_PLANS: Mapping[str, AnyPlan] = MappingProxyType(
         "engines": OneOf(ENGINES),
         "table-statements": OneOf(TABLE_STATEMENTS),
         "keeper-map": KeeperMapPlan(),
+        "ddl": DdlPlan(),
         "dedupe": OneOf((dedupe.IN_MEMORY, dedupe.DURABLE, dedupe.FULL)),
         "partition-log": OneOf((partition_log.WITHOUT_CACHE, partition_log.STANDARD, partition_log.CROWDED)),
     }
@@ -70,6 +80,8 @@ def play(seed: int, plan: AnyPlan, *, tape: Tape | None = None, recording: Recor
             return simulate_plain(seed, plan, tape=tape, recording=recording)
         case MutationPlan():
             return simulate_mutations(seed, plan, tape=tape, recording=recording)
+        case DdlPlan():
+            return simulate_ddl(seed, plan, tape=tape, recording=recording)
         case KeeperMapPlan():
             return simulate_keeper_map(seed, plan, tape=tape, recording=recording)
         case dedupe.DedupePlan():

@@ -6,6 +6,7 @@ each call back to the simulated event loop.
 
 from __future__ import annotations
 
+import asyncio
 import io
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, nullcontext
@@ -18,14 +19,17 @@ from greenlet import getcurrent, greenlet
 
 from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
+from clickhouse_sim.simulation.world.world import World
+from clickhouse_sim.sql.context import CLICKHOUSE
 from clickhouse_sim.sql.ddl.functions import stored_functions
+from clickhouse_sim.sql.ddl_statements import DispatchedStatements
 from clickhouse_sim.sql.dispatch import Dispatcher
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.results import ExecutedOnCluster, PendingInsert
-from clickhouse_sim.sql.servers import BlockSink, Member, Replica
+from clickhouse_sim.sql.servers import BlockSink, Member, Replica, Servers
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.statements import parse_script
-from replica.api.commands import BlockOutcome, Command, InsertOptions, Question
+from replica.api.commands import BlockOutcome, Command, EnqueueDdl, InsertOptions, Question
 from replica.api.errors import ClickHouseError, NetworkError
 from replica.service.server import Server
 
@@ -44,13 +48,15 @@ class Witness(Protocol):
 class Link:
     """A client's connection to one replica. It implements both `Servers` and `Replica`.
 
-    Inserts and commands cross the simulated network. Reads do not, and fail only if the replica is down.
+    Inserts and commands cross the simulated network. Reads do not, and fail only if the replica is down. With
+    `is_worker` it serves the replica's own DDL worker, and nothing crosses the network.
     """
 
     cluster: SimulatedCluster
     client: SimulatedClient
     replica: str
     witness: Witness
+    is_worker: bool = field(default=False, kw_only=True)
 
     async def run(self, sql: str, session: Session, *, pinned: bool = True) -> BlockOutcome | str | None:
         """Return the last result: a block's outcome, or rows in Values format. Stops at a block that fails."""
@@ -85,9 +91,17 @@ class Link:
         return nullcontext(replace(self, replica=member.name))
 
     def execute(self, command: Command) -> list[dict[str, Any]]:
-        if isinstance(command, Question):
+        if isinstance(command, EnqueueDdl):
+            worker = replace(self, is_worker=True)
+            wait(
+                start_ddl_workers(
+                    self.cluster.world, lambda name: replace(worker, replica=name), self.witness.new_uuid
+                )
+            )
+        if not isinstance(command, Question):
+            self.witness.executing(command)
+        if self.is_worker or isinstance(command, Question):
             return self._read(lambda server: server.execute(command))
-        self.witness.executing(command)
         return wait(self.client.execute(self.replica, command))
 
     def scan(
@@ -119,7 +133,10 @@ class Link:
     async def send(
         self, table: tuple[str, str], options: InsertOptions, block: pa.Table, number: int = 0
     ) -> BlockOutcome:
-        outcome = await self.client.insert(self.replica, table[1], options, block, number, database=table[0])
+        if self.is_worker:
+            outcome = await self.cluster.server(self.replica).insert(*table, options, number, block)
+        else:
+            outcome = await self.client.insert(self.replica, table[1], options, block, number, database=table[0])
         self.witness.inserted(table, block, outcome)
         return outcome
 
@@ -140,6 +157,23 @@ class _Sink:
 
     def send(self, block: pa.Table) -> BlockOutcome:
         return wait(self.link.send(self.table, self.options, block, next(self.numbers)))
+
+
+async def start_ddl_workers(
+    world: World[Server], servers: Callable[[str], Servers], new_uuid: Callable[[], object]
+) -> None:
+    """Give every server a DDL worker from now on. Until the first ON CLUSTER there is none to change a run."""
+
+    def start(name: str) -> None:
+        world.life(name).server.ddl_queue.start(
+            DispatchedStatements(servers(name), CLICKHOUSE, in_greenlet, new_uuid)
+        )
+
+    if world.on_start is None:
+        world.on_start = start
+        for name in world.running:
+            start(name)
+        await asyncio.sleep(1)  # for them to connect
 
 
 async def in_greenlet(function: Callable[[], T]) -> T:

@@ -89,6 +89,7 @@ class World(Generic[S]):
         self._query_engine = query_engine
         self._lives: dict[str, Life[S]] = {}
         self._paused: dict[str, Gate] = {}
+        self.on_start: Callable[[str], None] | None = None  # called with the name of each new life
         self.trace = Trace(loop.time, tape.digest, keep_lines=keep_trace)
         if keep_trace:
             tape.observer = self.trace.choice
@@ -115,6 +116,8 @@ class World(Generic[S]):
         task = self._loop.create_task(_serve(server), name=name, context=context)
         life = Life(server, environment, task, gate, disk, coordinator)
         self._lives[name] = life
+        if self.on_start is not None:
+            self.on_start(name)
         return life
 
     def environment(self, name: str, gate: Gate) -> Environment:

@@ -44,12 +44,6 @@ _FIXED: dict[str, tuple[str, list[list[object]]]] = {
         "max_data_part_size UInt64, move_factor Float32, prefer_not_to_merge UInt8",
         [["default", "default", 1, ["default"], "JBOD", 0, 0, 0]],
     ),
-    "distributed_ddl_queue": (
-        "entry String, cluster String, query String, query_create_time DateTime, host Nullable(String), "
-        "port Nullable(UInt16), status Nullable(String), exception_code Nullable(UInt16), "
-        "exception_text Nullable(String), query_finish_time Nullable(DateTime)",
-        [],
-    ),
     "distribution_queue": (
         "database String, table String, data_path String, is_blocked UInt8, error_count UInt64, data_files UInt64, "
         "data_compressed_bytes UInt64, last_exception String",

@@ -93,7 +93,8 @@ class Faults:
         await self._statement_point(statement, Point.INSERT_RECEIVED)
 
     async def distributing(self, statement: Statement, context: Context) -> None:
-        if (armed := self._armed.get(statement)) and armed.fault.effect is Effect.DELAY_DDL:
+        waits_for_all = amount(context.settings.get("distributed_ddl_task_timeout", "180")) < 0
+        if (armed := self._armed.get(statement)) and armed.fault.effect is Effect.DELAY_DDL and not waits_for_all:
             self.late.add(statement)
             await self._hit(armed, statement, None, "", is_error=_reports_timeout(context))
 
@@ -210,7 +211,7 @@ class Faults:
 def _reports_timeout(context: Context) -> bool:
     """Return whether ON CLUSTER fails if some hosts are late (DDLOnClusterQueryStatusSource.cpp)."""
     settings = context.effective_settings
-    waits = amount(settings.get("distributed_ddl_task_timeout", "180").lstrip("-")) > 0
+    waits = amount(settings.get("distributed_ddl_task_timeout", "180")) > 0
     return waits and settings.get("distributed_ddl_output_mode", "throw") in (
         "throw",
         "none",

@@ -14,10 +14,11 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
 from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.verify.run.ddl_tasks import DdlTasks
 from clickhouse_sim.verify.run.history import Statement
 from clickhouse_sim.verify.run.schedule import Outage, Staleness
 from coordinator.api import CoordinationError
-from replica.api.commands import Action, AlterTable, Command, Mutate, OptimizeTable, SyncMode, SyncReplica
+from replica.api.commands import Action, AlterTable, Mutate, OptimizeTable, SyncMode, SyncReplica
 from replica.api.errors import ClickHouseError, TableIsReadOnly
 from replica.mutations.loading import load_mutations
 from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType, LogEntry
@@ -27,6 +28,7 @@ from replica.state.stored_table import StoredTable
 
 _CATCH_UP_SECONDS = 30.0
 _POLL_SECONDS = 0.002
+_DDL_SECONDS = 10.0
 _MOST_WRITES = 200  # a table that waits executes no merges, and must not reach parts_to_delay_insert
 _RANGE_TYPES = (EntryType.DROP_RANGE, EntryType.DROP_PART, EntryType.REPLACE_RANGE)
 _STOP_REPLICATION = (Action.FETCHES, Action.REPLICATION_QUEUES, Action.PULLING_REPLICATION_LOG)
@@ -58,7 +60,8 @@ class Lag:
         self._missing: dict[Copy, list[Statement]] = defaultdict(list)
         self._subqueries: dict[str, tuple[Statement, dict[str, str]]] = {}  # by the table that is mutated
         self._unassigned: dict[str, list[Statement]] = {}  # mutations that nothing has waited for, by table
-        self._late_ddl: dict[str, list[Command]] = defaultdict(list)
+        self.ddl = DdlTasks(replicas)
+        self._late_ddl: dict[str, str] = {}  # the last held task of each server
         self._waiters: list[tuple[object, Copy | None]] = []  # None stands for all copies
         self._polls: dict[str, _Polls] = {}
         self._writers: set[Statement] = set()
@@ -172,8 +175,8 @@ class Lag:
     def mutating(self, statement: Statement, table: str) -> None:
         self._unassigned.setdefault(table, []).append(statement)
 
-    def defer(self, server: str, command: Command) -> None:
-        self._late_ddl[server].append(command)
+    def defer(self, server: str, task: str) -> None:
+        self._late_ddl[server] = task
 
     async def awaiting(self, statement: Statement, copy: Copy | None) -> None:
         """Let a copy, or all of them, execute its queue until the statement ends."""
@@ -217,11 +220,12 @@ class Lag:
         self._open(self, None)
 
     async def execute_late_ddl(self, servers: Iterable[str]) -> None:
-        """As from the DDL queue, in order. Errors reach no client."""
+        """Release the held tasks of the DDL queue. One that takes long is taken to wait for replication."""
         for server in servers:
-            while self._late_ddl.get(server) and (host := self._replicas.running.get(server)):
-                with suppress(ClickHouseError):
-                    await host.call(host.server.execute(self._late_ddl[server].pop(0)))
+            if (task := self._late_ddl.pop(server, "")) and not await self.ddl.execute(server, task, _DDL_SECONDS):
+                await self._start_mutations(None)
+                with self._opened(None):
+                    await self.ddl.execute(server, task, _CATCH_UP_SECONDS)
 
     async def _start_mutations(self, table: str | None) -> None:
         self._unassigned = {name: each for name, each in self._unassigned.items() if table not in (None, name)}
@@ -263,7 +267,7 @@ class Lag:
             self._missing[copy] = [each for each in self._missing[copy] if each not in writes]
 
     @contextmanager
-    def _opened(self, copy: Copy) -> Iterator[None]:
+    def _opened(self, copy: Copy | None) -> Iterator[None]:
         self._open(waiter := object(), copy)
         try:
             yield

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection, Coroutine, Iterator, Sequence
 from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
@@ -13,6 +14,7 @@ import pyarrow as pa
 
 from clickhouse_sim.endpoints.servers import LocalReplica, OnLoop
 from clickhouse_sim.sql.ddl.create import DerivedCreate
+from clickhouse_sim.sql.ddl_statements import DispatchedStatements
 from clickhouse_sim.sql.dispatch import is_read_only
 from clickhouse_sim.sql.insert import InsertStatement
 from clickhouse_sim.sql.request import StatementObserver
@@ -27,9 +29,21 @@ from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.run.attempts import Attempt
 from clickhouse_sim.verify.run.history import NO_RESPONSE, Statement
 from clickhouse_sim.verify.run.trial import Trial
-from replica.api.commands import BlockOutcome, Command, CreateRefreshableView, InsertOptions, InsertStatus
+from replica.api.commands import (
+    AwaitDdl,
+    BlockOutcome,
+    Command,
+    CreateRefreshableView,
+    EnqueueDdl,
+    InsertOptions,
+    InsertStatus,
+    SyncReplica,
+)
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ConnectionDropped, Point
+from replica.ddl_queue.entry import DdlEntry
+from replica.ddl_queue.queue import DdlQueue
+from replica.ddl_queue.statements import Prepared, Statements
 from replica.dedup.tokens import SourceToken
 from replica.engines.views import Name
 from replica.metadata.clauses import engine_name
@@ -184,6 +198,49 @@ class _ObservedPoints(FaultPoints):
         return self._trial.holds_queues and self._trial.lag.holds_entry((self._replica, zookeeper_path), entry)
 
 
+class _ObservedDdlQueue(DdlQueue):
+    """Lets the trial decide when each host executes a task, and attributes the work to the program's statement."""
+
+    def __init__(self, trial: Trial, name: str) -> None:
+        super().__init__()
+        self._trial = trial
+        self._name = name
+
+    def start(self, statements: Statements) -> None:
+        assert isinstance(statements, DispatchedStatements)
+        self._dispatched, self.shown = statements, statements.shown
+        super().start(self)
+
+    async def prepare(self, task: str, entry: DdlEntry) -> Prepared:
+        trial, dispatched = self._trial, self._dispatched
+        if not (trial.is_recording and (statement := await trial.lag.ddl.wait_for_turn(self._name, task))):
+            return await dispatched.prepare(task, entry)
+        prepared = await dispatched.prepare(task, entry, _StatementServers(dispatched.servers, statement))
+        if statement.ended is not None and any(isinstance(each, SyncReplica) for each in statement.commands):
+            return replace(prepared, run=lambda: asyncio.sleep(0))  # it changes nothing, and no client waits for it
+        return prepared
+
+    async def enqueue(self, command: EnqueueDdl) -> dict[str, Any]:
+        if not (statement := _statement()):
+            return await super().enqueue(command)
+        async with self._trial.lag.ddl.registering:
+            queued = await super().enqueue(command)
+            self._trial.lag.ddl.statements[queued["task"]] = statement
+        await self._trial.distribute(statement, queued["task"], command.hosts)
+        return queued
+
+    async def statuses(self, command: AwaitDdl) -> list[dict[str, Any]]:
+        """The fault that holds a host reports the timeout itself, without the wait."""
+        if not _statement():
+            return await super().statuses(command)
+        await self._trial.heal()
+        held = [each for each in command.hosts if self._trial.lag.ddl.is_held(each, command.task)]
+        rows = await super().statuses(
+            replace(command, hosts=tuple(each for each in command.hosts if each not in held))
+        )
+        return rows + [{"host": each, "state": "offline", "code": None, "message": None} for each in held]
+
+
 class RecordingServer(Server):
     has_loaded_dictionaries = False
 
@@ -193,6 +250,7 @@ class RecordingServer(Server):
             replace(config, preserves_rows=True),
         )
         self._trial = trial
+        self.ddl_queue = _ObservedDdlQueue(trial, config.name)
         self._queued: list[Attempt] = []
         self._reads.on_memory_read = self._note_local_read
 
@@ -274,8 +332,8 @@ class RecordingServer(Server):
     async def execute(self, command: Command) -> list[dict[str, Any]]:
         if isinstance(command, CreateRefreshableView):
             self._trial.refreshable_views.append(f"{command.database}.{command.table}")
-        if (statement := _statement()) and not await self._trial.executing(statement, self._config.name, command):
-            return []
+        if statement := _statement():
+            await self._trial.executing(statement, self._config.name, command)
         return await super().execute(command)
 
     async def scan(self, database: str, table: str, *arguments: Any, **options: Any) -> pa.Table:

@@ -30,7 +30,6 @@ from replica.api.commands import (
     Mutate,
     Question,
     ReloadDictionaries,
-    SyncReplica,
 )
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ConnectionDropped, Point
@@ -103,10 +102,28 @@ class Trial:
             await self.faults.distributing(statement, parsed.context)
         self._watches[statement] = asyncio.create_task(self._release_if_blocked(statement))
 
-    async def executing(self, statement: Statement, server: str, command: Command) -> bool:
-        """Return False if the server must not execute the command now."""
+    async def distribute(self, statement: Statement, task: str, hosts: Sequence[str]) -> None:
+        """Let the hosts execute a task of the DDL queue one after the other, the initiator first."""
+        prompt = sorted(hosts, key=lambda each: each != statement.replica)
+        if statement in self.faults.late:
+            for name in [each for each in prompt if each != statement.replica]:
+                prompt.remove(name)
+                statement.is_distributed_ddl = True
+                statement.servers.add(name)
+                self.lag.defer(name, task)
+        try:
+            for name in prompt:
+                await self.lag.ddl.execute(name, task, _BLOCKED_SECONDS)
+        finally:  # the initiator may have crashed
+            for name in prompt:
+                self.lag.ddl.release(name, task)
+
+    async def heal(self) -> None:
+        await self._replicas.heal()
+
+    async def executing(self, statement: Statement, server: str, command: Command) -> None:
         if isinstance(command, Question):
-            return True
+            return
         statement.last_command = command
         if isinstance(command, ReloadDictionaries):
             statement.reloads.add((f"{command.database}.{command.table}" if command.table else "", server))
@@ -114,10 +131,6 @@ class Trial:
             statement.commands.append(command)
         else:
             statement.is_distributed_ddl = True
-            if statement in self.faults.late:
-                if not isinstance(command, SyncReplica):
-                    self.lag.defer(server, command)
-                return False
         effects = effects_of(command, self._replicas.host(server).server)
         for name, table in effects.reads.items():
             for reader in self._replicas.names if is_detach(command) else [server]:
@@ -134,7 +147,6 @@ class Trial:
                     await self.lag.awaiting(statement, (name, table))
         statement.reads.update(effects.subquery_reads)
         statement.has_subquery |= bool(effects.subquery_reads)
-        return True
 
     async def inspecting(self, statement: Statement, server: str, system_table: str) -> None:
         statement.inspects |= {system_table} & REPLICATION_TABLES
@@ -176,7 +188,6 @@ class Trial:
         attempt = Attempt(len(self.history.attempts) + 1, replica, table, options, block)
         if statement is None:
             return attempt
-        await self.lag.execute_late_ddl({replica} - {statement.replica})
         if not self.conditions.deduplicates:
             attempt.options = replace(
                 options,

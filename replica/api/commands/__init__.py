@@ -1,7 +1,15 @@
 """Requests to a server and their results, as immutable values."""
 
 from replica.api.commands.alter import AlterTable, ModifyQuery
-from replica.api.commands.clients import DescribeCluster, KillQuery, ListClusters, ReportQuery, UseCluster
+from replica.api.commands.clients import (
+    AwaitDdl,
+    DescribeCluster,
+    EnqueueDdl,
+    KillQuery,
+    ListClusters,
+    ReportQuery,
+    UseCluster,
+)
 from replica.api.commands.faults import ArmFault, FaultCommand, ListFaults
 from replica.api.commands.inserts import (
     BlockOutcome,
@@ -88,6 +96,7 @@ __all__ = [
     "ArmFault",
     "AttachPartition",
     "AttachTable",
+    "AwaitDdl",
     "BlockOutcome",
     "CheckTable",
     "ColumnDefinition",
@@ -119,6 +128,7 @@ __all__ = [
     "DropReplica",
     "DropTable",
     "Engine",
+    "EnqueueDdl",
     "FaultCommand",
     "FetchPartition",
     "FlushAsyncInserts",

@@ -1,4 +1,4 @@
-"""What a server records about its clients: the cluster names that they use, and their queries. No table changes."""
+"""What a server records about its clients: cluster names, queries and DDL tasks. No table changes directly."""
 
 from __future__ import annotations
 
@@ -65,4 +65,31 @@ class KillQuery:
     query_id: str
 
 
-ClientCommand = ListClusters | DescribeCluster | UseCluster | ReportQuery | KillQuery
+@dataclass(frozen=True, slots=True)
+class EnqueueDdl:
+    """Add a task for the named servers to the DDL queue. `version` is the format of the entry.
+
+    Returns one row: the name of the `task`, its `path`, and the `port` in the ids of the hosts.
+    """
+
+    query: str
+    hosts: tuple[str, ...]
+    settings: Mapping[str, str] = field(default_factory=dict)
+    query_id: str = ""
+    version: int = 5
+
+
+@dataclass(frozen=True, slots=True)
+class AwaitDdl:
+    """Wait up to `seconds` until the named servers, or with `only_active` the connected ones, have finished a task.
+
+    Returns a row for each: `host`, `state` (finished, active, waiting or offline), and its `code` and `message`.
+    """
+
+    task: str
+    hosts: tuple[str, ...]
+    seconds: float = 0.0
+    only_active: bool = False
+
+
+ClientCommand = ListClusters | DescribeCluster | UseCluster | ReportQuery | KillQuery | EnqueueDdl | AwaitDdl

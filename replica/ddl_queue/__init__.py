@@ -1,0 +1,1 @@
+"""The distributed DDL queue, through which ON CLUSTER statements reach the servers."""

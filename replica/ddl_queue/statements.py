@@ -1,0 +1,33 @@
+"""The port through which the DDL worker runs SQL text. The parser is in a higher layer."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Protocol
+
+from replica.ddl_queue.entry import DdlEntry
+
+
+@dataclass(frozen=True, slots=True)
+class Prepared:
+    """A parsed task. `run` executes it on this server, and raises ClickHouseError.
+
+    `replicated_table` is the database and table whose log passes the statement on, so that one replica of each shard
+    runs it (DDLWorker.cpp, `taskShouldBeExecutedOnLeader`). `altered_table` is one that each host changes itself.
+    """
+
+    cluster: str
+    run: Callable[[], Awaitable[None]]
+    replicated_table: tuple[str, str] | None = None
+    altered_table: tuple[str, str] | None = None
+
+
+class Statements(Protocol):
+    async def prepare(self, task: str, entry: DdlEntry) -> Prepared:
+        """Parse the entry of the task `query-N`, changing no table. Raises ClickHouseError."""
+        ...
+
+    def shown(self, entry: DdlEntry) -> tuple[str, DdlEntry]:
+        """Return the name of the entry's cluster, and the entry without credentials."""
+        ...
