@@ -13,6 +13,7 @@ from replica.api.commands import (
     FetchPartition,
     ForgetPartition,
     MovePartition,
+    MovePartToShard,
     PartitionCommand,
     ReplacePartition,
 )
@@ -43,6 +44,8 @@ def parse_partition_action(action: Node, name: tuple[str, str], context: Context
             return ReplacePartition(
                 *name, *context.table_of(action, "from_"), *partition, replaces, sync, may_be_empty
             )
+        case "MOVE_PARTITION" if action["move_destination_type"] == "SHARD":  # the grammar has it only for a PART
+            return MovePartToShard(*name, _target(action)[2], action.get("move_destination_name", ""))
         case "MOVE_PARTITION":
             if action["move_destination_type"] != "TABLE" or action.get("part"):
                 raise NotImplementedInModel("MOVE PARTITION needs TO TABLE: disks and volumes are not supported")

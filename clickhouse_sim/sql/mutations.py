@@ -1,4 +1,4 @@
-"""Mutation commands of ALTER TABLE, DELETE FROM, UPDATE and KILL MUTATION."""
+"""Mutation commands of ALTER TABLE, DELETE FROM, UPDATE, KILL MUTATION and KILL PART_MOVE_TO_SHARD."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from clickhouse_sim.sql.references import qualify, references
 from clickhouse_sim.sql.select import Answer, Query, query_of
 from clickhouse_sim.sql.servers import Replica
 from clickhouse_sim.sql.setting_rules import refuse_settings
-from replica.api.commands import KillMutation, Mutate
+from replica.api.commands import KillMutation, KillPartMove, Mutate
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled, error_with_code
 from replica.expression.settings import is_function_setting
 from replica.mutations.commands import VALIDATION_SETTINGS, statement_of
@@ -22,29 +22,46 @@ from replica.storage.row_mask import ROW_EXISTS
 
 _ALTER_OF_COLUMN_IS_FORBIDDEN = 524
 KILL_COLUMNS = ("kill_status", "database", "table", "mutation_id", "command")
+_MOVE_COLUMNS = ("kill_status", "database", "table", "task_name", "task_uuid", "part_name", "to_shard", "state")
 
 
 @dataclass(frozen=True, slots=True)
 class KillMutations:
-    """`query` selects from system.mutations. With `test`, nothing is killed."""
+    """`query` selects from system.mutations or, with `of_moves`, from system.part_moves_between_shards.
+
+    With `test`, nothing is killed.
+    """
 
     query: Query
     test: bool
+    of_moves: bool = False
+
+    @property
+    def columns(self) -> tuple[str, ...]:
+        return _MOVE_COLUMNS if self.of_moves else KILL_COLUMNS
 
     def run(self, replica: Replica) -> Answer:
-        def status(database: str, table: str, mutation_id: str) -> str:
-            command = KillMutation(database, table, mutation_id)
+        def status(database: str, table: str, name: str, task_uuid: str) -> str:
+            command = (
+                KillPartMove(database, table, task_uuid) if self.of_moves else KillMutation(database, table, name)
+            )
             return "unknown_status" if self.test else str(replica.execute(command)[0]["kill_status"])
 
         rows = run.answer(self.query, replica).rows
-        return Answer(KILL_COLUMNS, tuple((status(*map(str, row[:3])), *row) for row in rows))
+        return Answer(self.columns, tuple((status(*map(str, row[:4])), *map(str, row)) for row in rows))
 
 
 def parse_kill(tree: Node, context: Context) -> KillMutations:
-    if tree["kill_type"] != "Mutation":
+    of_moves = tree["kill_type"] == "PartMoveToShard"
+    if not of_moves and tree["kill_type"] != "Mutation":
         raise NotImplementedInModel(f"KILL {tree['kill_type'].upper()} is not supported")
-    select = f"SELECT {', '.join(KILL_COLUMNS[1:])} FROM system.mutations WHERE {to_sql(tree['where_expression'])}"
-    return KillMutations(query_of(parse(select), context), bool(tree.get("test")))
+    if of_moves and tree.get("sync"):
+        raise NotImplementedInModel(
+            "SYNC modifier is not supported for this statement: see the state in system.part_moves_between_shards"
+        )
+    table, columns = ("part_moves_between_shards", _MOVE_COLUMNS) if of_moves else ("mutations", KILL_COLUMNS)
+    select = f"SELECT {', '.join(columns[1:])} FROM system.{table} WHERE {to_sql(tree['where_expression'])}"
+    return KillMutations(query_of(parse(select), context), bool(tree.get("test")), of_moves)
 
 
 def parse_mutation(actions: Sequence[Node], name: tuple[str, str], context: Context) -> Mutate:

@@ -24,6 +24,8 @@ class Point(StrEnum):
     BEFORE_READ = "before-read"
     BEFORE_QUEUE = "before-queue"  # a table selects its next queue entries or, without a queue, merges and mutations
     BEFORE_ASSIGNMENT = "before-assignment"  # a replica looks for merges and mutations to add to the log
+    BEFORE_PART_MOVE_STEP = "before-part-move-step"  # a source replica has locked a move, in any state
+    AFTER_PART_MOVE_ENTRY = "after-part-move-entry"  # it has logged the entry of that state
     BEFORE_WAIT = "before-wait"  # a statement waits for a replica's queue or mutations
 
 

@@ -25,6 +25,7 @@ from replica.merges.assigner import MergeAssigner
 from replica.mutations.finalisation import finalise_mutations
 from replica.mutations.loading import loading_mutations, watch_mutations
 from replica.operations.alter_metadata import load_metadata_version
+from replica.part_moves.orchestrator import Orchestrator
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import Host
@@ -196,7 +197,18 @@ async def _work_until_lost(state: TableState, session: ServerSession, puller: Lo
     async with asyncio.TaskGroup() as group:
         pulling, dead = group.create_task(puller.run()), group.create_task(session.wait_dead())
         running = [pulling, dead, *(group.create_task(task) for task in tasks)]
-        await asyncio.wait([pulling, dead], return_when=asyncio.FIRST_COMPLETED)
+
+        def start_part_moves() -> None:  # only where they are enabled, so that other tables do not poll
+            if state.structure.settings.part_moves_between_shards_enable:
+                state.on_new_settings = None
+                running.append(group.create_task(Orchestrator(state, session).run()))
+
+        state.on_new_settings = start_part_moves
+        try:
+            start_part_moves()
+            await asyncio.wait([pulling, dead], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            state.on_new_settings = None
         for task in running:
             task.cancel()
         await asyncio.wait(running)  # before Python 3.13, a failure while the group exits counts as a cancellation

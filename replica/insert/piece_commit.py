@@ -6,7 +6,7 @@ If an id exists, the part is rewritten without that token's rows and retried, un
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from replica.api.commands import InsertStatus, PartOutcome
@@ -53,6 +53,7 @@ class PieceCommit(ABC):
         smaller = await table.environment.workers.run("rewrite part", partial(self.piece.without, set(known)))
         if smaller is None:
             return await self._duplicate()
+        smaller = replace(smaller, image=smaller.image.with_uuid(table.new_part_uuid()))
         temporary = await table.store.write_temporary(INSERT_PREFIX, smaller.image)
         await table.store.discard(self._temporary)
         self.piece, self._temporary = smaller, temporary

@@ -292,7 +292,8 @@ async def _write(table: StoredTable, pieces: Sequence[Piece]) -> list[tuple[Piec
     """Write all pieces or none. Raises OSError after deleting the parts already written."""
     written: list[tuple[Piece, TemporaryPart]] = []
     try:
-        for piece in pieces:
+        for each in pieces:
+            piece = replace(each, image=each.image.with_uuid(table.new_part_uuid()))
             written.append((piece, await table.store.write_temporary(INSERT_PREFIX, piece.image)))
     except OSError:
         for _, temporary in written:

@@ -23,7 +23,9 @@ from coordinator.api import (
 )
 from replica.api.errors import BadArguments, TableWasNotDropped
 from replica.keeper.batches import delete_batches
+from replica.keeper.part_moves import abandon_move
 from replica.keeper.session import ServerSession
+from replica.protocol.part_move import is_task_path
 from replica.protocol.znodes import ReplicaZnodes, TableZnodes
 from replica.state.replicated import TableState
 
@@ -147,6 +149,8 @@ async def _delete_at_once(session: ServerSession, paths: Sequence[str]) -> None:
 
 
 async def _remove_tree(session: ServerSession, path: str) -> None:
+    if is_task_path(path):
+        await abandon_move(session, path)
     try:
         names = await session.children(path)
     except NoNode:

@@ -141,14 +141,16 @@ class MergeAssigner:
         waiting = await sequential_quorum_part(self._session, state.znodes.table)
         log_version = await self._puller.pull()
         await load_mutations(state, self._session)
+        pinned = await state.pinned_parts(self._session)
         for source, result, alter_version in parts_to_mutate(state, self._local_predicate()):
-            if source.name in candidates and source.name != waiting:
+            if source.name in candidates and source.name != waiting and source.name not in pinned:
                 entry = LogEntry(
                     type=EntryType.MUTATE_PART,
                     create_time=int(state.now()),
                     source_replica=state.znodes.name,
                     source_parts=(source.name,),
                     new_part=result,
+                    new_part_uuid=state.new_part_uuid(),
                     alter_version=alter_version,
                 )
                 return (await self._append(entry, log_version))[0]
@@ -180,10 +182,13 @@ class MergeAssigner:
     async def _assign(self, choose: Choice, asked: Optimize) -> tuple[Assignment, Assigned | str]:
         """Choose by the queue alone; if there is something, choose again by what all replicas know, and write it."""
         candidates = choose(self._local_predicate())
+        if not isinstance(candidates, str) and (pinned := await self._state.pinned_parts(self._session)):
+            candidates = choose(replace(self._local_predicate(), pinned=pinned))  # perhaps in another partition
         if isinstance(candidates, str):
             return Assignment.NOTHING, candidates
         predicate, log_version = await self._keeper_predicate([candidates[0].name.partition_id])
-        predicate = replace(predicate, mutation_numbers=self._local_predicate().mutation_numbers)
+        pinned = await self._state.pinned_parts(self._session)
+        predicate = replace(predicate, mutation_numbers=self._local_predicate().mutation_numbers, pinned=pinned)
         chosen = choose(predicate)
         if isinstance(chosen, str):
             return Assignment.NOTHING, chosen
@@ -220,6 +225,7 @@ class MergeAssigner:
             source_replica=znodes.name,
             source_parts=tuple(sources),
             new_part=PartName.merged(sources),
+            new_part_uuid=self._state.new_part_uuid(),
             deduplicate=asked.deduplicate,
             deduplicate_by_columns=asked.deduplicate_by,
             cleanup=asked.cleanup,

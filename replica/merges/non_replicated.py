@@ -127,7 +127,9 @@ class PlainMerges:
                 self._mutation_backoff.attempt(source.name, result),
                 state.running.merge(result, [source]) as running,
             ):
-                running.image = await mutated_image(state, source.name, result, int(state.now()))
+                running.image = await mutated_image(
+                    state, source.name, result, int(state.now()), state.new_part_uuid()
+                )
                 temporary = await state.store.write_temporary(MUTATION_PREFIX, running.image)
                 await to_the_end(self._commit(temporary, result, [source]))
         except (ClickHouseError, OSError) as problem:
@@ -196,7 +198,7 @@ class PlainMerges:
             )
             job = partial(merged_image, state.structure, state.environment.codec, task, files)
             workers = state.environment.merge_workers or state.environment.workers
-            merge.image = image = await workers.run(f"merge into {result}", job)
+            merge.image = image = (await workers.run(f"merge into {result}", job)).with_uuid(state.new_part_uuid())
             state.blockers.check(Action.MERGES)
             temporary = await state.store.write_temporary(MERGE_PREFIX, image)
             await to_the_end(self._commit(temporary, result, sources))

@@ -36,14 +36,16 @@ class MergePredicate(Protocol):
 class LocalMergePredicate:
     """What the queue of this replica alone allows.
 
-    `mutation_numbers` are the block numbers of the known mutations by partition, ascending.
+    `mutation_numbers` are the block numbers of the known mutations by partition, ascending. `pinned` has the
+    reason for each part that is moving between shards.
     """
 
     virtual_parts: ReadablePartSet
     mutation_numbers: Mapping[str, Sequence[int]] = field(default_factory=lambda: MappingProxyType({}))
+    pinned: Mapping[PartName, str] = field(default_factory=lambda: MappingProxyType({}))
 
     def why_not_part(self, part: PartName) -> str | None:
-        return _assigned_to_another(part, self.virtual_parts)
+        return self.pinned.get(part) or _assigned_to_another(part, self.virtual_parts)
 
     def why_not_pair(self, left: PartName, right: PartName) -> str | None:
         return (
@@ -69,8 +71,11 @@ class KeeperMergePredicate:
     virtual_parts: ReadablePartSet
     quorum_part: PartName | None = None
     mutation_numbers: Mapping[str, Sequence[int]] = field(default_factory=lambda: MappingProxyType({}))
+    pinned: Mapping[PartName, str] = field(default_factory=lambda: MappingProxyType({}))
 
     def why_not_part(self, part: PartName) -> str | None:
+        if part in self.pinned:
+            return self.pinned[part]
         if part == self.quorum_part:
             return f"Quorum insert for part {part} is currently in progress"
         if self.previous_virtual_parts.containing(part) is None:

@@ -220,6 +220,15 @@ class MergeTreeSettings:
     replicated_can_become_leader: int = _switch(
         1, "If 0, the replica assigns no merges or mutations and refuses OPTIMIZE, TRUNCATE and DROP PARTITION"
     )
+    assign_part_uuids: int = _switch(0, "If 1, give each new part a UUID, which a move to another shard needs")
+    part_moves_between_shards_enable: int = _setting(
+        0, "If 1, allow MOVE PART … TO SHARD, and continue unfinished moves", tier="Experimental"
+    )
+    part_moves_between_shards_delay_seconds: int = _setting(
+        30,
+        "Seconds that a move to another shard waits before and after dropping the source part",
+        tier="Experimental",
+    )
 
     @staticmethod
     def from_text(texts: Mapping[str, str]) -> MergeTreeSettings:

@@ -23,7 +23,7 @@ _AFFECTS_RESULTS = re.compile(
     r"async_insert|table_readonly|table_disk|share_nested_offsets|max_partitions_to_read|max_concurrent_queries"
     r"|inactive_parts_to_throw_insert|max_table_size_\w+|min_free_disk_\w+|fault_probability_\w+"
     r"|execute_merges_on_single_replica_time_threshold|replicated_fetches_min_part_level"
-    r"|assign_part_uuids|part_moves_between_shards_enable|detach_not_byte_identical_parts|merge_selector_algorithm"
+    r"|detach_not_byte_identical_parts|merge_selector_algorithm"
     r"|add_implicit_sign_column_constraint_for_collapsing_engine"
     r"|enable_replacing_merge_with_cleanup_for_min_age_to_force_merge"
 )

@@ -21,9 +21,9 @@ from replica.state.mutations import Failure, Mutation
 from replica.state.stored_table import ServerShare, StoredTable
 from replica.storage.current_rows import read_with_mask
 from replica.storage.expiry import changes_expiry, part_with_ttl
-from replica.storage.part_files import PartImage, build_part, part_schema
+from replica.storage.part_files import COLUMNS_FILE, COUNT_FILE, UUID_FILE, PartImage, build_part, part_schema
 from replica.storage.row_mask import schema_of
-from replica.storage.ttl_file import stored_ttl
+from replica.storage.ttl_file import TTL_FILE, stored_ttl
 
 
 def next_version(table: StoredTable, part: PartName) -> tuple[PartName, int] | None:
@@ -37,8 +37,12 @@ def next_version(table: StoredTable, part: PartName) -> tuple[PartName, int] | N
     return replace(part, mutation=last.number_in(part.partition_id)), last.entry.alter_version
 
 
-async def mutated_image(table: StoredTable, source: PartName, result: PartName, time: int) -> PartImage:
+async def mutated_image(
+    table: StoredTable, source: PartName, result: PartName, time: int, uuid: str = ""
+) -> PartImage:
     """Return the files of the result. TTL expressions are compared with `time`.
+
+    The result has `uuid`, or the source's UUID if no command affects the part, which ClickHouse then only links.
 
     Raises Aborted if merges were stopped or one of the mutations was killed meanwhile. Any other ClickHouseError
     also becomes the failure that system.mutations shows.
@@ -46,7 +50,7 @@ async def mutated_image(table: StoredTable, source: PartName, result: PartName, 
     mutations = table.mutations.between(source, result)
     try:
         with table.reading(source):
-            image = await _rewrite(table, source, mutations, time)
+            image = await _rewrite(table, source, mutations, time, uuid)
     except ClickHouseError as error:
         _check_not_killed(table, mutations)
         failure = Failure(source, table.now(), error)
@@ -73,14 +77,19 @@ def _check_not_killed(table: StoredTable, mutations: Sequence[Mutation]) -> None
         raise Aborted(f"Cancelled mutating parts: mutation {killed[0]} was killed")
 
 
-async def _rewrite(table: StoredTable, source: PartName, mutations: Sequence[Mutation], time: int) -> PartImage:
+async def _rewrite(
+    table: StoredTable, source: PartName, mutations: Sequence[Mutation], time: int, uuid: str
+) -> PartImage:
     environment = table.environment
     commands, others = await read_commands(table.server, [each.entry.commands for each in mutations])
     files = await table.store.files(source)
     structure = table.structure
     mutator = RowMutator(structure.schema, source, environment.query_engine, others)
 
+    is_affected = False
+
     def job() -> PartImage:
+        nonlocal is_affected
         schema, written = structure.schema, part_schema(files)
         rows = read_with_mask(files, schema, environment.codec)
         held = set(map(written.column_id, written.names))
@@ -90,6 +99,7 @@ async def _rewrite(table: StoredTable, source: PartName, mutations: Sequence[Mut
             partitions = command.partition_ids(structure.partition_key)
             if rows.num_rows and (not partitions or source.partition_id in partitions):
                 before, rows = rows, mutator.apply(command, rows)
+                is_affected |= rows is not before
                 schema = schema_of(rows, structure.schema)
                 absent -= _columns_written(command, before, rows)
                 if absent and rows is not before:  # their defaults may read a changed column
@@ -107,7 +117,10 @@ async def _rewrite(table: StoredTable, source: PartName, mutations: Sequence[Mut
             rows.select(schema.names), schema, environment.codec, stored_ttl(files) if rows.num_rows else ()
         )
 
-    return await (environment.merge_workers or environment.workers).run(f"mutate {source}", job)
+    image = await (environment.merge_workers or environment.workers).run(f"mutate {source}", job)
+    old, new = dict(files.files), dict(image.files.files)
+    is_affected |= any(old.get(name) != new.get(name) for name in (COLUMNS_FILE, COUNT_FILE, TTL_FILE))
+    return image.with_uuid(uuid if is_affected else old.get(UUID_FILE, b"").decode())
 
 
 def _columns_written(command: MutationCommand, before: pa.Table, after: pa.Table) -> set[str]:

@@ -11,9 +11,11 @@ from functools import partial
 
 from replica.api.errors import ClickHouseError
 from replica.keeper.session import ServerSession
+from replica.operations.clone_part import download_from_shard, waiting_move
 from replica.operations.commit_part import commit_part
-from replica.operations.get_part import get_part
+from replica.operations.get_part import exact_source, get_part
 from replica.protocol.log_entry import LogEntry
+from replica.protocol.part_move import MoveState
 from replica.runtime.cancellation import to_the_end
 from replica.scheduling.queue import QueuedEntry
 from replica.state.replicated import TableState
@@ -27,11 +29,28 @@ async def attach_part(state: TableState, session: ServerSession, queued: QueuedE
     """Take or fetch what the entry wants. Raises what fetching and committing raise."""
     found = await _in_detached(state, queued.entry)
     temporary = None if found is None else await _taken(state, found)
+    temporary = temporary or await _from_source_shard(state, session, queued.entry)
     if temporary is None:
         await get_part(state, session, queued)
         return
     assert queued.entry.new_part is not None
     await commit_part(state, session, temporary, queued.entry.new_part)
+
+
+async def _from_source_shard(state: TableState, session: ServerSession, entry: LogEntry) -> TemporaryPart | None:
+    """Download a moving part again if its copy in `detached/` is gone and no replica here can send it.
+
+    A plain fetch would declare it lost, although the source shard still has it.
+    """
+    assert entry.new_part is not None
+    task = await waiting_move(session, entry, MoveState.DESTINATION_ATTACH)
+    if task is None or await exact_source(state, session, entry.new_part) is not None:
+        return None
+    temporary = await download_from_shard(state, session, task.source, task.move.part_name)
+    if temporary.image.header.total == entry.part_checksum:
+        return temporary
+    await state.store.discard(temporary)
+    return None
 
 
 async def _in_detached(state: TableState, entry: LogEntry) -> str | None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from replica.keeper.session import ServerSession
 from replica.operations.alter_metadata import alter_metadata
 from replica.operations.attach_part import attach_part
+from replica.operations.clone_part import clone_part_from_shard
 from replica.operations.drop_range import drop_range
 from replica.operations.get_part import get_part
 from replica.operations.has_part import has_part
@@ -45,6 +46,10 @@ async def execute(state: TableState, session: ServerSession, queued: QueuedEntry
             await replace_range(state, session, queued)
         case EntryType.ALTER_METADATA:
             await alter_metadata(state, session, entry)
+        case EntryType.SYNC_PINNED_PART_UUIDS:
+            pass  # ClickHouse refreshes its cache of the pins; here every decision reads their znode
+        case EntryType.CLONE_PART_FROM_SHARD:
+            await clone_part_from_shard(state, session, entry)
         case _:
             raise refusal(queued)
     return True

@@ -55,6 +55,7 @@ async def get_part(state: TableState, session: ServerSession, queued: QueuedEntr
                 f"{queued.entry.type} {wanted})"
             )
         replica, name = source
+        _check_free(state, name)
         host = await _address(state, session, replica, name)
         with state.running.fetch(name, replica, host) as fetch:
             await commit_part(state, session, await _download(state, fetch), name, has_quorum=has_quorum)
@@ -71,9 +72,11 @@ async def get_part(state: TableState, session: ServerSession, queued: QueuedEntr
 
 
 async def download(
-    state: TableState, session: ServerSession, replica: ReplicaZnodes, name: PartName
+    state: TableState, session: ServerSession, replica: ReplicaZnodes, name: PartName, *, is_own_table: bool = True
 ) -> TemporaryPart:
     """A part of another replica, verified, without a name here. Raises as `get_part`."""
+    if is_own_table:  # in another table, the name means another part
+        _check_free(state, name)
     host = await _address(state, session, replica, name)
     with state.running.fetch(name, replica, host) as fetch:
         return await _download(state, fetch)
@@ -149,7 +152,6 @@ async def _largest_covering(session: ServerSession, replica: ReplicaZnodes, want
 
 async def _address(state: TableState, session: ServerSession, replica: ReplicaZnodes, name: PartName) -> Host:
     """Where the replica is reached, if the part may be fetched now at all."""
-    _check_free(state, name)
     state.blockers.check(Action.FETCHES)
     (host,) = await session.get_many([replica.host])  # shares a request with concurrent fetches
     if host is None:

@@ -125,7 +125,8 @@ async def _merge(state: TableState, session: ServerSession, queued: QueuedEntry,
             )
             job = partial(merged_image, state.structure, state.environment.codec, task, files)
             workers = state.environment.merge_workers or state.environment.workers
-            merge.image = image = await workers.run(f"merge into {entry.new_part}", job)
+            image = await workers.run(f"merge into {entry.new_part}", job)
+            merge.image = image = image.with_uuid(entry.new_part_uuid)
         state.blockers.check(Action.MERGES)
         if queued.removed_by_other_entry:
             raise Aborted(f"Cancelled merging parts: {entry.new_part} is dropped")

@@ -41,9 +41,9 @@ async def _needs_an_earlier_schema(state: TableState, session: ServerSession, qu
 
 
 async def _mutate(state: TableState, session: ServerSession, queued: QueuedEntry, sources: list[StoredPart]) -> None:
-    result = result_of(queued.entry)
+    entry, result = queued.entry, result_of(queued.entry)
     with state.running.merge(result, sources) as running:
-        running.image = await mutated_image(state, sources[0].name, result, queued.entry.create_time)
+        running.image = await mutated_image(state, sources[0].name, result, entry.create_time, entry.new_part_uuid)
         if queued.removed_by_other_entry:
             raise Aborted(f"Cancelled mutating parts: {result} is dropped")
         await commit_part(state, session, await state.store.write_temporary(MUTATION_PREFIX, running.image), result)

@@ -8,20 +8,24 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
+from coordinator.api import CoordinationError
 from replica.api.commands import AttachPartition, InsertStatus
 from replica.api.errors import (
     BadDataPartName,
     ClickHouseError,
     IncompatibleColumns,
+    PartIsTemporarilyLocked,
     UnknownStatusOfInsert,
 )
 from replica.insert.piece import Piece
 from replica.insert.sink import record_in_part_log
 from replica.insert.table_kinds import commit_of
+from replica.keeper.part_moves import read_pins
 from replica.partition_commands.meant_partition import meant_partition
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet
 from replica.runtime.cancellation import to_the_end
+from replica.state.replicated import TableState
 from replica.state.stored_table import StoredTable
 from replica.storage.current_rows import is_masked, read_as_current
 from replica.storage.part_files import COLUMNS_FILE, PartImage, part_columns_text, part_schema, verified_part
@@ -74,7 +78,8 @@ async def _attach(table: StoredTable, name: PartName) -> None:
         job = partial(verified_part, files, environment.codec)
         image = await environment.workers.run("verify part to attach", job)
         await _check_columns(table, name, image)
-    except (ClickHouseError, OSError):
+        await _refuse_moving_part(table, name, image)
+    except (ClickHouseError, CoordinationError, OSError):
         await detached.take_in(folder, str(name))
         raise
     known = table.attached_part_id(name.partition_id, image.header.hash_of_all_files)
@@ -90,6 +95,14 @@ async def _attach(table: StoredTable, name: PartName) -> None:
         )
     if outcome.status is InsertStatus.NOT_STORED:
         raise table.commit_failure(f"Part {name} is not attached and stays in detached/: {outcome.error}")
+
+
+async def _refuse_moving_part(table: StoredTable, name: PartName, image: PartImage) -> None:
+    """A move between shards attaches its copy itself, so attaching it here would duplicate the rows."""
+    if not (image.uuid and isinstance(table, TableState)):
+        return
+    if image.uuid in (await read_pins(table.writable_session(), table.znodes.table)).uuids:
+        raise PartIsTemporarilyLocked(f"Part {name} is being moved between shards: wait until that move has ended")
 
 
 async def _check_columns(table: StoredTable, name: PartName, image: PartImage) -> None:

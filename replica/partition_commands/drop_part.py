@@ -42,7 +42,10 @@ async def log_drop_part(state: TableState, name: PartName, detach: bool) -> Logg
     """
     session, table = state.writable_session(), state.znodes.table
     log_version = await state.puller().pull()
-    _check_droppable(state, name)
+    pinned = await state.pinned_parts(session)
+    check_droppable(state, name)
+    if name in pinned:
+        raise PartIsTemporarilyLocked(f"{pinned[name]}: wait for its move to another shard, or kill that move")
     await refuse_quorum_part(session, table, name)
     entry = LogEntry(
         type=EntryType.DROP_PART,
@@ -68,7 +71,8 @@ async def log_drop_part(state: TableState, name: PartName, detach: bool) -> Logg
     return Logged.made(entry, results[len(forget) + 1])
 
 
-def _check_droppable(state: TableState, name: PartName) -> None:
+def check_droppable(state: TableState, name: PartName) -> None:
+    """Raise NoSuchDataPart or PartIsTemporarilyLocked unless the part is active and the queue leaves it alone."""
     part = state.store.get(name)
     if part is None or part.state is not PartState.ACTIVE:
         raise NoSuchDataPart(f"Part {name} is not an active part of {state.full_name} here, so it cannot be dropped")

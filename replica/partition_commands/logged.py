@@ -7,17 +7,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from coordinator.api import NoNode, Result, SessionLost, Watch
 from replica.api.errors import BadArguments, TimeoutExceeded, Unfinished
 from replica.keeper.session import ServerSession
 from replica.protocol.log_entry import LogEntry
-from replica.protocol.znodes import ReplicaZnodes, sequence_number
+from replica.protocol.znodes import ReplicaZnodes, TableZnodes, sequence_number
 from replica.state.replicated import TableState
 
 _LONGEST_WAIT_SECONDS = 600.0
 _LOOK_AGAIN_SECONDS = 1.0
+_SHORT_WAIT_SECONDS = 10.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +63,28 @@ async def wait_until_done(state: TableState, entries: Sequence[Logged], alter_sy
             f"The entry is in the log, but {', '.join(inactive)} is not active and has not executed it within "
             f"{patience:g} s (replication_wait_for_inactive_replica_timeout); it will do so when it returns"
         )
+
+
+async def find_logged(session: ServerSession, table: TableZnodes, text: bytes) -> Logged:
+    """Find an entry with a unique text. Its number is -1 if it was trimmed, which all replicas have then copied."""
+    names = await session.children(table.log)
+    found = await session.get_many([table.log_entry(name) for name in names]) if names else []
+    numbers = (sequence_number(name) for name, znode in zip(names, found, strict=True) if znode and znode[0] == text)
+    return Logged(next(numbers, -1), text.decode(errors="replace"))
+
+
+async def lagging_replicas(session: ServerSession, table: TableZnodes, entry: Logged) -> list[str]:
+    """Return the replicas of any table that have not executed the entry, after a short wait for the active ones."""
+    clock = asyncio.get_running_loop().time
+    give_up, lagging = clock() + _SHORT_WAIT_SECONDS, []
+    for replica in map(table.replica, await session.children(table.replicas)):
+        with suppress(NoNode):  # it is being dropped
+            while (change := await _next_change(session, replica, entry)) is not None:
+                if clock() >= give_up or await session.exists(replica.is_active) is None:
+                    lagging.append(replica.name)
+                    break
+                await _wait(change)
+    return lagging
 
 
 async def _all_done(state: TableState, replica: ReplicaZnodes, entries: Sequence[Logged], patience: float) -> bool:

@@ -17,6 +17,7 @@ from replica.api.commands import (
     FetchPartition,
     ForgetPartition,
     MovePartition,
+    MovePartToShard,
     PartitionCommand,
     ReplacePartition,
 )
@@ -51,6 +52,9 @@ async def carry_out_plain(state: PlainState, command: PartitionCommand) -> None:
             raise NotImplementedInModel("FORGET PARTITION is not supported by storage MergeTree")
         case FetchPartition():
             raise NotImplementedInModel("FETCH PARTITION is not supported by storage MergeTree")
+        case MovePartToShard():
+            state.check_part_moves_enabled()
+            raise NotImplementedInModel("MOVE PARTITION TO SHARD is not supported by storage MergeTree")
         case ReplacePartition():
             await to_the_end(replace_local_partition(state, command))
         case MovePartition():

@@ -209,6 +209,14 @@ class TableZnodes:
         return f"{self.root}/alter_partition_version"
 
     @property
+    def part_moves(self) -> str:
+        return f"{self.root}/part_moves_shard"
+
+    @property
+    def pinned_part_uuids(self) -> str:
+        return f"{self.root}/pinned_part_uuids"
+
+    @property
     def lost_part_count(self) -> str:
         return f"{self.root}/lost_part_count"
 
@@ -314,8 +322,8 @@ def later_additions(table: TableZnodes) -> list[tuple[str, str]]:
         (f"{root}/quorum/failed_parts", ""),
         (f"{root}/mutations", ""),
         (f"{root}/quorum/parallel", ""),
-        (f"{root}/part_moves_shard", ""),
-        (f"{root}/pinned_part_uuids", '{"part_uuids":"[]"}'),
+        (table.part_moves, ""),
+        (table.pinned_part_uuids, '{"part_uuids":"[]"}'),
         (table.alter_partition_version, ""),
         (f"{root}/async_blocks", ""),
         (table.deduplication_hashes, ""),

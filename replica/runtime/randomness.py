@@ -1,10 +1,13 @@
-"""Randomness from the operating system: the real adapter of the `Chance` port."""
+"""The real adapter of the `Chance` port, and identifiers drawn from that port."""
 
 from __future__ import annotations
 
+import uuid
 from collections.abc import Sequence
 from random import SystemRandom
 from typing import TypeVar
+
+from replica.runtime.environment import Chance
 
 T = TypeVar("T")
 
@@ -17,3 +20,14 @@ class SystemChance:
 
     def choose(self, label: str, options: Sequence[T]) -> T:
         return self._source.choice(options)
+
+
+def new_uuid(chance: Chance) -> str:
+    return str(uuid.UUID(int=random_bits(chance, 128), version=4))
+
+
+def random_bits(chance: Chance, bits: int) -> int:
+    value = 0
+    for _ in range(bits // 32):
+        value = value << 32 | chance.choose("random bits", range(1 << 32))
+    return value

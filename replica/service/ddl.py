@@ -33,9 +33,9 @@ from replica.metadata.clauses import engine_name
 from replica.metadata.inner_table import inner_name, is_inner, with_inner_name
 from replica.protocol.macros import with_names_in_path
 from replica.runtime.environment import Environment
+from replica.runtime.randomness import new_uuid
 from replica.service.catalog import Catalog, Contents, WithData
 from replica.service.drop_table import Drops
-from replica.service.identity import new_uuid
 from replica.service.lifecycle import TableLifecycle
 from replica.service.registry import DEFAULT_DATABASE, SYSTEM_DATABASE, TableRegistry
 from replica.storage.file_names import table_folder

@@ -19,8 +19,8 @@ from replica.api.commands.entities import (
 from replica.api.errors import BadArguments, ClickHouseError, error_class
 from replica.metadata.rights import reduced
 from replica.runtime.environment import Environment
+from replica.runtime.randomness import new_uuid
 from replica.service.catalog import Catalog
-from replica.service.identity import new_uuid
 
 _Stored = dict[tuple[str, str], Entity]
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import uuid
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
@@ -10,6 +9,7 @@ from replica.metadata.settings import ServerSettings
 from replica.protocol.macros import DEFAULT_MACROS, ConfiguredNames, expanded_where_known
 from replica.protocol.topology import Topology
 from replica.runtime.environment import Chance, Environment
+from replica.runtime.randomness import new_uuid, random_bits
 
 SERVER_UUID_FILE = "uuid"
 
@@ -51,15 +51,4 @@ async def load_server_uuid(environment: Environment) -> str:
 
 def new_process_identifier(chance: Chance) -> str:
     """Return the value for this process's `is_active` znodes."""
-    return f"pid: {chance.choose('pid', range(1, 1 << 22))}, random: {_random_bits(chance, 64)}"
-
-
-def new_uuid(chance: Chance) -> str:
-    return str(uuid.UUID(int=_random_bits(chance, 128), version=4))
-
-
-def _random_bits(chance: Chance, bits: int) -> int:
-    value = 0
-    for _ in range(bits // 32):
-        value = value << 32 | chance.choose("random bits", range(1 << 32))
-    return value
+    return f"pid: {chance.choose('pid', range(1, 1 << 22))}, random: {random_bits(chance, 64)}"

@@ -41,6 +41,7 @@ from replica.api.commands import (
     FlushAsyncInserts,
     InsertOptions,
     KillMutation,
+    KillPartMove,
     KillQuery,
     ListClusters,
     ListFaults,
@@ -346,6 +347,9 @@ class Server:
                 return [{"mutation_id": await self._mutate(command)}]
             case KillMutation():
                 return [{"kill_status": await kill(self.table(command.database, command.table).state, command)}]
+            case KillPartMove():
+                source = self.replicated_table(command.database, command.table)
+                return [{"kill_status": await source.kill_part_move(command.task_uuid)}]
             case ReportQuery():
                 return [{"is_cancelled": self.queries.report(command)}]
             case KillQuery():

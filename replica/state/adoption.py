@@ -32,7 +32,7 @@ async def adopted_copy(table: StoredTable, source: StoredTable, part: StoredPart
 
     def rewritten() -> PartImage:
         rows = read_with_mask(files, theirs, codec)
-        return part_with_ttl(rows.select(schema_of(rows, ours).stored.names), structure, codec)
+        return part_with_ttl(rows.select(schema_of(rows, ours).stored.names), structure, codec).with_uuid(part.uuid)
 
     with source.reading(part.name):
         files = await source.store.files(part.name)

@@ -27,6 +27,7 @@ from replica.dedup.hashes import DeduplicationVersion
 from replica.dedup.mode import Deduplication, deduplication_of
 from replica.dedup.recent_ids import RecentIds
 from replica.keeper.block_number import BlockNumbers
+from replica.keeper.part_moves import read_pins
 from replica.keeper.replica_list import ReplicaList
 from replica.keeper.session import ServerSession
 from replica.protocol.part_name import PartName
@@ -71,6 +72,7 @@ class TableState(StoredTable):
         self.readonly_since: float | None = self.now()
         self.wrong_metadata_version: int | None = None  # in the znode at activation, if the catalog has another
         self.has_znodes = True  # until a check finds that they are missing
+        self.on_new_settings: Callable[[], None] | None = None
         self._session: ServerSession | None = None
         self._optimizer: Optimizer | None = None
         self._puller: Puller | None = None
@@ -102,6 +104,20 @@ class TableState(StoredTable):
         }
         parts = {*queued, *filter(mutation.is_pending_for, current)}
         return sorted(part for part in parts if not any(other != part and other.contains(part) for other in queued))
+
+    async def pinned_parts(self, session: ServerSession) -> dict[PartName, str]:
+        """Return the active parts that are moving between shards, each with the reason why it must stay as it is.
+
+        To rely on the result, pull the log before and check its version on writing: a new move increments it.
+        """
+        if not any(part.uuid for part in self.store.active_parts()):
+            return {}
+        pins = await read_pins(session, self.znodes.table)
+        return {
+            part.name: f"Part {part.name} has uuid {part.uuid} which is currently pinned"
+            for part in self.store.active_parts()
+            if part.uuid in pins.uuids
+        }
 
     async def reach(self, point: Point) -> None:
         await self.environment.fault_points.reach(point, self.full_name, self.znodes.table.root)
@@ -195,6 +211,8 @@ class TableState(StoredTable):
 
     def change_settings(self, definition: CreateTable) -> None:
         super().change_settings(definition)
+        if self.on_new_settings is not None:
+            self.on_new_settings()
         self.queue_changed.set()
 
     def switch(self, action: Action, *, stop: bool) -> None:

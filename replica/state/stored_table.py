@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 
 from replica.api.commands import Action, CreateTable, InsertOptions
-from replica.api.errors import ClickHouseError
+from replica.api.errors import ClickHouseError, SupportIsDisabled
 from replica.api.fault_points import Point
 from replica.dedup.mode import Deduplication
 from replica.keeper.session import SessionKeeper
@@ -23,6 +23,7 @@ from replica.protocol.log_entry import MergeType
 from replica.protocol.part_name import PartName
 from replica.runtime.cancellation import to_the_end
 from replica.runtime.environment import Environment, OtherTables
+from replica.runtime.randomness import new_uuid
 from replica.scheduling.pools import Pools
 from replica.state.blockers import Blockers
 from replica.state.failed import FailedTable
@@ -102,6 +103,17 @@ class StoredTable(ABC):
     def now(self) -> float:
         """Wall-clock seconds since 1970."""
         return self.environment.clock.now()
+
+    def new_part_uuid(self) -> str:
+        """Return the UUID of a part that is about to be made; empty without `assign_part_uuids`."""
+        return new_uuid(self.environment.chance) if self.structure.settings.assign_part_uuids else ""
+
+    def check_part_moves_enabled(self) -> None:
+        """Raises SupportIsDisabled."""
+        if not self.structure.settings.part_moves_between_shards_enable:
+            raise SupportIsDisabled(
+                "Moving parts between shards is experimental: set the table setting part_moves_between_shards_enable"
+            )
 
     def activate(self, part: StoredPart) -> None:
         """Activate a part and wake merge selection."""

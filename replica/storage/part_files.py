@@ -2,7 +2,8 @@
 
 The files of a part, in this order: the data file (named by its codec), `columns.txt` and `count.txt` (as in a
 part of ClickHouse), `checksums.txt` (`replica.storage.checksums`). A part of an altered table also has
-`metadata_version.txt` and `column_ids.json`, and one with data that will expire has `ttl.txt`.
+`metadata_version.txt` and `column_ids.json`, one with data that will expire has `ttl.txt`, and one
+with a UUID has `uuid.txt`.
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ CHECKSUMS_FILE = "checksums.txt"
 VERSION_FILE = "metadata_version.txt"
 IDS_FILE = "column_ids.json"
 VERSION_FILES = (VERSION_FILE, IDS_FILE)
+UUID_FILE = "uuid.txt"
 FILES_IN_A_PART = 4
 
 BATCH_ROWS = 1 << 17  # a part with more rows is decoded in batches
@@ -53,7 +55,8 @@ _KNOWN_FILES = {
     VERSION_FILE: 3,
     IDS_FILE: 4,
     TTL_FILE: 5,
-    CHECKSUMS_FILE: 6,
+    UUID_FILE: 6,
+    CHECKSUMS_FILE: 7,
 }
 
 
@@ -72,6 +75,22 @@ class PartImage:
     @property
     def metadata_version(self) -> int:
         return int(dict(self.files.files).get(VERSION_FILE, 0))
+
+    @property
+    def uuid(self) -> str:
+        """Empty if the part has none."""
+        return dict(self.files.files).get(UUID_FILE, b"").decode()
+
+    def with_uuid(self, uuid: str) -> PartImage:
+        """Add `uuid.txt` to a newly built part, unless `uuid` is empty. The part's checksum covers it."""
+        if not uuid:
+            return self
+        *files, _ = self.files.files
+        contents, added = dict(self.files.files), (UUID_FILE, uuid.encode())
+        stored = _stored_checksums(contents)
+        checksums = replace(stored, files=(*stored.files, _file_checksum(*added)))
+        listed = PartFiles((*files, added, (CHECKSUMS_FILE, checksums.to_text().encode())))
+        return PartImage(listed, checksums.header(_stored_text(contents, COLUMNS_FILE)))
 
     @property
     def size(self) -> int:
@@ -196,8 +215,8 @@ def checked_header(part: PartFiles, codec: PartCodec) -> PartHeader:
 def _check_files(part: PartFiles, codec: PartCodec) -> None:
     contents = dict(part.files)
     versioned = VERSION_FILES if VERSION_FILE in contents else ()
-    expiring = (TTL_FILE,) if TTL_FILE in contents else ()
-    expected = [codec.file_name, COLUMNS_FILE, COUNT_FILE, *versioned, *expiring, CHECKSUMS_FILE]
+    optional = [name for name in (TTL_FILE, UUID_FILE) if name in contents]
+    expected = [codec.file_name, COLUMNS_FILE, COUNT_FILE, *versioned, *optional, CHECKSUMS_FILE]
     if sorted(name for name, _ in part.files) != sorted(expected):
         raise CorruptedData(f"a part must have the files {expected}, not {[name for name, _ in part.files]}")
     stored = _stored_checksums(contents)

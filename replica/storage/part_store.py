@@ -68,6 +68,7 @@ class StoredPart:
     metadata_version: int = 0
     ttl: tuple[TtlRange, ...] = ()
     has_mask: bool = False
+    uuid: str = ""
     ranges: tuple[str, Mapping[str, object]] | None = None  # for system.parts, with the TTL clause they belong to
     serial: int = field(default_factory=itertools.count().__next__, compare=False, repr=False)  # in this process
 
@@ -362,6 +363,7 @@ def _stored(name: PartName, image: PartImage, now: float) -> StoredPart:
         metadata_version=image.metadata_version,
         ttl=stored_ttl(image.files),
         has_mask=ROW_EXISTS in part_schema(image.files),
+        uuid=image.uuid,
     )
 
 

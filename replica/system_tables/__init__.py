@@ -21,6 +21,7 @@ from replica.system_tables.merges import MERGES
 from replica.system_tables.metrics import METRICS
 from replica.system_tables.mutations import MUTATIONS
 from replica.system_tables.part_log import PART_LOG
+from replica.system_tables.part_moves import PART_MOVES
 from replica.system_tables.parts import PARTS
 from replica.system_tables.queries import PROCESSES, QUERY_LOG
 from replica.system_tables.replicas import REPLICAS
@@ -52,6 +53,7 @@ SYSTEM_TABLES: dict[str, SystemTable] = {
     "metrics": METRICS,
     "mutations": MUTATIONS,
     "part_log": PART_LOG,
+    "part_moves_between_shards": PART_MOVES,
     "parts": PARTS,
     "processes": PROCESSES,
     "query_log": QUERY_LOG,

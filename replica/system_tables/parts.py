@@ -150,12 +150,16 @@ def _row(table: StoredTable, part: StoredPart) -> Row:
     return {
         "partition": table.structure.partition_key.value_of(name.partition_id),
         "name": str(name),
+        "uuid": part.uuid or NO_UUID,
         "part_type": "Wide" if is_wide(table, part) else "Compact",
         "part_storage_type": "Full",
         "active": active,
         "marks": marks(table, part),
         "rows": part.rows,
-        "files": FILES_IN_A_PART + bool(part.ttl) + (len(VERSION_FILES) if part.metadata_version else 0),
+        "files": FILES_IN_A_PART
+        + bool(part.ttl)
+        + bool(part.uuid)
+        + len(VERSION_FILES) * bool(part.metadata_version),
         "bytes_on_disk": part.bytes_on_disk,
         "data_compressed_bytes": compressed,
         "data_uncompressed_bytes": uncompressed,

@@ -106,6 +106,25 @@ class FetchPartition:
     part: str = ""
 
 
+@dataclass(frozen=True, slots=True)
+class MovePartToShard:
+    """ALTER TABLE … MOVE PART TO SHARD, which names the destination by its ZooKeeper `path`. Does not wait."""
+
+    database: str
+    table: str
+    part: str
+    path: str
+
+
+@dataclass(frozen=True, slots=True)
+class KillPartMove:
+    """KILL PART_MOVE_TO_SHARD for one row of system.part_moves_between_shards. The result has its `kill_status`."""
+
+    database: str
+    table: str
+    task_uuid: str
+
+
 PartitionCommand = (
     DropPartition
     | DropPart
@@ -115,4 +134,5 @@ PartitionCommand = (
     | ReplacePartition
     | MovePartition
     | FetchPartition
+    | MovePartToShard
 )

@@ -15,7 +15,7 @@ from replica.api.commands.entities import EntityCommand
 from replica.api.commands.faults import FaultCommand
 from replica.api.commands.inserts import BlockOutcome, InsertOptions
 from replica.api.commands.mutations import KillMutation, Mutate
-from replica.api.commands.partitions import PartitionCommand
+from replica.api.commands.partitions import KillPartMove, PartitionCommand
 from replica.api.commands.refresh import CreateRefreshableView, ModifyRefresh
 from replica.api.commands.system import SystemCommand
 from replica.api.commands.table_statements import CheckTable, NameCommand
@@ -30,6 +30,7 @@ Command = (
     | OptimizeTable
     | Mutate
     | KillMutation
+    | KillPartMove
     | AlterCommand
     | AlterTable
     | ModifyQuery

@@ -1,4 +1,4 @@
-"""Entries of types that nobody writes any more, or that this model lacks: kept, shown, refused, in nobody's way."""
+"""Obsolete and malformed entries are kept, shown and refused, and block no other entry."""
 
 from __future__ import annotations
 
@@ -10,12 +10,9 @@ from replica.protocol.log_entry import EntryType, LogEntry
 from tests.support.cluster import ROOT, Cluster, eventually, rows
 
 CLEAR = "format version: 4\ncreate_time: 2019-05-01 00:00:00\nsource replica: r1\nblock_id: \n"
-MOVES = "format version: 7\ncreate_time: 2026-01-15 10:26:00\nsource replica: r1\nblock_id: \nlog_entry_id: 1c2d\n"
 TEXTS = {
     EntryType.CLEAR_COLUMN: f"{CLEAR}clear_column\nmy\\tcol\nfrom\n0_0_9_999999999\n",
     EntryType.CLEAR_INDEX: f"{CLEAR}clear_index\nit\\'s\nfrom\n0_0_9_999999999\n",
-    EntryType.SYNC_PINNED_PART_UUIDS: f"{MOVES}sync_pinned_part_uuids\n\n",
-    EntryType.CLONE_PART_FROM_SHARD: f"{MOVES}clone_part_from_shard\n0_0_0_0\nsource_shard: /tables/02/t\n",
     EntryType.ALTER_METADATA: (
         f"{CLEAR}alter\nalter_version\n1\nhave_mutation\n0\ncolumns_str_size:\n2\nab\nmetadata_str_size:\n0\n\n"
     ),
@@ -39,9 +36,8 @@ async def test_it_is_kept_refused_by_name_and_holds_nobody(cluster: Cluster, kin
     await session.create(f"{ROOT}/log/log-", text.encode(), sequential=True)
     state = r2.table().state
     await eventually(lambda: len(state.queue) == 1 and next(iter(state.queue)).last_exception != "")
-    expected = REFUSALS.get(kind, f"Log entry queue-0000000000 is {kind}, which this model cannot execute")
     (row,) = (await r2.server.scan("system", "replication_queue")).to_pylist()
-    assert row["last_exception"].startswith(expected)
+    assert row["last_exception"].startswith(REFUSALS[kind])
     assert (row["type"], row["node_name"], row["num_tries"] >= 1) == (kind, "queue-0000000000", True)
     assert (await session.get(f"{ROOT}/replicas/r2/queue/queue-0000000000"))[0] == text.encode()
 
