@@ -197,6 +197,12 @@ def _link_folder(original: str, copy: str) -> int:
     return size
 
 
+def _uuid(channel: Channel, _connection: Any, _sql: bytes, _format: str, uuids: dict[str, str]) -> None:
+    for folder, uuid in uuids.items():
+        Path(folder, "uuid.txt").write_text(uuid)
+    channel.send({"result": []})
+
+
 def _remove(channel: Channel, _connection: Any, _sql: bytes, _format: str, folders: dict[str, str]) -> None:
     for folder in folders:
         shutil.rmtree(folder, ignore_errors=True)
@@ -214,4 +220,4 @@ def _send_output(channel: Channel, result: Any, *, more: bool = False) -> None:
     channel.send({"counts": counts, "more": more}, result.bytes())
 
 
-_CALLS = {"query": _query, "stream": _stream, "load": _load, "link": _link, "remove": _remove}
+_CALLS = {"query": _query, "stream": _stream, "load": _load, "link": _link, "uuid": _uuid, "remove": _remove}

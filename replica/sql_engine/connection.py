@@ -85,6 +85,9 @@ class ChildConnection:
     def link(self, parts: Mapping[str, str]) -> list[tuple[int, int]]:
         return [(rows, size) for rows, size in self._on_files("link", parts)]
 
+    def set_part_uuid(self, folder: str, uuid: str) -> None:
+        self._on_files("uuid", {folder: uuid})
+
     def remove(self, folders: Sequence[str]) -> None:
         self._on_files("remove", dict.fromkeys(folders, ""))
 

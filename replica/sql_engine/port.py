@@ -70,6 +70,10 @@ class Connection(Protocol):
         """
         ...
 
+    def set_part_uuid(self, folder: str, uuid: str) -> None:
+        """Give a folder that `link` has made the UUID that `_part_uuid` shows."""
+        ...
+
     def remove(self, folders: Sequence[str]) -> None:
         """Remove folders that `link` has made."""
         ...

@@ -29,6 +29,7 @@ def listed_parts(table: StoredTable, readable: Readable) -> list[dict[str, Any]]
     parts = (active[name] for name in readable(list(active)))
     return [
         {"name": str(p.name), "key": _key(table, p) + _variant(table, p), "rows": p.rows, "is_masked": p.has_mask}
+        | ({"uuid": p.uuid} if p.uuid else {})
         for p in parts
     ]
 

@@ -36,6 +36,7 @@ PLAN_NAMES = (
     "table-statements",
     "keeper-map",
     "ddl",
+    "part-moves",
     "dedupe",
     "partition-log",
 )

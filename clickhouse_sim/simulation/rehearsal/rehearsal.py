@@ -33,6 +33,7 @@ from clickhouse_sim.simulation.world.loop import SimulationError, run
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import CoordinationError
 from replica.api.errors import ClickHouseError, NotImplementedInModel
+from replica.protocol.log_entry import EntryType
 from replica.protocol.znodes import checked_replica_name, checked_table_path
 
 # Merges and cleanup change these in any run.
@@ -157,6 +158,9 @@ class Rehearsal:
             yield f"Some znodes cannot be read or decoded: {listed(table.gaps, 2)}."
         if not table.replicas:
             yield "The table has no replicas."
+        queued = (each for replica in table.replicas for each in replica.queue)
+        if any(each.entry and each.entry.type is EntryType.CLONE_PART_FROM_SHARD for each in queued):
+            yield "A replica is waiting for a part from another shard, and a rehearsal loads only one table."
 
     def _play(
         self, incident: Incident, steps: Sequence[Step] | None, seed: int, recording: Recording | None = None

@@ -26,17 +26,26 @@ from clickhouse_sim.simulation.runners.ddl_queue import DdlPlan, DdlReport, simu
 from clickhouse_sim.simulation.runners.keeper_map import KeeperMapPlan, KeeperMapReport, simulate_keeper_map
 from clickhouse_sim.simulation.runners.mutating import MutationReport, simulate_mutations
 from clickhouse_sim.simulation.runners.non_replicated import PlainReport, simulate_plain
+from clickhouse_sim.simulation.runners.part_moves import PartMovePlan, PartMoveReport, simulate_part_moves
 from clickhouse_sim.simulation.runners.replicated import simulate
 from clickhouse_sim.simulation.world.tape import Tape
 
 SinglePlan = (
-    Plan | PlainPlan | MutationPlan | KeeperMapPlan | DdlPlan | dedupe.DedupePlan | partition_log.PartitionLogPlan
+    Plan
+    | PlainPlan
+    | MutationPlan
+    | KeeperMapPlan
+    | PartMovePlan
+    | DdlPlan
+    | dedupe.DedupePlan
+    | partition_log.PartitionLogPlan
 )
 AnyReport = (
     Report
     | PlainReport
     | MutationReport
     | KeeperMapReport
+    | PartMoveReport
     | DdlReport
     | dedupe.DedupeReport
     | partition_log.PartitionLogReport
@@ -63,6 +72,7 @@ ALL_PLANS: Mapping[str, AnyPlan] = MappingProxyType(
         "table-statements": OneOf(TABLE_STATEMENTS),
         "keeper-map": KeeperMapPlan(),
         "ddl": DdlPlan(),
+        "part-moves": PartMovePlan(),
         "dedupe": OneOf((dedupe.IN_MEMORY, dedupe.DURABLE, dedupe.FULL)),
         "partition-log": OneOf((partition_log.WITHOUT_CACHE, partition_log.STANDARD, partition_log.CROWDED)),
     }
@@ -82,6 +92,8 @@ def play(seed: int, plan: AnyPlan, *, tape: Tape | None = None, recording: Recor
             return simulate_mutations(seed, plan, tape=tape, recording=recording)
         case DdlPlan():
             return simulate_ddl(seed, plan, tape=tape, recording=recording)
+        case PartMovePlan():
+            return simulate_part_moves(seed, plan, tape=tape, recording=recording)
         case KeeperMapPlan():
             return simulate_keeper_map(seed, plan, tape=tape, recording=recording)
         case dedupe.DedupePlan():

@@ -24,6 +24,7 @@ class Part:
     key: str
     rows: int
     is_masked: bool = False
+    uuid: str = ""
 
 
 @dataclass(frozen=True, slots=True)

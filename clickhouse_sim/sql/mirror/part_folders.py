@@ -121,4 +121,6 @@ def _keep(
     for part, path, (rows, size) in zip(parts, paths, found, strict=True):
         if rows != part.rows:
             raise DefinitionRefused(table)  # the engine puts these rows into other partitions
+        if part.uuid:
+            connection.set_part_uuid(path, part.uuid)
         yield part, PartFolder(path, size)

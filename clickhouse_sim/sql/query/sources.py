@@ -114,7 +114,11 @@ class ClusterSource:
         if self.has_rows:
             with self.servers.connect(local) as replica:
                 found = replica.execute(ListParts(name.database, name.table, self.sequential_consistency))
-        listed = [Part(PartName.parse(r["name"]), r["key"], r["rows"], r["is_masked"]) for r in found if r["rows"]]
+        listed = [
+            Part(PartName.parse(r["name"]), r["key"], r["rows"], r["is_masked"], r.get("uuid", ""))
+            for r in found
+            if r["rows"]
+        ]
 
         def read(batch: Sequence[Part], enough_rows: int | None = None) -> list[pa.Table]:
             schema = with_mask(columns) if any(each.is_masked for each in batch) else columns

@@ -280,5 +280,6 @@ async def test_a_part_keeps_its_uuid_until_its_data_is_rewritten(cluster: Cluste
         (uuid,) = await uuids(cluster, "r1")
         assert uuid not in seen if is_new else uuid == seen[-1], statement
         assert await uuids(cluster, "r2") == ([] if engine == "MergeTree" else [uuid])
+        assert await cluster.sql("SELECT DISTINCT toString(_part_uuid) FROM t", "r1") == [(uuid,)]
         seen.append(uuid)
     assert await cluster.sql("CHECK TABLE t SETTINGS check_query_single_value_result = 1", "r1") == [(1,)]

@@ -1,0 +1,11 @@
+"""The plan `part-moves` passes, and reaches the cases that its invariants are about."""
+
+from __future__ import annotations
+
+from clickhouse_sim.simulation.runners import part_moves
+from clickhouse_sim.simulation.runners.registry import ALL_PLANS, play
+
+
+def test_moves_finish_and_roll_back_under_faults() -> None:
+    reached = {name for seed in (1, 2) for name in play(seed, ALL_PLANS["part-moves"]).sometimes}
+    assert reached >= {part_moves.MOVED, part_moves.ROLLED_BACK, part_moves.MERGE_REFUSED}
