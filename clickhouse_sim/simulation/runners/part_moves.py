@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from clickhouse_sim.simulation.faults.injection import Faults
-from clickhouse_sim.simulation.harness.client import Habits, SimulatedClient
+from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.report import RunReport, run_fields
 from clickhouse_sim.simulation.harness.run import CONVERGENCE_SECONDS, pause, prepared, within
@@ -20,6 +20,7 @@ from clickhouse_sim.simulation.model.standard_table import DEFINITION, keys_in
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
 from clickhouse_sim.simulation.properties.nothing_goes_on import check_stops
+from clickhouse_sim.simulation.world.ailments import Habits
 from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import CoordinationError, Session
 from replica.api.commands import InsertOptions, InsertStatus, KillPartMove, MovePartToShard, OptimizeTable
