@@ -59,12 +59,16 @@ _COLUMNS = Columns.parse("""
 
 
 _LONGEST_COUNTER = 19  # digits that always fit a UInt64
+_NAMES = frozenset(("database", "table", "zookeeper_path", "replica_name"))  # they need no request to the coordinator
 _MERGES = frozenset({EntryType.MERGE_PARTS})
 _MUTATIONS = frozenset({EntryType.MUTATE_PART})
 
 
 async def _rows(asked: Asked) -> list[Row]:
-    rows = [_own(state, asked.now()) | await _asked_of_the_coordinator(state) for state in asked.replicated]
+    rows = [_own(state, asked.now()) for state in asked.replicated]
+    if not (asked.columns and _NAMES.issuperset(asked.columns)):
+        for row, state in zip(rows, asked.replicated, strict=True):
+            row |= await _asked_of_the_coordinator(state)
     rows += [_failed(each, asked) for each in asked.share.failed.values()]
     return sorted(rows, key=lambda row: (row["database"], row["table"]))
 
@@ -122,14 +126,14 @@ def _own(state: TableState, now: float) -> dict[str, Any]:
         "oldest_part_to_merge_to": _oldest_part(merges),
         "oldest_part_to_mutate_to": _oldest_part(mutations),
         "last_queue_update": int(state.last_queue_update),
-        "absolute_delay": int(_absolute_delay(state, now)),
+        "absolute_delay": int(absolute_delay(state, now)),
         "last_queue_update_exception": state.last_queue_update_exception,
         "zookeeper_exception": state.readonly_reason,
         "readonly_duration": None if readonly_since is None else int(max(0.0, now - readonly_since)),
     }
 
 
-def _absolute_delay(state: TableState, now: float) -> float:
+def absolute_delay(state: TableState, now: float) -> float:
     """Seconds behind (`StorageReplicatedMergeTree::getAbsoluteDelay`): since the oldest insert that is not done, else
     since the begin of a pull of the log that has not ended; since 1970 if none ever ended."""
     if state.last_queue_update == 0:
