@@ -28,7 +28,7 @@ def test_servers_that_stop(tmp_path):
         assert r2.sql("EXISTS own") == "0"
         chsim.run("kill", "r2")
         assert r1.sql(HOSTS, skip_unavailable_shards=1) == "1"
-        assert b"r2" in r1.request("CREATE DATABASE d ON CLUSTER c").data
+        assert b"r2" in r1.request("CREATE DATABASE d ON CLUSTER c SETTINGS distributed_ddl_task_timeout = 1").data
         chsim.run("start", "r2", "--no-wait")
         assert r1.sql(HOSTS) == r2.sql(HOSTS) == "2"  # r2 has its old URL
         chsim.run("kill", "coordinator")
