@@ -94,11 +94,11 @@ class EndpointClient:
 
     @contextmanager
     def insert(
-        self, database: str, table: str, schema: pa.Schema, options: InsertOptions | None = None
+        self, database: str, table: str, schema: pa.Schema, options: InsertOptions | None = None, first_block: int = 0
     ) -> Iterator[Insert]:
         """Open an INSERT statement, which lasts for the `with` block and takes any number of blocks."""
         request = {"database": database, "table": table, "options": json.loads(to_json(options or InsertOptions()))}
-        descriptor = flight.FlightDescriptor.for_command(json.dumps(request).encode())
+        descriptor = flight.FlightDescriptor.for_command(json.dumps({**request, "first_block": first_block}).encode())
         insert = Insert(self._client, self._address, self._seconds, descriptor, schema, self._secret)
         try:
             yield insert

@@ -7,6 +7,7 @@ import logging
 import os
 import resource
 import signal
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -15,6 +16,7 @@ from pathlib import Path
 from clickhouse_sim.access.credentials import Credentials
 from clickhouse_sim.access.secret import exposure_warning, secret_from
 from clickhouse_sim.cluster.folder import ClusterFolder, hold, write_ready
+from clickhouse_sim.daemons.flight_peers import FlightPeers
 from clickhouse_sim.daemons.ports import ddl_port, free_port
 from clickhouse_sim.daemons.process_host import ProcessHost
 from clickhouse_sim.daemons.process_log import log_to_stderr
@@ -201,9 +203,13 @@ def _apply_limits(settings: ServerSettings) -> None:
             )
 
 
+def _peer_addresses(options: ReplicaOptions) -> Callable[[], dict[str, str]]:
+    folder = options.cluster_folder
+    return partial(peers_in_folder, folder, options.name) if folder else partial(listed_peers, options.peers)
+
+
 def _service(options: ReplicaOptions, server: Server, endpoint: Endpoint, port: int) -> Service:
-    folder, name = options.cluster_folder, options.name
-    peers = partial(peers_in_folder, folder, name) if folder else partial(listed_peers, options.peers)
+    name, peers = options.name, _peer_addresses(options)
     member = Member(name, options.peers.get(name, f"{options.listen[0]}:{port}"), options.shard)
     servers = EndpointServers(member, LocalReplica(server, endpoint.answer), peers, options.topology)
     queries = RunningQueries(options.settings.max_concurrent_queries, server.queries)
@@ -242,4 +248,5 @@ def _environment(options: ReplicaOptions, workers: ThreadWorkers, transfer: Flig
         clock=WallClock(),
         chance=SystemChance(),
         query_engine=ViewEngine(),
+        peers=FlightPeers(_peer_addresses(options)),
     )

@@ -23,6 +23,9 @@ class Effect(Enum):
     KILL_PROGRAM = auto()
     DELAY_DDL = auto()
     LAG = auto()
+    FAIL_SHARD = auto()
+    RESEND = auto()
+    LOSE_POWER = auto()
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,12 +46,16 @@ class Fault:
 
     @property
     def needs_verify(self) -> bool:
-        return self.lasts or self.point is None or self.effect is Effect.KILL_PROGRAM
+        return self.lasts or self.point is None or self.effect in (Effect.KILL_PROGRAM, Effect.LOSE_POWER)
 
     @property
     def is_default(self) -> bool:
         """Few pipelines survive the others, so `chsim verify` runs them only on request."""
-        return self.effect not in (Effect.EVICT_IDS, Effect.LOSE_DISK, Effect.KILL_PROGRAM)
+        return self.effect not in (Effect.EVICT_IDS, Effect.LOSE_DISK, Effect.LOSE_POWER, Effect.KILL_PROGRAM)
+
+    @property
+    def needs_shards(self) -> bool:
+        return self.point in (Point.BETWEEN_SHARDS, Point.BEFORE_DISTRIBUTED_SEND, Point.AFTER_DISTRIBUTED_SEND)
 
     @property
     def needs_replication(self) -> bool:
@@ -82,6 +89,12 @@ FAULTS = {
         _kill(Point.AFTER_COMMIT, "after the first commit"),
         _kill(Point.BETWEEN_PARTITIONS, "after committing one of several partitions"),
         _kill(Point.BETWEEN_TABLE_AND_VIEW, "before the rows reach a materialized view"),
+        Fault("shard-failure", Point.BETWEEN_SHARDS, Effect.FAIL_SHARD, "One shard fails, and another gets its rows"),
+        _kill(Point.BEFORE_DISTRIBUTED_SEND, "with acknowledged rows in its send queue"),
+        _kill(Point.AFTER_DISTRIBUTED_SEND, "after sending a queued block, which it then sends again"),
+        Fault(
+            "resent-block", Point.AFTER_DISTRIBUTED_SEND, Effect.RESEND, "A queued block is sent to its shard twice"
+        ),
         Fault(
             "session-lost-before-commit",
             Point.BEFORE_COMMIT,
@@ -142,6 +155,12 @@ FAULTS = {
             Point.BEFORE_RESPONSE,
             Effect.LOSE_DISK,
             "The replica responds, then loses its parts before others fetch them",
+        ),
+        Fault(
+            "power-loss-before-distributed-send",
+            Point.BEFORE_DISTRIBUTED_SEND,
+            Effect.LOSE_POWER,
+            "The replica is killed, and loses the queued blocks that it has not synced",
         ),
         Fault(
             "kill-program-before-insert",

@@ -12,7 +12,7 @@ from typing import Any, NoReturn, Protocol
 from clickhouse_sim.faults.catalog import Effect, Fault, fault_named
 from coordinator.api import Coordinator, NoNode
 from replica.api.commands import ArmFault, FaultCommand
-from replica.api.errors import BadArguments, TableIsReadOnly, TooManyParts, UnknownStatusOfInsert
+from replica.api.errors import BadArguments, NetworkError, TableIsReadOnly, TooManyParts, UnknownStatusOfInsert
 from replica.api.fault_points import ConnectionDropped, CoordinatorOutage, Point
 from replica.dedup.hashes import HashKind
 from replica.protocol.znodes import TableZnodes
@@ -42,7 +42,7 @@ class _Armed:
 
 
 class Injector(FaultPoints):
-    """Other replicas can fetch from the server only while `sends_allowed` is set."""
+    """Other replicas can fetch from the server, and its send queues work, only while `sends_allowed` is set."""
 
     def __init__(self, host: Host, coordinator: Coordinator) -> None:
         self._host = host
@@ -71,7 +71,7 @@ class Injector(FaultPoints):
     async def reach(self, point: Point, table: str, zookeeper_path: str = "") -> None:
         if zookeeper_path and point is Point.BLOCK_NUMBER_ALLOCATED:
             self._written_paths.add(zookeeper_path)
-        if point is Point.BEFORE_SENDING_PART:
+        if point in (Point.BEFORE_SENDING_PART, Point.BEFORE_DISTRIBUTED_SEND):
             await self.sends_allowed.wait()
         elif point is Point.BEFORE_QUORUM:
             self.sends_allowed.set()
@@ -87,7 +87,7 @@ class Injector(FaultPoints):
     async def fire(self, fault: Fault, table: str, seconds: float) -> None:
         log.warning("%s: injecting the fault %s", table, fault.name)
         match fault.effect:
-            case Effect.KILL_REPLICA:
+            case Effect.KILL_REPLICA | Effect.LOSE_POWER:
                 self._host.crash()
             case Effect.LOSE_DISK:
                 self._host.lose_disk()
@@ -97,6 +97,10 @@ class Injector(FaultPoints):
                 raise CoordinatorOutage
             case Effect.READ_ONLY:
                 raise TableIsReadOnly(f"Table is in readonly mode: {table} (injected fault)")
+            case Effect.FAIL_SHARD:
+                raise NetworkError("The connection to the shard was lost (injected fault)")
+            case Effect.RESEND:
+                raise NetworkError("The shard's response was lost (injected fault)")
             case Effect.TOO_MANY_PARTS:
                 raise TooManyParts(f"Too many parts in table {table} (injected fault)")
             case Effect.QUORUM_TIMEOUT:

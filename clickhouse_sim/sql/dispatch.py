@@ -40,6 +40,7 @@ from clickhouse_sim.sql.select import Answer, Query
 from clickhouse_sim.sql.servers import Member, Replica, Servers
 from clickhouse_sim.sql.session import ContextChange, Session
 from clickhouse_sim.sql.setting_rules import for_fixed_rows
+from clickhouse_sim.sql.sharded_insert import as_one_statement, per_shard
 from clickhouse_sim.sql.show import DescribeQuery, ExistsTable, Question, ShowTables
 from clickhouse_sim.sql.statements import Parsed, Statement
 from clickhouse_sim.sql.table_statements import run_check
@@ -172,11 +173,14 @@ class Dispatcher:
             return run.describe(step, replica)
 
     def _insert(self, step: InsertStatement, memory: Reservation) -> Iterator[PendingInsert]:
-        with self._local() as replica:
-            schema = run.schema_of(replica, step.database, step.table)
-            blocks = run.inserted_blocks(step, schema, self._servers, self.data, self.cancellation, memory)
-            with closing(blocks):
-                yield PendingInsert(replica, step.database, step.table, *queued_only_if_small(step.options, blocks))
+        for each, servers in per_shard(step, self._servers):
+            with servers.connect(servers.local()) as replica:
+                schema = run.schema_of(replica, each.database, each.table)
+                with closing(
+                    run.inserted_blocks(each, schema, servers, self.data, self.cancellation, memory)
+                ) as blocks:
+                    rows = as_one_statement(each, servers, *queued_only_if_small(each.options, blocks))
+                    yield PendingInsert(replica, each.database, each.table, *rows)
 
     def _create_derived(self, step: DerivedCreate, parsed: Parsed, memory: Reservation) -> Iterator[Result]:
         with self._local() as replica:

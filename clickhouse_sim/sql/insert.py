@@ -13,7 +13,7 @@ from clickhouse_sim.formats.insert_data import listed_columns, read_insert_data,
 from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.sql.columns import matched_columns
 from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.query_settings import INSERT_SETTINGS, amount, engine_settings, insert_options, view_settings
+from clickhouse_sim.sql.query_settings import INSERT_SETTINGS, engine_settings, insert_options, view_settings
 from clickhouse_sim.sql.references import Reference, TableName, identifier
 from clickhouse_sim.sql.select import Query, query_of
 from clickhouse_sim.sql.setting_rules import refuse_settings
@@ -110,8 +110,6 @@ def parse_insert(tree: Node, context: Context, data: str | None = None) -> Inser
     if "table_function" in tree or "partition_by" in tree:
         raise NotImplementedInModel("INSERT INTO FUNCTION is not supported: insert into a table")
     refuse_settings("INSERT", context.settings)
-    if amount(context.settings.get("insert_shard_id", "0")) > 1:
-        raise NotImplementedInModel("Setting insert_shard_id is not supported above 1: the cluster has one shard")
     listed = children(tree, "columns")
     matchers = "" if all(each["type"] == "Identifier" for each in listed) else ", ".join(map(to_sql, listed))
     columns = () if matchers else tuple(each["name"] for each in listed)

@@ -18,6 +18,7 @@ from typing import Any
 from clickhouse_sim.formats.settings import BLOCK_DEFAULTS
 from replica.api.commands import InsertOptions
 from replica.api.errors import AccessDenied, BadArguments, ClickHouseError, NotImplementedInModel, UnknownSetting
+from replica.distributed.settings import SendSettings
 from replica.expression.settings import is_function_setting
 from replica.protocol.quoting import abbreviated, did_you_mean
 from replica.quorum.size import quorum_size
@@ -46,13 +47,21 @@ _WITHHELD = (
 _NOT_FOR_VIEWS = re.compile(r"^(input_|output_)?format_|threads|^sql_compatible_division")  # the last is for parsing
 
 # Settings with two names.
-_SAME = {"async_insert_busy_timeout_ms": "async_insert_busy_timeout_max_ms"}
+_SAME = {
+    "async_insert_busy_timeout_ms": "async_insert_busy_timeout_max_ms",
+    "insert_distributed_sync": "distributed_foreground_insert",
+    "insert_distributed_timeout": "distributed_background_insert_timeout",
+}
 
 INSERT_SETTINGS: Mapping[str, type] = {
     field.name: int if field.default is None else type(field.default)
     for field in fields(InsertOptions)
-    if field.name not in ("row_source", "view_settings")
+    if field.name not in ("row_source", "view_settings", "distributed_depth", "statement_id")
 }
+_OF_DISTRIBUTED = [
+    each.name for each in fields(SendSettings) if not re.search("insert_block|materialized", each.name)
+]
+"""What `chsim insert` accepts besides. It reads the blocks and columns itself."""
 
 _MOST_DIGITS = 18
 _DOUBLE = re.compile(r"-?[0-9]{1,9}(\.[0-9]{1,9})?", re.ASCII)
@@ -196,14 +205,17 @@ def insert_options(settings: Mapping[str, str]) -> InsertOptions:
     Raises UnknownSetting, which names the nearest one, and BadArguments for a value that does not fit.
     """
     settings = {_SAME.get(name, name): value for name, value in settings.items()}
+    of_distributed = tuple((name, settings.pop(name)) for name in sorted(_OF_DISTRIBUTED) if name in settings)
     kinds = INSERT_SETTINGS
     for name in settings:
         if name not in kinds:
+            known = [*kinds, *_OF_DISTRIBUTED]
             raise UnknownSetting(
-                f"unknown INSERT setting {name}.{did_you_mean(name, kinds)} Supported settings: {', '.join(kinds)}."
+                f"unknown INSERT setting {name}.{did_you_mean(name, known)} Supported settings: {', '.join(known)}."
             )
     values: dict[str, Any] = {name: _typed(name, value, kinds[name]) for name, value in settings.items()}
-    options = InsertOptions(**values)
+    options = InsertOptions(**values, view_settings=of_distributed)
+    SendSettings.of(options)
     quorum_size(options.insert_quorum)
     return options
 

@@ -3,32 +3,32 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 
 from clickhouse_sim.sql.context import Context, name_at
-from clickhouse_sim.sql.query_settings import amount
+from clickhouse_sim.sql.query_settings import INSERT_SETTINGS, amount, checked_settings, insert_options, view_settings
 from replica.api.commands import (
     Action,
     ControlView,
     DropReplica,
     FlushAsyncInserts,
+    FlushDistributed,
     ReloadDictionaries,
     RestartReplica,
     RestoreReplica,
     SwitchAction,
+    SwitchDistributedSends,
     SyncMode,
     SyncReplica,
     SystemCommand,
     ViewAction,
 )
 from replica.api.errors import BadArguments, NotImplementedInModel, SqlSyntaxError
-from replica.sql_engine.syntax import Node
+from replica.sql_engine.syntax import Node, settings_of
 
-# There are no caches or other disks, and logs and inserts through Distributed tables are not buffered.
-_NOTHING_TO_DO = re.compile(
-    r"FLUSH (LOGS|DISTRIBUTED)|(CLEAR|DROP) [A-Z ]*CACHES?|(STOP|START) MOVES"
-    r"|(STOP|START) DISTRIBUTED SENDS"
-)
-_SUPPORTED = "STOP, START, or SYNC, RESTART, RESTORE or DROP REPLICA, or FLUSH ASYNC INSERT QUEUE"
+# There are no caches or other disks, and logs are not buffered.
+_NOTHING_TO_DO = re.compile(r"FLUSH LOGS|(CLEAR|DROP) [A-Z ]*CACHES?|(STOP|START) MOVES")
+_SUPPORTED = "STOP, START, or SYNC, RESTART, RESTORE or DROP REPLICA, or FLUSH DISTRIBUTED or ASYNC INSERT QUEUE"
 
 
 def parse_system(tree: Node, context: Context) -> list[SystemCommand]:
@@ -42,6 +42,14 @@ def _command(kind: str, tree: Node, context: Context) -> SystemCommand:
     match kind.split(" ", 1):
         case [verb, "VIEW" | "VIEWS"] if verb in list(ViewAction):
             return ControlView(ViewAction(verb), database if table else "", table)
+        case ["STOP" | "START" as verb, "DISTRIBUTED SENDS"]:
+            return SwitchDistributedSends(verb == "STOP", database if table else "", table)
+        case ["FLUSH", "DISTRIBUTED"]:
+            changed = checked_settings(settings_of(tree.get("query_settings")))
+            options = insert_options({name: text for name, text in changed.items() if name in INSERT_SETTINGS})
+            return FlushDistributed(
+                database, table, replace(options, view_settings=view_settings(changed)), (*changed,)
+            )
         case ["STOP" | "START" as verb, action]:
             if action not in list(Action) or tree.get("volume"):
                 raise NotImplementedInModel(f"SYSTEM {kind}: supported actions are {', '.join(Action)}, for tables")

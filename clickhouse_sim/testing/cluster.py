@@ -157,7 +157,7 @@ class ThrowawayCluster:
         self.call(self.replicas.catch_up_with_ddl([replica], _DDL_SECONDS))
 
     def wait_until_synced(self, timeout: float = 60.0) -> None:
-        """Flush asynchronous inserts, and wait for parts, merges, ALTERs and mutations on the running replicas.
+        """Flush asynchronous inserts and send queues, and wait for parts, merges, ALTERs and mutations.
 
         Raises TimeoutExceeded, Unfinished, and ConnectionDropped if no replica is running.
         """

@@ -13,6 +13,8 @@ from contextvars import Context, ContextVar, copy_context
 from dataclasses import dataclass, field
 from typing import Any, NoReturn, TypeVar
 
+import pyarrow as pa
+
 from clickhouse_sim.faults.injector import Injector
 from clickhouse_sim.simulation.world.disk import SimulatedDisk
 from clickhouse_sim.simulation.world.disk_image import DiskImage
@@ -22,10 +24,11 @@ from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.clients.delivery import Delivery, Message
 from coordinator.clients.local_client import LocalCoordinator
 from coordinator.clients.local_service import LocalService
+from replica.api.commands import BlockOutcome, Command, InsertOptions
 from replica.api.errors import NetworkError
 from replica.api.fault_points import ConnectionDropped
 from replica.runtime.clock import WallClock
-from replica.runtime.environment import Environment, PartFiles, PartRequest, PartSource, Workers
+from replica.runtime.environment import Environment, PartFiles, PartRequest, PartSource, Peer, Peers, Workers
 from replica.runtime.randomness import SystemChance
 from replica.service.server import Server, ServerConfig
 from replica.storage.part_codec import ArrowCodec
@@ -91,6 +94,7 @@ class ReplicaHost:
             chance=chance,
             query_engine=ViewEngine(),
             fault_points=self.injector,
+            peers=ports,
         )
         self.server = shared.make_server(environment, config)
         self.running = self._loop.create_task(self.server.run(), context=self._context.copy())
@@ -146,7 +150,7 @@ class ReplicaHost:
 
 
 @dataclass(frozen=True)
-class _GatedPorts(Delivery):
+class _GatedPorts(Delivery, Peers):
     """The network, part transfer and workers of one replica, without latency."""
 
     name: str
@@ -171,3 +175,31 @@ class _GatedPorts(Delivery):
 
     async def stop(self) -> None:
         """There is no listener to close."""
+
+    def connect(self, name: str) -> Peer:
+        self.gate.check()
+        if (host := self.shared.running.get(name)) is None:
+            raise NetworkError(f"Cannot connect to {name}")
+        return _Peer(self.gate, host)
+
+
+@dataclass(frozen=True, slots=True)
+class _Peer:
+    """Another replica, as the owner of `gate` reaches it."""
+
+    gate: Gate
+    host: ReplicaHost
+
+    async def execute(self, command: Command) -> list[dict[str, Any]]:
+        self.gate.check()
+        return await self.host.call(self.host.server.execute(command))
+
+    async def insert(
+        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
+    ) -> BlockOutcome:
+        self.gate.check()
+        return await self.host.call(self.host.server.insert(database, table, options, source_number, block))
+
+    async def scan(self, database: str, table: str, columns: list[str] | None = None) -> pa.Table:
+        self.gate.check()
+        return await self.host.call(self.host.server.scan(database, table, columns))

@@ -22,9 +22,10 @@ from clickhouse_sim.testing.replica_host import NO_TIMEOUT_SECONDS, ReplicaHost,
 from coordinator.api import SessionLost
 from coordinator.clients.local_service import LocalService
 from replica.api.commands import Action, FlushAsyncInserts, ListTables, SyncMode, SyncReplica
-from replica.api.errors import BadArguments, KeeperException, TableIsReadOnly, Unfinished
+from replica.api.errors import BadArguments, ClickHouseError, KeeperException, TableIsReadOnly, Unfinished
 from replica.api.fault_points import ConnectionDropped
 from replica.background.attach import FORCE_FILE
+from replica.distributed.table import DistributedTable
 from replica.metadata.settings import ServerSettings
 from replica.protocol.log_entry import MERGE_TYPES
 from replica.protocol.macros import ConfiguredNames
@@ -34,6 +35,7 @@ from replica.service.server import ServerConfig
 from replica.state.replicated import TableState
 
 _POLL_SECONDS = 0.005
+_SEND_ATTEMPTS = 5  # more than the faults of one run
 
 
 class ReplicaSet:
@@ -104,10 +106,37 @@ class ReplicaSet:
         await asyncio.gather(*map(self.start, self.names))
 
     async def flush(self) -> None:
-        """Flush the asynchronous inserts. A fault may kill a replica meanwhile."""
-        for host in list(self.running.values()):
-            with suppress(ConnectionDropped):
-                await host.call(host.server.execute(FlushAsyncInserts()))
+        """Flush the asynchronous inserts, and the send queues that are not stopped and can reach their shard.
+
+        A fault may kill a replica meanwhile.
+        """
+        failures = 0
+        while True:  # rows that one server sends may be queued again on the next
+            for host in list(self.running.values()):
+                with suppress(ConnectionDropped):
+                    await host.call(host.server.execute(FlushAsyncInserts()))
+            queues = [(host, table) for host, table in self._sending() if table.sends_allowed.is_set()]
+            if not queues or failures >= _SEND_ATTEMPTS * len(queues):
+                return
+            for host, table in queues:
+                try:
+                    await host.call(table.flush())
+                except ClickHouseError:
+                    failures += 1
+
+    def _sending(self) -> list[tuple[ReplicaHost, DistributedTable]]:
+        """Return the Distributed tables of running replicas that have queued files."""
+        tables = ((host, table) for host in self.running.values() for table in host.server.views.distributed.values())
+        return [(host, table) for host, table in tables if any(each.folder.pending for each in table.queues.values())]
+
+    async def _finish_sends(self) -> None:
+        """Raises Unfinished if rows stay in a send queue."""
+        if self._sending():
+            await self.flush()
+        for host, table in self._sending():
+            errors = (each.last_exception for each in table.queues.values() if each.last_exception)
+            reason = next(errors, "more rows keep arriving") if table.sends_allowed.is_set() else "sends are stopped"
+            raise Unfinished(f"Rows of {table.full_name} are still queued on {host.name}: {reason}")
 
     async def catch_up_with_ddl(self, names: Sequence[str], seconds: float | None = None) -> None:
         """Wait until those of these replicas that run have executed the DDL queue."""
@@ -116,7 +145,8 @@ class ReplicaSet:
                 await host.call(host.server.ddl_queue.catch_up(seconds))
 
     async def sync(self) -> None:
-        """Wait until every running replica has the parts in the log."""
+        """Wait until every running replica has the parts in the log, after the send queues. Raises Unfinished."""
+        await self._finish_sends()
         for host in list(self.running.values()):
             for table in await self.tables(host):
                 command = SyncReplica(table["database"], table["name"], SyncMode.LIGHTWEIGHT)

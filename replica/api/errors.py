@@ -396,6 +396,10 @@ class CannotDecompress(ClickHouseError):
     code, name = 271, "CANNOT_DECOMPRESS"
 
 
+class DistributedInJoinSubqueryDenied(ClickHouseError):
+    code, name = 288, "DISTRIBUTED_IN_JOIN_SUBQUERY_DENIED"
+
+
 class AllConnectionTriesFailed(ClickHouseError):
     code, name = 279, "ALL_CONNECTION_TRIES_FAILED"
 
@@ -654,6 +658,26 @@ class TableIsBeingRestarted(ClickHouseError):
 
 class DeduplicationIsNotPossible(ClickHouseError):
     code, name = 764, "DEDUPLICATION_IS_NOT_POSSIBLE"
+
+
+class StorageRequiresParameter(ClickHouseError):
+    code, name = 55, "STORAGE_REQUIRES_PARAMETER"
+
+
+class AllReplicasAreStale(ClickHouseError):
+    code, name = 369, "ALL_REPLICAS_ARE_STALE"
+
+
+class DistributedTooManyPendingBytes(ClickHouseError):
+    code, name = 574, "DISTRIBUTED_TOO_MANY_PENDING_BYTES"
+
+
+class InvalidShardId(ClickHouseError):
+    code, name = 577, "INVALID_SHARD_ID"
+
+
+class TooLargeDistributedDepth(ClickHouseError):
+    code, name = 581, "TOO_LARGE_DISTRIBUTED_DEPTH"
 
 
 class KeeperException(ClickHouseError):

@@ -19,7 +19,10 @@ class Point(StrEnum):
     BEFORE_QUORUM = "before-quorum"
     BETWEEN_PARTITIONS = "between-partitions"
     BETWEEN_TABLE_AND_VIEW = "between-table-and-view"
+    BETWEEN_SHARDS = "between-shards"  # a Distributed table writes to a shard other than its first
     BEFORE_RESPONSE = "before-response"
+    BEFORE_DISTRIBUTED_SEND = "before-distributed-send"  # a send queue has read a file or a batch
+    AFTER_DISTRIBUTED_SEND = "after-distributed-send"  # the shard has acknowledged it; the files are still there
     BEFORE_SENDING_PART = "before-sending-part"
     BEFORE_READ = "before-read"
     BEFORE_QUEUE = "before-queue"  # a table selects its next queue entries or, without a queue, merges and mutations

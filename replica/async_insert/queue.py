@@ -191,7 +191,7 @@ class AsyncInserts:
         if isinstance(outcome, BlockOutcome) and outcome.status in (InsertStatus.STORED, InsertStatus.DUPLICATE):
             self._buffers.flushed(buffer.shape, flush.get_loop().time())
         for number, insert in enumerate(buffer.inserts):
-            end = _answer(outcome, number) if isinstance(outcome, BlockOutcome) else outcome
+            end = _answer(outcome, number, insert) if isinstance(outcome, BlockOutcome) else outcome
             rows, size, emptied = insert.block.num_rows, insert.block.nbytes, replace(insert, block=_NO_ROWS)
             self.log.append(
                 FlushedInsert(
@@ -238,8 +238,10 @@ def _without_answer(
     return BlockOutcome(0, rows, (part,), str(deduplication))
 
 
-def _answer(outcome: BlockOutcome, number: int) -> BlockOutcome:
+def _answer(outcome: BlockOutcome, number: int, insert: QueuedInsert) -> BlockOutcome:
     """Return one insert's share of the outcome of its batch."""
+    if not outcome.inserts:  # a Distributed table passes the batch on as one insert
+        return replace(outcome, rows=insert.block.num_rows)
     parts = outcome.inserts[number]
     rows = sum(part.rows for part in parts)
     return replace(outcome, rows=rows, parts=parts, inserts=())

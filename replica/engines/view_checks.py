@@ -111,7 +111,8 @@ async def _checked_view(view: CreateView, views: Views, workers: Workers) -> Cre
         text = view.select
         source_schema = with_queue_columns(views.storage_schema(source), engine_name(views.definition(source)))
     if view.inner is None:
-        views.storage((view.target_database, view.target_table))
+        if (last := views.written((view.target_database, view.target_table))[-1]) not in views.distributed:
+            views.storage(last)
         target = views.storage_schema((view.target_database, view.target_table))
     else:
         target = await workers.run("compile table", partial(compile_schema, view.inner))

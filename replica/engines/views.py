@@ -5,7 +5,7 @@ Materialized views, Alias and Distributed tables forward to a target (StorageMat
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 from replica.api.commands import (
     ColumnDefinition,
@@ -17,6 +17,7 @@ from replica.api.commands import (
     CreateView,
     Definition,
     Dependent,
+    InsertOptions,
 )
 from replica.api.errors import (
     NotImplementedInModel,
@@ -27,6 +28,8 @@ from replica.api.errors import (
     UnknownTable,
     UnsupportedMethod,
 )
+from replica.distributed.settings import SendSettings
+from replica.distributed.table import DistributedTable
 from replica.engines.merge_tree import PlainTable
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.metadata.clauses import engine_name
@@ -70,6 +73,7 @@ class Views:
         self._definitions: dict[Name, Dependent] = {}
         self._schemas: dict[Name, TableSchema] = {}
         self.failed: dict[Name, FailedTable] = {}
+        self.distributed: dict[Name, DistributedTable] = {}
 
     def __iter__(self) -> Iterator[Dependent]:
         """In order of name."""
@@ -132,15 +136,17 @@ class Views:
             advice = did_you_mean(database, self._databases) or " Create it with CREATE DATABASE"
             raise UnknownDatabase(f"Database {database} does not exist.{advice}")
 
-    def chain(self, name: Name) -> list[Name]:
+    def chain(self, name: Name, ends_at: Callable[[Name], bool] = lambda name: False) -> list[Name]:
         """Return the name and those that it forwards to, in order. Raises as `definition`, and TooDeepRecursion."""
         names, definition = [name], self.definition(name)
         while isinstance(definition, Forwarder):
             target = (definition.target_database, definition.target_table)
-            if target in names:
+            if target in names and not ends_at(names[-1]):
                 raise TooDeepRecursion(f"Table {'.'.join(target)} forwards to itself: drop it")
             if target[0] == "system" and isinstance(definition, CreateDistributed):
                 raise TableIsReadOnly(f"Table {'.'.join(name)} forwards to a system table: use it only in a SELECT")
+            if ends_at(names[-1]):
+                break
             if self.find(target) is None and isinstance(self.get(name), CreateView):
                 of = f"view {'.'.join(name)}"
                 if isinstance(definition, CreateAlias):
@@ -152,8 +158,32 @@ class Views:
             definition = self.definition(target)
         return names
 
+    def written(self, name: Name, options: InsertOptions | None = None) -> list[Name]:
+        """Return the `chain` of an insert. It ends at a Distributed table that writes to other servers."""
+
+        def is_sharded(each: Name) -> bool:
+            table = self.distributed.get(each)
+            return table is not None and not table.is_local(SendSettings.of(options or InsertOptions()))
+
+        return self.chain(name, is_sharded)
+
+    def read(self, name: Name) -> list[Name]:
+        """Return the `chain` as far as this server has it. Only others may have a Distributed table's target."""
+
+        def lacks_target(each: Name) -> bool:
+            found = self.get(each)
+            is_missing = isinstance(found, CreateDistributed) and not self.find(
+                (found.target_database, found.target_table)
+            )
+            return is_missing and each in self.distributed
+
+        return self.chain(name, lacks_target)
+
     def empty_snapshot(self, name: Name) -> Snapshot:
         """Return a table as a view or mutation reads it, without rows."""
+        if self.written(name)[-1] in self.distributed:
+            schema = self.schema(name)
+            return Snapshot(schema.stored.arrow_schema.empty_table(), schema, "", {"is_gathered": "1"})
         schema, held = self.schema(name), self.definition(self.chain(name)[-1])
         engine = Merging.of(held).copy_engine if isinstance(held, CreateTable) else ""
         as_rows = isinstance(self.definition(name), Forwarder | CreatePlainView) or engine_name(held) in (
@@ -191,7 +221,7 @@ class Views:
     def schema(self, name: Name) -> TableSchema:
         """Return the columns that a name shows. Raises as `chain`."""
         if isinstance(self.definition(name), CreateAlias):
-            return self.schema(self.chain(name)[1])
+            return self.schema(self.written(name)[1])
         if name in self._tables:
             return self._tables[name].state.structure.schema
         if is_parameterized(self.get(name)):
@@ -200,8 +230,9 @@ class Views:
             )
         return self._memory[name].schema if name in self._memory else self._schemas[name]
 
-    def storage_schema(self, name: Name) -> TableSchema:
-        return self.schema(self.chain(name)[-1])
+    def storage_schema(self, name: Name, options: InsertOptions | None = None) -> TableSchema:
+        """Return the columns of the table that receives an insert under this name."""
+        return self.schema(self.written(name, options)[-1])
 
     def columns(self, name: Name) -> tuple[ColumnDefinition, ...]:
         """Return the columns of its CREATE statement; none for an Alias without a target."""
@@ -211,6 +242,6 @@ class Views:
         if not isinstance(definition, CreateAlias):
             return definition.columns
         try:
-            return self.columns(self.chain(name)[1])
+            return self.columns(self.written(name)[1])
         except (UnknownTable, UnknownDatabase, TooDeepRecursion, TableIsReadOnly):
             return ()

@@ -7,20 +7,24 @@ neither does a source that is itself a view.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 
 import pyarrow as pa
 
 from replica.api.commands import BlockOutcome, CreateAlias, CreateDistributed, CreateView, InsertOptions
 from replica.api.errors import TooDeepRecursion
-from replica.dedup.mode import Deduplication
+from replica.dedup.mode import Deduplication, deduplication_of
 from replica.dedup.tokens import SourceToken
+from replica.distributed.sink import DistributedSink, Statement
+from replica.distributed.table import DistributedTable
 from replica.engines.reads import Reads
 from replica.engines.views import Name, Table, Views
 from replica.expression import complete
 from replica.expression.conversion import converted_insert
-from replica.insert.dependents import Dependent, Passage, Route
-from replica.insert.memory_sink import insert_into_memory
+from replica.insert.dependents import Dependent, Passage, Route, Sharded
+from replica.insert.memory_sink import insert_into_memory, prepare_for_views
+from replica.insert.sink import push_to_views
 from replica.runtime.environment import OtherTables, Snapshot, Workers
 from replica.schema import TableSchema, conform
 from replica.state.memory import MemoryTable
@@ -34,23 +38,46 @@ class Writes:
         self._views = views
         self._workers = workers
         self._reads = Reads(views, workers)
+        self._statements: dict[str, Statement] = {}
 
     async def insert(self, name: Name, options: InsertOptions, source_number: int, block: pa.Table) -> BlockOutcome:
-        table = self._target(name)
+        table = self._target(name, options)
         block, route = await self._forwarded(name, block, options), await self._route(name, options)
+        token = SourceToken(block.num_rows, options.insert_deduplication_token, source_number)
+        if isinstance(table, DistributedTable):
+            return await self._insert_sharded(table, options, [token], block, route, is_async=False)
         if isinstance(table, MemoryTable):
-            token = SourceToken(block.num_rows, options.insert_deduplication_token, source_number)
             return await insert_into_memory(table, options, [token], block, route, is_async=False)
         return await table.insert(options, source_number, block, route)
 
     async def insert_together(
         self, name: Name, options: InsertOptions, tokens: Sequence[SourceToken], block: pa.Table
     ) -> BlockOutcome:
-        table = self._target(name)
+        table = self._target(name, options)
         block, route = await self._forwarded(name, block, options), await self._route(name, options)
+        if isinstance(table, DistributedTable):
+            return await self._insert_sharded(table, options, tokens, block, route, is_async=True)
         if isinstance(table, MemoryTable):
             return await insert_into_memory(table, options, tokens, block, route, is_async=True)
         return await table.insert_together(options, tokens, block, route)
+
+    async def _insert_sharded(
+        self,
+        table: DistributedTable,
+        options: InsertOptions,
+        tokens: Sequence[SourceToken],
+        block: pa.Table,
+        route: Route,
+        *,
+        is_async: bool,
+    ) -> BlockOutcome:
+        """A batch has the settings of its first insert, token included (AsynchronousInsertQueue.cpp)."""
+        schema = self._views.schema((table.definition.database, table.definition.table))
+        first = replace(options, insert_deduplication_token=tokens[0].by_user)
+        sink = DistributedSink(table, schema, first, self._statements)
+        info, rows = await prepare_for_views(schema, self._workers, options, tokens, block, route, is_async=is_async)
+        outcome = await sink.insert(tokens[0].source_number, rows, block.column_names)
+        return await push_to_views(outcome, route.dependents, info, rows, options) if rows.num_rows else outcome
 
     async def as_current(self, name: Name, schema: TableSchema, block: pa.Table) -> pa.Table:
         """Apply to a queued block the ALTERs that its table has had since it had `schema`."""
@@ -60,22 +87,28 @@ class Writes:
         return block
 
     def async_deduplication(self, name: Name, options: InsertOptions) -> Deduplication:
-        table = self._target(name)
+        table = self._target(name, options)
+        if isinstance(table, DistributedTable):
+            return deduplication_of(options, is_async=True)
         if isinstance(table, MemoryTable):
             return table.deduplication
         return table.state.deduplication(options, is_async=True)
 
-    def _target(self, name: Name) -> Table | MemoryTable:
-        table = self._views.storage(name)
+    def _receiver(self, name: Name, options: InsertOptions) -> Table | MemoryTable | DistributedTable:
+        last = self._views.written(name, options)[-1]
+        return self._views.distributed.get(last) or self._views.storage(last)
+
+    def _target(self, name: Name, options: InsertOptions) -> Table | MemoryTable | DistributedTable:
+        table = self._receiver(name, options)
         if isinstance(table, SpecialTable) and not table.accepts_inserts:
             raise table.unsupported("INSERT")
         return table
 
     async def _forwarded(self, name: Name, block: pa.Table, options: InsertOptions) -> pa.Table:
         """A Distributed table applies its own defaults, and passes on the columns that its target accepts."""
-        if not isinstance(self._views.get(name), CreateDistributed):
+        if not isinstance(self._views.get(name), CreateDistributed) or self._views.written(name, options) == [name]:
             return block
-        own, target = self._views.schema(name), self._views.storage_schema(name)
+        own, target = self._views.schema(name), self._views.storage_schema(name, options)
         settings = options.view_settings
         sends_all = dict(settings).get("insert_allow_materialized_columns", "0").lower() not in ("0", "false")
         ours, theirs = (own.stored, target.stored) if sends_all else (own.ordinary, target.ordinary)
@@ -107,7 +140,7 @@ class Writes:
 
         Tables that a view reads and `joined` lacks are added to `wanted`.
         """
-        for source in self._views.chain(name):
+        for source in self._views.written(name, options):
             for view in self._views.fed_by(source):
                 own, target = (view.database, view.table), (view.target_database, view.target_table)
                 onward = (*trail, ".".join(own), ".".join(target))
@@ -116,10 +149,14 @@ class Writes:
                         f"Dependencies of the table {trail[0]} are cyclic: {' -> '.join(onward)}. "
                         "Drop one of the views"
                     )
-                table = self._views.storage(own)
+                table = self._receiver(own, options)
                 wanted += [each for each in view.joined if each not in joined]
                 further = (*passages, self._passage(view, source, joined, options))
-                if isinstance(table, MemoryTable):
+                if isinstance(table, DistributedTable):
+                    schema = further[-1].target_schema
+                    sink = DistributedSink(table, schema, replace(options, statement_id=""), {})
+                    yield Dependent(Sharded(table.full_name, self._workers, sink.insert), further)
+                elif isinstance(table, MemoryTable):
                     yield Dependent(table, further)
                 else:
                     yield Dependent(table.state, further, table.state.structure)
@@ -132,8 +169,8 @@ class Writes:
             f"{view.database}.{view.table}",
             view.select,
             source,
-            self._views.storage_schema(source),
-            self._views.storage_schema(target),
+            self._views.storage_schema(source, options),
+            self._views.storage_schema(target, options),
             through_alias=isinstance(self._views.get(target), CreateAlias),
             others=joined,
             settings=options.view_settings,

@@ -6,14 +6,16 @@ another table stored. They can therefore be recomputed without the rows of a dup
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 import pyarrow as pa
 
+from replica.api.commands import BlockOutcome
 from replica.api.errors import ClickHouseError
 from replica.expression import rows_to_store
 from replica.metadata.table_structure import TableStructure
-from replica.runtime.environment import OtherTables, QueryEngine, select_extras
+from replica.runtime.environment import OtherTables, QueryEngine, Workers, select_extras
 from replica.schema import TableSchema, conform
 from replica.state.memory import MemoryTable
 from replica.state.stored_table import StoredTable
@@ -56,10 +58,19 @@ class Passage:
 
 
 @dataclass(frozen=True, slots=True)
+class Sharded:
+    """A Distributed table as a view's target. See `DistributedSink.insert`."""
+
+    full_name: str
+    workers: Workers
+    insert: Callable[[int, pa.Table], Awaitable[BlockOutcome]]
+
+
+@dataclass(frozen=True, slots=True)
 class Dependent:
     """The target of the last view in a chain."""
 
-    state: StoredTable | MemoryTable
+    state: StoredTable | MemoryTable | Sharded
     passages: tuple[Passage, ...]
     structure: TableStructure | None = None  # of a stored table; matches the passages even after an ALTER
 

@@ -14,7 +14,8 @@ from replica.dedup.tokens import SourceToken
 from replica.expression import rows_to_store
 from replica.insert.dependents import Route
 from replica.insert.sink import push_to_views, refuse_too_many_parts
-from replica.schema import conform
+from replica.runtime.environment import Workers
+from replica.schema import TableSchema, conform
 from replica.state.memory import MemoryTable
 
 
@@ -29,6 +30,30 @@ async def insert_into_memory(
 ) -> BlockOutcome:
     """Insert a block and push it to the views. Raises ClickHouseError before anything is written."""
     schema = table.schema
+    source_number = max(token.source_number for token in tokens)
+    info, stored = await prepare_for_views(schema, table.workers, options, tokens, block, route, is_async=is_async)
+    shares = tuple(accepted(token.rows) for token in tokens) if is_async else ()
+    outcome = BlockOutcome(
+        source_number,
+        block.num_rows,
+        await table.append(stored, schema, options),
+        str(table.deduplication),
+        inserts=shares,
+    )
+    return await push_to_views(outcome, route.dependents, info, stored, options) if block.num_rows else outcome
+
+
+async def prepare_for_views(
+    schema: TableSchema,
+    workers: Workers,
+    options: InsertOptions,
+    tokens: Sequence[SourceToken],
+    block: pa.Table,
+    route: Route,
+    *,
+    is_async: bool,
+) -> tuple[DeduplicationInfo, pa.Table]:
+    """Check the views' targets, and return the ids and the complete rows of a block that makes no parts itself."""
     tokens = [replace(token, source_id=route.source_id) for token in tokens]
     source_number = max(token.source_number for token in tokens)
     for target in route.stored_targets:
@@ -43,13 +68,4 @@ async def insert_into_memory(
             info.source_parts = [info.data_hash(0)]  # legacy ids hash the source's parts, and there are none
         return info, rows_to_store(info.block, schema, options.view_settings)
 
-    info, stored = await table.workers.run("prepare insert", prepare)
-    shares = tuple(accepted(token.rows) for token in tokens) if is_async else ()
-    outcome = BlockOutcome(
-        source_number,
-        block.num_rows,
-        await table.append(stored, schema, options),
-        str(table.deduplication),
-        inserts=shares,
-    )
-    return await push_to_views(outcome, route.dependents, info, stored, options) if block.num_rows else outcome
+    return await workers.run("prepare insert", prepare)

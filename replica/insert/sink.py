@@ -22,7 +22,7 @@ from replica.dedup.tokens import SourceToken, ViewStep
 from replica.expression import rows_to_store
 from replica.expression.settings import Settings
 from replica.insert.batch_outcomes import shares_of
-from replica.insert.dependents import DIRECT, Dependent, Route
+from replica.insert.dependents import DIRECT, Dependent, Route, Sharded
 from replica.insert.partition_limit import partition_limit, with_partition_warning
 from replica.insert.piece import Piece, Recipe, data_files_hash, pieces_of
 from replica.insert.piece_commit import PieceCommit
@@ -189,14 +189,19 @@ async def push_to_views(
     views that a failure skipped. If a table may not have the block, the views that read from it are skipped. A failed
     view does not affect its siblings.
     """
-    views: list[ViewOutcome] = []
+    views, shards = list(outcome.views), outcome.shards
     produced = Produced(stored)
     ends: set[tuple[str, ...]] = {()} if _may_be_missing(outcome.parts) else set()
     computations = outcome.data_hash_computations
     for dependent in dependents:
+        behind: list[ViewOutcome] = []
         if dependent.views[:-1] in ends:
             error = "skipped because the upstream table may not have the rows"
             view = ViewOutcome(dependent.views, dependent.state.full_name, error=error)
+        elif isinstance(dependent.state, Sharded):
+            view, onward = await _push_to_shards(dependent.state, dependent, produced, outcome.source_number)
+            behind = [replace(each, views=(*view.views, *each.views)) for each in onward.views]
+            shards += onward.shards
         elif isinstance(dependent.state, MemoryTable):
             view = await _push_to_memory(dependent.state, dependent, produced, options)
         else:
@@ -206,14 +211,28 @@ async def push_to_views(
             info = source.passed(tuple(map(ViewStep, dependent.views)), version)
             view = await _push(dependent.state, dependent, info, produced, options)
             computations += info.computations
-        views.append(view)
+        views += (view, *behind)
         if view.error or _may_be_missing(view.parts):
             ends.add(dependent.views)
-    return replace(outcome, views=tuple(views), data_hash_computations=computations)
+    return replace(outcome, views=tuple(views), data_hash_computations=computations, shards=shards)
 
 
 def _may_be_missing(parts: Sequence[PartOutcome]) -> bool:
     return any(part.status in (InsertStatus.NOT_STORED, InsertStatus.UNKNOWN) for part in parts)
+
+
+async def _push_to_shards(
+    table: Sharded, dependent: Dependent, produced: Produced, source_number: int
+) -> tuple[ViewOutcome, BlockOutcome]:
+    """The shards get a new INSERT, so its ids do not name the view."""
+    view = ViewOutcome(dependent.views, table.full_name)
+    try:
+        rows = await table.workers.run("prepare insert", partial(view_rows, dependent, produced))
+        onward = await table.insert(source_number, rows)
+    except ClickHouseError as problem:
+        view = replace(view, error=f"{problem.message} ({problem.name})", error_code=problem.code)
+        return view, BlockOutcome(source_number, 0, ())
+    return replace(view, parts=onward.parts, deduplication=onward.deduplication), onward
 
 
 async def _push_to_memory(

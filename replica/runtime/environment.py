@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, runtime_ch
 import pyarrow as pa
 
 from coordinator.api import Coordinator
+from replica.api.commands import BlockOutcome, Command, InsertOptions
+from replica.api.errors import NetworkError
 from replica.runtime.fault_points import FaultPoints
 
 if TYPE_CHECKING:  # the CLI's Flight client imports this module and needs no column types
@@ -119,6 +121,29 @@ class PartTransfer(Protocol):
         ...
 
     async def stop(self) -> None: ...
+
+
+class Peer(Protocol):
+    """A server as another one uses it; see `Server`. Methods raise its ClickHouseError, or NetworkError.
+
+    They may wait for ever, so the caller sets a deadline. A request that is cancelled may still be executed.
+    """
+
+    async def execute(self, command: Command) -> list[dict[str, Any]]: ...
+
+    async def insert(
+        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
+    ) -> BlockOutcome: ...
+
+    async def scan(self, database: str, table: str, columns: list[str] | None = None) -> pa.Table: ...
+
+
+class Peers:
+    """The other servers, by name. This default reaches none."""
+
+    def connect(self, name: str) -> Peer:
+        """Raises NetworkError, here or at the first request."""
+        raise NetworkError(f"Cannot connect to {name}: this server knows no others")
 
 
 class PartCodec(Protocol):
@@ -229,6 +254,7 @@ class Environment:
     merge_workers: Workers | None = None
     query_engine: QueryEngine | None = None
     fault_points: FaultPoints = field(default_factory=FaultPoints)
+    peers: Peers = field(default_factory=Peers)
 
 
 def shuffled(chance: Chance, label: str, items: Sequence[T]) -> list[T]:

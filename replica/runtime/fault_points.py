@@ -2,12 +2,33 @@
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
 
 from replica.api.commands import FaultCommand
 from replica.api.errors import SupportIsDisabled
 from replica.api.fault_points import Point
 from replica.protocol.log_entry import LogEntry
+
+if TYPE_CHECKING:
+    import numpy as np
+    import pyarrow as pa
+
+
+@dataclass(frozen=True, slots=True)
+class Sharding:
+    """The `shards` that a Distributed table has computed for its rows, among the `choices` that have a weight.
+
+    `keys` are the values of the sharding key, or None if the whole block goes to one random shard.
+    """
+
+    table: str
+    rows: pa.Table
+    keys: np.ndarray | None
+    shards: np.ndarray
+    choices: Sequence[int]
+    is_random: bool
 
 
 class FaultPoints:
@@ -23,6 +44,16 @@ class FaultPoints:
     def holds(self, zookeeper_path: str, entry: LogEntry) -> bool:
         """Return True to postpone a queue entry, until the table's `queue_changed` is set."""
         return False
+
+    def placed(self, sharding: Sharding) -> np.ndarray:
+        """Return the shard of each row. An adapter may decide what would be left to chance."""
+        return sharding.shards
+
+    def queued(self, file: str) -> None:
+        """The current insert has added a file to a send queue."""
+
+    def sending(self, files: Sequence[str]) -> None:
+        """The current task is about to send these files of a send queue."""
 
     def execute(self, command: FaultCommand) -> list[dict[str, Any]]:
         raise SupportIsDisabled("This server does not inject faults")

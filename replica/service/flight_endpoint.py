@@ -9,9 +9,9 @@
 The `paths` of a scan, which may be left out, are what system.zookeeper lists; its `settings`, which may be left out
 too, can be `{"select_sequential_consistency": true}`. With `enough_rows`, later rows may be left out.
 
-A record batch of `do_put` is one inserted block; its source number is its place in the call, from 0. Its outcome
-comes back as one metadata message, the JSON of a `BlockOutcome`, or `{"error": <JSON of a ClickHouseError>}`, with
-which the call ends. All other errors come as `flight_errors` sends them.
+A record batch of `do_put` is one inserted block; its source number is its place in the call, from 0 or from the
+descriptor's `first_block`. Its outcome comes back as one metadata message, the JSON of a `BlockOutcome`, or
+`{"error": <JSON of a ClickHouseError>}`, with which the call ends. Other errors are sent by `flight_errors`.
 """
 
 from __future__ import annotations
@@ -109,8 +109,10 @@ class Endpoint(HostedFlightServer):
         with sent_as_flight_errors():
             record = request_record(descriptor.command or b"")
             database, table = _table_of(record)
-            options = _options_of(record)
-        for source_number, chunk in enumerate(reader):
+            options, first = _options_of(record), record.get("first_block", 0)
+            if type(first) is not int or first < 0:
+                raise BadArguments("first_block of an insert must be a source number")
+        for source_number, chunk in enumerate(reader, first):
             block = pa.Table.from_batches([chunk.data], reader.schema)
             if chunk.app_metadata:
                 block = with_chunk_number(block, chunk.app_metadata.to_pybytes())

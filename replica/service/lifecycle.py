@@ -44,6 +44,7 @@ from replica.protocol.znodes import Host
 from replica.schema import TableSchema
 from replica.schema.types.depth import check_depth
 from replica.service.catalog import Catalog
+from replica.service.distributed_tables import DistributedTables
 from replica.service.identity import (
     ServerConfig,
     new_process_identifier,
@@ -86,7 +87,9 @@ class TableLifecycle:
         registry: TableRegistry,
         tasks: asyncio.TaskGroup,
         interserver_address: str,
+        distributed: DistributedTables,
     ) -> None:
+        self._distributed = distributed
         self._share = share
         self._config = config
         self._registry = registry
@@ -103,6 +106,7 @@ class TableLifecycle:
     async def prepare(self, definition: Definition) -> Instance:
         """Compile a new definition, and register its replica. Raises ClickHouseError."""
         table_folder(definition.database, definition.table)  # checks the name
+        self._distributed.check_new(definition)
         instance = await self._compile(definition)
         if isinstance(instance, Table):
             for column in instance.state.structure.schema.columns:
@@ -134,6 +138,7 @@ class TableLifecycle:
                 instance = instance or await self._compile(definition)
                 if isinstance(instance, Table | SpecialTable):
                     await instance.load()
+                await self._distributed.start(definition)
         except NotEnoughSpace as problem:
             log.warning("%s: %s", message, problem)
             return await self._fail(definition, instance, problem, forced)
@@ -191,6 +196,7 @@ class TableLifecycle:
 
     async def stop(self, name: Name, reason: str = "dropped") -> None:
         """Remove a name, and wait for its running inserts."""
+        await self._distributed.stop(name, reason)
         table, special = self._tables.get(name), self._registry.memory.get(name)
         self._vacate(name)
         if isinstance(special, SpecialTable):

@@ -23,7 +23,6 @@ from replica.api.commands import (
     Command,
     ControlView,
     CreateDatabase,
-    CreateDistributed,
     CreatePlainView,
     CreateView,
     DatabaseCommand,
@@ -39,6 +38,7 @@ from replica.api.commands import (
     EnqueueDdl,
     FetchPartition,
     FlushAsyncInserts,
+    FlushDistributed,
     InsertOptions,
     KillMutation,
     KillPartMove,
@@ -53,7 +53,9 @@ from replica.api.commands import (
     NameCommand,
     OptimizeTable,
     PartitionCommand,
+    ProbeTable,
     Question,
+    RankReplicas,
     ReloadDictionaries,
     ReplacePartition,
     ReportQuery,
@@ -62,6 +64,7 @@ from replica.api.commands import (
     RowSource,
     ShowCreateTable,
     SwitchAction,
+    SwitchDistributedSends,
     SyncReplica,
     UseCluster,
 )
@@ -78,6 +81,9 @@ from replica.ddl_queue.queue import DdlQueue
 from replica.ddl_queue.worker import Host
 from replica.dedup.chunk_number import chunk_number
 from replica.dedup.tokens import SourceToken
+from replica.distributed.connections import Connections
+from replica.distributed.settings import SendSettings
+from replica.distributed.table import Initiator
 from replica.engines.reads import Reads
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Table
@@ -98,6 +104,7 @@ from replica.service.alter_table import Alters
 from replica.service.catalog import Catalog
 from replica.service.cluster_names import ClusterNames
 from replica.service.ddl import Ddl
+from replica.service.distributed_tables import DistributedTables
 from replica.service.drop_replica import drop_replicas
 from replica.service.drop_table import Drops
 from replica.service.entities import Entities
@@ -141,6 +148,7 @@ class Server:
             self._writes.as_current,
             config.settings.max_server_insert_memory_mib,
         )
+        self.connections = Connections(environment, config.name, self, self._insert_locally)
         self.queries = QueryLog(environment.clock)
         self._clusters = ClusterNames(environment.disk, config)
         self._definition_times = DefinitionTimes()
@@ -185,14 +193,17 @@ class Server:
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(sessions.run())
+                initiator = Initiator(self._share, self.connections, self._clusters.layout, tasks)
+                self._distributed = DistributedTables(initiator, self._registry)
                 self._lifecycle = TableLifecycle(
-                    self._share, self._config, self._registry, tasks, interserver_address
+                    self._share, self._config, self._registry, tasks, interserver_address, self._distributed
                 )
                 drops = Drops(self._share, catalog, self._config.macros, tasks)
                 self._ddl = Ddl(environment, self._registry, self._lifecycle, drops)
                 self._names = TableNames(environment.disk, self._registry, self._lifecycle, drops)
                 self._refreshes = Refreshes(self._share, self._registry, self._ddl, self._names, tasks)
                 await self._ddl.start(contents)
+                await self._distributed.remove_orphans()
                 self._catalog_changed()
                 self.started.set()
                 self.ddl_queue.open(self._ddl_host(self._share), tasks)
@@ -200,6 +211,7 @@ class Server:
                     await self._async_inserts.run()
                 finally:
                     await self.ddl_queue.close()
+                    await self._distributed.shut_down()
         finally:
             await environment.transfer.stop()
             for _, each in sorted(self._tables.items()):
@@ -298,6 +310,9 @@ class Server:
                 await self.started.wait()
                 await self._refreshes.control(command)
                 return []
+            case FlushDistributed() | SwitchDistributedSends() | ProbeTable():
+                await self.started.wait()
+                return await self._distributed.execute(command)
             case SwitchAction():
                 for table in self._meant(command):
                     table.state.switch(command.action, stop=command.stop)
@@ -360,6 +375,9 @@ class Server:
                 return await self._clusters.listed()
             case DescribeCluster():
                 return [self._clusters.describe(command.name)]
+            case RankReplicas(replicas, settings):
+                chosen = SendSettings.of(InsertOptions(view_settings=settings))
+                return [{"name": name} for name in self.connections.in_order(replicas, chosen)]
             case UseCluster():
                 return [await self._clusters.use(command.name)]
             case EnqueueDdl():
@@ -400,10 +418,10 @@ class Server:
         match command:
             case DropPartition(partition="", partition_id="", detach=False) if memory is not None:
                 await memory.clear()
-            case DropPartition(partition="", partition_id="", detach=False) if isinstance(
-                self.views.get((command.database, command.table)), CreateDistributed
+            case DropPartition(partition="", partition_id="", detach=False) if (
+                distributed := self.views.distributed.get((command.database, command.table))
             ):
-                pass  # TRUNCATE clears only the send queue, which is always empty
+                await to_the_end(distributed.clear())  # TRUNCATE clears only the send queues
             case FetchPartition(database, table, path):
                 path = expanded(path, {**self._config.macros, "database": database, "table": table})
                 await self.table(database, table).alter_partition(replace(command, path=path))
@@ -428,10 +446,15 @@ class Server:
         with. After a ClickHouseError nothing is written.
         """
         await self._reach(Point.INSERT_RECEIVED, f"{database}.{table}")
-        with reporting_full_disk():
-            outcome = await self._insert(database, table, options, source_number, block)
+        outcome = await self._insert_locally(database, table, options, source_number, block)
         await self._reach(Point.BEFORE_RESPONSE, f"{database}.{table}")
         return outcome
+
+    async def _insert_locally(
+        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
+    ) -> BlockOutcome:
+        with reporting_full_disk():
+            return await self._insert(database, table, options, source_number, block)
 
     async def _insert(
         self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
@@ -508,6 +531,7 @@ class Server:
             databases=[each for _, each in sorted(self._registry.databases.items())],
             system_tables=SYSTEM_TABLES,
             queries=self.queries,
+            distributed=[each for _, each in sorted(self.views.distributed.items())],
             detached=[
                 (each, name in self._registry.permanently_detached)
                 for name, each in sorted(self._registry.detached.items())

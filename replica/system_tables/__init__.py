@@ -13,6 +13,7 @@ from replica.system_tables.databases import DATABASES
 from replica.system_tables.detached_parts import DETACHED_PARTS
 from replica.system_tables.dictionaries import DICTIONARIES
 from replica.system_tables.distributed_ddl_queue import DISTRIBUTED_DDL_QUEUE
+from replica.system_tables.distribution_queue import DISTRIBUTION_QUEUE
 from replica.system_tables.entities import ENTITY_TABLES
 from replica.system_tables.events import EVENTS
 from replica.system_tables.macros import MACROS
@@ -46,6 +47,7 @@ SYSTEM_TABLES: dict[str, SystemTable] = {
     **ENTITY_TABLES,
     "dictionaries": DICTIONARIES,
     "distributed_ddl_queue": DISTRIBUTED_DDL_QUEUE,
+    "distribution_queue": DISTRIBUTION_QUEUE,
     "macros": MACROS,
     "events": EVENTS,
     "merge_tree_settings": MERGE_TREE_SETTINGS,

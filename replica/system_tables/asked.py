@@ -9,6 +9,7 @@ from replica.api.commands import ColumnDefinition, CreateDatabase, Definition, D
 from replica.api.commands.entities import Entity
 from replica.async_insert.queue import AsyncInserts
 from replica.ddl_queue.statements import Statements
+from replica.distributed.table import DistributedTable
 from replica.refresh.task import RefreshTask
 from replica.state.memory import MemoryTable
 from replica.state.replicated import TableState
@@ -40,6 +41,7 @@ class Asked:
     columns: Sequence[str] | None = None  # those that the query reads; None is all
     modified: Mapping[tuple[str, str], int] = field(default_factory=dict)  # see DefinitionTimes
     entities: Sequence[Entity] = ()
+    distributed: Sequence[DistributedTable] = ()
     ddl_statements: Statements | None = None  # None without a DDL worker
 
     @property

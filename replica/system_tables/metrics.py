@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
+from replica.system_tables.distribution_queue import queue_rows
 
 _COLUMNS = Columns.parse("""
     metric String
@@ -12,18 +13,27 @@ _COLUMNS = Columns.parse("""
     name String
 """)
 
-_HIGHEST_NUMBER = "MaxAllocatedEphemeralLockSequentialNumber"
+_OF_SEND_QUEUES = {
+    "DistributedFilesToInsert": ("data_files", "Files in the send queues of Distributed tables."),
+    "DistributedBytesToInsert": ("data_compressed_bytes", "Bytes in the send queues of Distributed tables."),
+    "BrokenDistributedFilesToInsert": ("broken_data_files", "Queued files that were moved to broken/."),
+    "BrokenDistributedBytesToInsert": ("broken_data_compressed_bytes", "Bytes of the files in broken/."),
+}
 
 
 async def _rows(asked: Asked) -> list[Row]:
-    return [
-        {
-            "metric": _HIGHEST_NUMBER,
-            "value": asked.share.metrics.max_allocated_ephemeral_lock_sequential_number,
-            "description": "The highest block number allocated by an insert; the maximum is 2147483647.",
-            "name": _HIGHEST_NUMBER,
-        }
+    queues = await queue_rows(asked)
+    sending = sum(queue.is_sending for table in asked.distributed for queue in table.queues.values())
+    metrics = [
+        (
+            "MaxAllocatedEphemeralLockSequentialNumber",
+            asked.share.metrics.max_allocated_ephemeral_lock_sequential_number,
+            "The highest block number allocated by an insert; the maximum is 2147483647.",
+        ),
+        ("DistributedSend", sending, "Send queues that are sending now."),
+        *((name, sum(row[column] for row in queues), text) for name, (column, text) in _OF_SEND_QUEUES.items()),
     ]
+    return [{"metric": name, "value": value, "description": text, "name": name} for name, value, text in metrics]
 
 
 METRICS = SystemTable(_COLUMNS, _rows)

@@ -12,11 +12,17 @@ class ProfileEvent(StrEnum):
 
     DUPLICATION_DATA_HASH_COMPUTATIONS = "DuplicationDataHashComputations"
     DUPLICATED_INSERTED_BLOCKS = "DuplicatedInsertedBlocks"
+    DISTRIBUTED_DELAYED_INSERTS = "DistributedDelayedInserts"
+    DISTRIBUTED_REJECTED_INSERTS = "DistributedRejectedInserts"
+    DISTRIBUTED_ASYNC_INSERTION_FAILURES = "DistributedAsyncInsertionFailures"
 
 
 DESCRIPTIONS = {
     ProfileEvent.DUPLICATION_DATA_HASH_COMPUTATIONS: "Number of times inserted data was hashed for deduplication.",
     ProfileEvent.DUPLICATED_INSERTED_BLOCKS: "Number of inserted deduplication ids that already existed.",
+    ProfileEvent.DISTRIBUTED_DELAYED_INSERTS: "Number of inserts that waited because of bytes_to_delay_insert.",
+    ProfileEvent.DISTRIBUTED_REJECTED_INSERTS: "Number of inserts refused because too many bytes were queued.",
+    ProfileEvent.DISTRIBUTED_ASYNC_INSERTION_FAILURES: "Number of failed attempts to send queued files to a shard.",
 }
 
 

@@ -11,7 +11,7 @@ PACKAGES = {
     "coordinator": "_aliases _moved __init__ primitives api core wire service clients",
     "replica": """
         _moved __init__ api protocol hashing schema sql_engine expression dedup metadata runtime storage transfer
-        telemetry keeper scheduling state quorum mutations operations replication insert merges membership
+        telemetry keeper scheduling state quorum mutations operations replication insert distributed merges membership
         async_insert partition_commands part_moves alter background refresh ddl_queue system_tables engines service
     """,
     "clickhouse_sim": """

@@ -37,6 +37,7 @@ PLAN_NAMES = (
     "keeper-map",
     "ddl",
     "part-moves",
+    "sharded-inserts",
     "dedupe",
     "partition-log",
 )

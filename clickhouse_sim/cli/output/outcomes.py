@@ -9,7 +9,7 @@ from typing import Any
 
 from clickhouse_sim.cli.output.messages import narrate, row_count
 from clickhouse_sim.cli.output.render import Tell
-from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome, ViewOutcome
+from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome, ShardOutcome, ViewOutcome
 from replica.api.errors import Aborted, ClickHouseError, NetworkError, UnknownStatusOfInsert
 from replica.dedup.mode import deduplication_of
 from replica.protocol.plurals import counted
@@ -28,13 +28,20 @@ def show_outcome(outcome: BlockOutcome, tell: Tell) -> None:
         "parts": _records(outcome.parts),
         "views": [{**_fields(view), "parts": _records(view.parts)} for view in outcome.views],
     }
-    fates = ", ".join(map(_fate, outcome.parts))
+    if outcome.shards:
+        values["shards"] = [{**_fields(each), "status": each.status.value} for each in outcome.shards]
+    elif outcome.source_number and not outcome.rows:
+        return  # the end of a foreground insert, with nothing left to send
+    placed = {part.shard for part in outcome.parts}
+    held = [each for each in outcome.shards if each.shard not in placed and not outcome.views]
+    fates = ", ".join([*map(_fate, outcome.parts), *(f"shard {each.shard}: sent with later rows" for each in held)])
     behind = "".join(f"; {_name(view)}: {_fate_behind(view)}" for view in outcome.views)
     tell(values, f"block {outcome.source_number:>4}  {row_count(outcome.rows, 9)}  {fates}{behind}")
 
 
-def _fields(outcome: PartOutcome | ViewOutcome) -> dict[str, Any]:
-    return {name: value for name, value in asdict(outcome).items() if name != "error_code"}
+def _fields(outcome: PartOutcome | ViewOutcome | ShardOutcome) -> dict[str, Any]:
+    omitted = ("error_code", "row_mask", *(() if getattr(outcome, "shard", 0) else ("shard", "server")))
+    return {name: value for name, value in asdict(outcome).items() if name not in omitted}
 
 
 def _records(parts: Sequence[PartOutcome]) -> list[dict[str, Any]]:
@@ -48,6 +55,8 @@ def narrate_deduplication(outcome: BlockOutcome) -> None:
     others = {view.deduplication: view for view in outcome.views if view.deduplication != outcome.deduplication}
     for view in others.values():
         narrate(f"For {_name(view)}, deduplication was {view.deduplication}.")
+    for table in {each.table: None for each in outcome.shards if each.queue_file}:
+        narrate(f"Queued rows wait on the initiator's disk. To send them now: SYSTEM FLUSH DISTRIBUTED {table}")
     parts = [*outcome.parts, *(part for view in outcome.views for part in view.parts)]
     for warning in {part.warning: None for part in parts if part.warning}:
         narrate(f"Warning: {warning}.")
@@ -121,6 +130,14 @@ def _fate_behind(view: ViewOutcome) -> str:
 
 
 def _fate(part: PartOutcome) -> str:
+    if not part.shard:
+        return _fate_in_table(part)
+    is_queued = part.status is InsertStatus.QUEUED
+    fate = "queued, not stored yet" if is_queued else _fate_in_table(part) or part.status.value
+    return f"shard {part.shard}{f' ({part.server})' if part.server else ''}: {counted(part.rows, 'row')} {fate}"
+
+
+def _fate_in_table(part: PartOutcome) -> str:
     match part.status:
         case InsertStatus.STORED if part.removed_rows:
             of = f" of {part.duplicate_of}" if part.duplicate_of else ""

@@ -13,6 +13,7 @@ import pyarrow as pa
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.world.ailments import Habits
 from clickhouse_sim.simulation.world.network import Answer, Network
+from clickhouse_sim.simulation.world.peers import table_from_bytes, table_to_bytes
 from replica.api.commands import BlockOutcome, Command, InsertOptions, InsertStatus, from_json, to_json
 from replica.api.errors import BadArguments, ClickHouseError, NetworkError
 from replica.dedup.tokens import SourceToken
@@ -49,7 +50,7 @@ def answer_with(server: Server, answered: Answered = lambda options, outcome: No
                 number = record["source_number"]
                 assert isinstance(options, InsertOptions)
                 outcome = await server.insert(
-                    record["database"], record["table"], options, number, _to_table(payload)
+                    record["database"], record["table"], options, number, table_from_bytes(payload)
                 )
                 answered(options, outcome)
                 return to_json(outcome).encode()
@@ -57,13 +58,13 @@ def answer_with(server: Server, answered: Answered = lambda options, outcome: No
                 tokens = [SourceToken(rows, by_user) for rows, by_user in record["tokens"]]
                 options = InsertOptions()
                 outcome = await server.insert_together(
-                    DEFAULT_DATABASE, record["table"], options, tokens, _to_table(payload)
+                    DEFAULT_DATABASE, record["table"], options, tokens, table_from_bytes(payload)
                 )
                 answered(options, outcome)
                 return to_json(outcome).encode()
             case "select":
                 rows = await server.scan(DEFAULT_DATABASE, record["table"], ["k"], sequential_consistency=True)
-                return _to_bytes(rows)
+                return table_to_bytes(rows)
             case unknown:
                 raise BadArguments(f"a simulated server is not asked to {unknown}")
 
@@ -141,7 +142,7 @@ class SimulatedClient:
         """`SELECT k` with `select_sequential_consistency`. Raises as `execute`."""
         asked = {"what": "select", "table": table}
         with self._recorded(replica, asked) as answered:
-            rows = _to_table(await self._ask(replica, asked, b"", self._deadline_seconds))
+            rows = table_from_bytes(await self._ask(replica, asked, b"", self._deadline_seconds))
             answered("ok", f"{rows.num_rows} rows")
             return list(rows.column("k").to_pylist())
 
@@ -173,7 +174,7 @@ class SimulatedClient:
         with self._recorded(replica, told) as answered:
             deadline = min(self._deadline_seconds, self._habits.patience_seconds)
             times = 1 + self._habits.sends_twice
-            outcome = from_json(await self._ask(replica, header, _to_bytes(block), deadline, times))
+            outcome = from_json(await self._ask(replica, header, table_to_bytes(block), deadline, times))
             assert isinstance(outcome, BlockOutcome)
             answered(*_verdict(outcome))
             return outcome
@@ -234,15 +235,3 @@ def _ends(block: pa.Table) -> list[str]:
     """The first and the last row, enough to know a block again."""
     rows = block.to_pylist()
     return [str(row) for row in (rows[:1] + rows[1:][-1:])]
-
-
-def _to_bytes(block: pa.Table) -> bytes:
-    sink = pa.BufferOutputStream()
-    with pa.ipc.new_stream(sink, block.schema) as writer:
-        writer.write_table(block)
-    return bytes(sink.getvalue())
-
-
-def _to_table(data: bytes) -> pa.Table:
-    with pa.ipc.open_stream(pa.py_buffer(data)) as reader:
-        return reader.read_all()

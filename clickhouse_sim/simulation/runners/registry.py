@@ -28,6 +28,7 @@ from clickhouse_sim.simulation.runners.mutating import MutationReport, simulate_
 from clickhouse_sim.simulation.runners.non_replicated import PlainReport, simulate_plain
 from clickhouse_sim.simulation.runners.part_moves import PartMovePlan, PartMoveReport, simulate_part_moves
 from clickhouse_sim.simulation.runners.replicated import simulate
+from clickhouse_sim.simulation.runners.sharded_inserts import ShardedPlan, ShardedReport, simulate_sharded_inserts
 from clickhouse_sim.simulation.world.tape import Tape
 
 SinglePlan = (
@@ -36,6 +37,7 @@ SinglePlan = (
     | MutationPlan
     | KeeperMapPlan
     | PartMovePlan
+    | ShardedPlan
     | DdlPlan
     | dedupe.DedupePlan
     | partition_log.PartitionLogPlan
@@ -46,6 +48,7 @@ AnyReport = (
     | MutationReport
     | KeeperMapReport
     | PartMoveReport
+    | ShardedReport
     | DdlReport
     | dedupe.DedupeReport
     | partition_log.PartitionLogReport
@@ -73,6 +76,7 @@ ALL_PLANS: Mapping[str, AnyPlan] = MappingProxyType(
         "keeper-map": KeeperMapPlan(),
         "ddl": DdlPlan(),
         "part-moves": PartMovePlan(),
+        "sharded-inserts": ShardedPlan(),
         "dedupe": OneOf((dedupe.IN_MEMORY, dedupe.DURABLE, dedupe.FULL)),
         "partition-log": OneOf((partition_log.WITHOUT_CACHE, partition_log.STANDARD, partition_log.CROWDED)),
     }
@@ -92,6 +96,8 @@ def play(seed: int, plan: AnyPlan, *, tape: Tape | None = None, recording: Recor
             return simulate_mutations(seed, plan, tape=tape, recording=recording)
         case DdlPlan():
             return simulate_ddl(seed, plan, tape=tape, recording=recording)
+        case ShardedPlan():
+            return simulate_sharded_inserts(seed, plan, tape=tape, recording=recording)
         case PartMovePlan():
             return simulate_part_moves(seed, plan, tape=tape, recording=recording)
         case KeeperMapPlan():

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Generic, Protocol, TypeVar, cast
 
 from clickhouse_sim.simulation.world.ailments import Ailments
 from clickhouse_sim.simulation.world.clock import SimulatedClock
@@ -20,6 +20,7 @@ from clickhouse_sim.simulation.world.gate import Gate, belongs_to, context_of
 from clickhouse_sim.simulation.world.loop import SimulatedLoop, SimulatedTask, SimulationError
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.simulation.world.network import Network
+from clickhouse_sim.simulation.world.peers import SimulatedPeers, answer_peers, peer_address
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.trace import Trace
 from clickhouse_sim.simulation.world.transfer import SimulatedTransfer
@@ -27,7 +28,7 @@ from clickhouse_sim.simulation.world.workers import SimulatedWorkers
 from coordinator.clients.local_client import LocalCoordinator
 from coordinator.clients.local_service import Exchange, LocalService
 from coordinator.core.processor import Transaction
-from replica.runtime.environment import Environment, QueryEngine
+from replica.runtime.environment import Environment, Peer, QueryEngine
 from replica.storage.part_codec import ArrowCodec
 
 COORDINATOR = "coordinator"
@@ -89,6 +90,7 @@ class World(Generic[S]):
         self._query_engine = query_engine
         self._lives: dict[str, Life[S]] = {}
         self._paused: dict[str, Gate] = {}
+        self.before_crash: Callable[[str, bool], None] = lambda name, lose_unsynced: None
         self.on_start: Callable[[str], None] | None = None  # called with the name of each new life
         self.trace = Trace(loop.time, tape.digest, keep_lines=keep_trace)
         if keep_trace:
@@ -116,6 +118,7 @@ class World(Generic[S]):
         task = self._loop.create_task(_serve(server), name=name, context=context)
         life = Life(server, environment, task, gate, disk, coordinator)
         self._lives[name] = life
+        self.network.listen(peer_address(name), answer_peers(cast(Peer, server)), gate)
         if self.on_start is not None:
             self.on_start(name)
         return life
@@ -132,6 +135,7 @@ class World(Generic[S]):
             clock=self.clocks[name],
             chance=self._tape,
             query_engine=self._query_engine,
+            peers=SimulatedPeers(name, self.network, gate),
         )
 
     def crash(self, name: str, *, lose_unsynced: bool) -> None:
@@ -140,6 +144,7 @@ class World(Generic[S]):
         The ports close first: nothing that the dead tasks still do, `finally` blocks included, has any effect.
         """
         life = self.life(name)
+        self.before_crash(name, lose_unsynced)
         del self._lives[name]
         self.resume(name)
         self.trace.note(name, "loses power" if lose_unsynced else "is killed", Mark.CRASH)
@@ -156,6 +161,9 @@ class World(Generic[S]):
         self.trace.note(name, "stops", Mark.STOP)
         life.task.cancel()
         await asyncio.wait([life.task])
+        if life.gate.open:
+            self.network.hang_up(peer_address(name))
+            await self.network.abort_requests_at(peer_address(name))
         if not life.gate.open:  # it has crashed meanwhile
             return []
         del self._lives[name]

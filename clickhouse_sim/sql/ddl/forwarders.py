@@ -12,10 +12,21 @@ from replica.api.errors import (
     NumberOfArgumentsDoesntMatch,
     SqlSyntaxError,
     TypeMismatch,
+    error_class,
 )
+from replica.metadata.distributed import check_settings
 from replica.metadata.shadow_table import normalised
 from replica.metadata.table_syntax import KEYS, columns_of
-from replica.sql_engine.syntax import Node, children, name_parts, parse_expressions, string_node, string_of, to_sql
+from replica.sql_engine.syntax import (
+    Node,
+    children,
+    name_parts,
+    parse_expressions,
+    settings_of,
+    string_node,
+    string_of,
+    to_sql,
+)
 
 
 def parse_alias(tree: Node, context: Context) -> CreateAlias:
@@ -40,6 +51,9 @@ def parse_distributed(tree: Node, context: Context) -> CreateDistributed:
         )
     if children(tree.get("columns_list", {}), "constraints") and not tree.get("as_table"):
         raise NotImplementedInModel("CONSTRAINT of a Distributed table is not supported: put it on the local table")
+    check_settings(settings_of(tree["storage"].get("settings")))
+    if len(arguments) == 5 and _name(arguments[4]) != "default":
+        raise error_class(478, "UNKNOWN_POLICY")(f"Unknown storage policy {_name(arguments[4])}: only default exists")
     cluster, database, table = (_name(each) for each in arguments[:3])
     arguments[:3] = map(string_node, (cluster, database, table))
     name, columns = context.table_of(tree), columns_of(tree)

@@ -44,11 +44,6 @@ _FIXED: dict[str, tuple[str, list[list[object]]]] = {
         "max_data_part_size UInt64, move_factor Float32, prefer_not_to_merge UInt8",
         [["default", "default", 1, ["default"], "JBOD", 0, 0, 0]],
     ),
-    "distribution_queue": (
-        "database String, table String, data_path String, is_blocked UInt8, error_count UInt64, data_files UInt64, "
-        "data_compressed_bytes UInt64, last_exception String",
-        [],
-    ),
 }
 FIXED_TABLES = {TableName(SYSTEM, name): content for name, content in _FIXED.items()}
 """The columns and rows of tables about features that are not modeled, which tools check before they migrate."""

@@ -25,6 +25,14 @@ class DescribeCluster:
 
 
 @dataclass(frozen=True, slots=True)
+class RankReplicas:
+    """Return the `name` of each replica of a shard, in the order in which a read under these settings tries them."""
+
+    replicas: tuple[str, ...]
+    settings: tuple[tuple[str, str], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class UseCluster:
     """List a name of ON CLUSTER from now on.
 
@@ -92,4 +100,6 @@ class AwaitDdl:
     only_active: bool = False
 
 
-ClientCommand = ListClusters | DescribeCluster | UseCluster | ReportQuery | KillQuery | EnqueueDdl | AwaitDdl
+ClientCommand = (
+    ListClusters | DescribeCluster | RankReplicas | UseCluster | ReportQuery | KillQuery | EnqueueDdl | AwaitDdl
+)

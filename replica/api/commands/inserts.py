@@ -69,14 +69,18 @@ class InsertOptions:
     insert_keeper_max_retries: int | None = None  # by default, the server setting
     optimize_on_insert: bool = True
     keeper_map_strict_mode: bool = field(default=False, repr=False)
-    # Names and values for materialized views, defaults and constraints. Not in `repr`, which `Shape.shard` hashes.
+    # Names and values for materialized views, defaults, constraints and Distributed tables. Not in `repr`, which
+    # `Shape.shard` hashes.
     view_settings: tuple[tuple[str, str], ...] = field(default=(), repr=False)
+    distributed_depth: int = field(default=0, repr=False)  # how many Distributed tables have passed the rows on
+    # Joins the blocks of a foreground insert through a Distributed table into one INSERT. An empty block ends it.
+    statement_id: str = field(default="", repr=False)
 
 
 class InsertStatus(StrEnum):
     """The outcome of one part of an insert. With deduplication, retrying the same block is safe after any of them.
 
-    QUEUED rows wait for their batch in a server's memory and may never be stored.
+    QUEUED rows wait in a server's memory for their batch, or on its disk for a shard, and may never be stored.
     """
 
     STORED = "stored"
@@ -96,7 +100,8 @@ class PartOutcome:
 
     Of the `rows`, `removed_rows` were deduplicated: they repeat rows of this block or of the parts `duplicate_of`.
     `duplicate_since` is the creation time of the earliest existing id, in seconds since 1970, or 0 if unknown.
-    `rewrites` counts how often the part was rewritten without duplicates.
+    `rewrites` counts how often the part was rewritten without duplicates. `shard` and `server` are set behind a
+    Distributed table, as in `ShardOutcome`.
     """
 
     partition_id: str
@@ -112,6 +117,8 @@ class PartOutcome:
     duplicate_since: float = 0.0
     warning: str = ""
     error_code: int = 0  # ClickHouse's code of `error`; 0 with UNKNOWN stands for UNKNOWN_STATUS_OF_INSERT
+    shard: int = field(default=0, repr=False)
+    server: str = field(default="", repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,12 +137,41 @@ class ViewOutcome:
 
 
 @dataclass(frozen=True, slots=True)
+class ShardOutcome:
+    """The rows of a block that the Distributed `table` routed to one destination. Shards count from 1.
+
+    `server` is empty if a queue will choose the replica, and `queue_file` is set if the rows wait on the initiator's
+    disk. QUEUED without a file: they wait for more rows of their INSERT, or in the shard's asynchronous insert queue.
+    With `is_random`, a retry may send a row to another shard, where it is not deduplicated.
+    """
+
+    table: str
+    shard: int
+    server: str
+    status: InsertStatus
+    rows: int
+    row_mask: str = ""  # hexadecimal bytes, with the first row in the lowest bit
+    queue_file: str = ""
+    is_random: bool = False
+
+    def row_numbers(self) -> list[int]:
+        """Return the positions of the rows, from 0, in the block that `table` received."""
+        mask = bytes.fromhex(self.row_mask)
+        return [8 * at + bit for at, byte in enumerate(mask) for bit in range(8) if byte >> bit & 1]
+
+    @property
+    def summary(self) -> str:
+        return f"shard {self.shard}{f' ({self.server})' if self.server else ''} {self.status}"
+
+
+@dataclass(frozen=True, slots=True)
 class BlockOutcome:
     """The outcome of one inserted block. `parts` has one entry per partition, in order of first appearance.
 
     `deduplication` states in one line whether the block was subject to deduplication, and which setting decided it.
     `data_hash_computations` counts how often its data was hashed. `views` has the outcomes in the targets of
-    materialized views. `inserts` has the `parts` of each insert in a batch.
+    materialized views. `inserts` has the `parts` of each insert in a batch. `shards` has each destination of each
+    Distributed table that the rows passed, unless that table writes only to this server.
     """
 
     source_number: int
@@ -145,11 +181,13 @@ class BlockOutcome:
     data_hash_computations: int = 0
     views: tuple[ViewOutcome, ...] = ()
     inserts: tuple[tuple[PartOutcome, ...], ...] = ()
+    shards: tuple[ShardOutcome, ...] = field(default=(), repr=False)
 
     @property
     def status(self) -> InsertStatus:
         """The worst status of any part: unknown, not stored, queued, stored. Duplicate only if all parts are."""
         statuses = {part.status for part in (*self.parts, *(part for view in self.views for part in view.parts))}
+        statuses.update(each.status for each in self.shards)
         if any(view.error for view in self.views):
             statuses.add(InsertStatus.NOT_STORED)
         for status in (InsertStatus.UNKNOWN, InsertStatus.NOT_STORED, InsertStatus.QUEUED, InsertStatus.STORED):

@@ -52,15 +52,13 @@ _field_types: Callable[[type], dict[str, Any]] = cache(get_type_hints)
 
 def to_json(value: Any) -> str:
     """Return the JSON text of a command, of insert options or of an outcome."""
-    record = {"kind": type(value).__name__, **_fields(value)}
-    for each in fields(value):
-        if not each.repr and record[each.name] == each.default:
-            del record[each.name]  # a server of an earlier release does not know the key
-    return json.dumps(record, default=_fields)
+    return json.dumps({"kind": type(value).__name__, **_fields(value)}, default=_fields)
 
 
 def _fields(value: Any) -> dict[str, Any]:
-    return {name: getattr(value, name) for name in value.__dataclass_fields__}
+    """A field that is hidden from `repr` is left out at its default, because earlier releases do not know it."""
+    known = value.__dataclass_fields__.items()
+    return {name: getattr(value, name) for name, each in known if each.repr or getattr(value, name) != each.default}
 
 
 def from_json(text: str | bytes) -> Any:

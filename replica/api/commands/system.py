@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
+from replica.api.commands.inserts import InsertOptions
 from replica.api.commands.refresh import ControlView
 
 
@@ -96,6 +97,28 @@ class ReloadDictionaries:
     table: str = ""
 
 
+@dataclass(frozen=True, slots=True)
+class FlushDistributed:
+    """SYSTEM FLUSH DISTRIBUTED: send a table's queues now, even if sends are stopped. Returns no rows.
+
+    The settings named in `changed` are taken from `options` instead of from each queued INSERT.
+    """
+
+    database: str
+    table: str
+    options: InsertOptions = field(default_factory=InsertOptions)
+    changed: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class SwitchDistributedSends:
+    """SYSTEM STOP or START DISTRIBUTED SENDS, for one table or, if `table` is empty, for all. Returns no rows."""
+
+    stop: bool
+    database: str = ""
+    table: str = ""
+
+
 SystemCommand = (
     ReloadDictionaries
     | DropReplica
@@ -105,4 +128,6 @@ SystemCommand = (
     | RestoreReplica
     | ControlView
     | FlushAsyncInserts
+    | FlushDistributed
+    | SwitchDistributedSends
 )

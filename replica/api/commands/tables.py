@@ -211,7 +211,7 @@ class CreateAlias:
 
 @dataclass(frozen=True, slots=True)
 class CreateDistributed:
-    """CREATE TABLE … ENGINE = Distributed. There is one shard, so it forwards to the target on the same server."""
+    """CREATE TABLE … ENGINE = Distributed. `engine_full` has the cluster, the sharding key and the settings."""
 
     database: str
     table: str
@@ -303,7 +303,19 @@ class ListParts:
     sequential_consistency: bool = False
 
 
-Question = DescribeTable | DescribeStorage | ShowCreateTable | ListTables | ListParts | ClientCommand
+@dataclass(frozen=True, slots=True)
+class ProbeTable:
+    """What a server asks before it inserts into another's table. Returns one row.
+
+    `columns` has the type and default kind of each name, `is_readonly` is as in system.replicas, and `delay` is its
+    `absolute_delay`. A Distributed table adds its `target` and the servers of each of its `shards`.
+    """
+
+    database: str
+    table: str
+
+
+Question = DescribeTable | ProbeTable | DescribeStorage | ShowCreateTable | ListTables | ListParts | ClientCommand
 
 
 @dataclass(frozen=True, slots=True)

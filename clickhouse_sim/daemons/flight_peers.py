@@ -1,0 +1,68 @@
+"""The `Peers` port of a real process: the other servers' Flight endpoints."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+import pyarrow as pa
+
+from clickhouse_sim.client.flight import EndpointClient
+from replica.api.commands import BlockOutcome, Command, InsertOptions
+from replica.api.errors import NetworkError
+from replica.runtime.environment import Peer, Peers
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class FlightPeers(Peers):
+    """`addresses` blocks, and returns each server's address, which is empty if it is down or partitioned."""
+
+    addresses: Callable[[], dict[str, str]]
+
+    def connect(self, name: str) -> Peer:
+        return _Peer(self.addresses, name)
+
+
+@dataclass(frozen=True, slots=True)
+class _Peer:
+    addresses: Callable[[], dict[str, str]]
+    name: str
+
+    async def execute(self, command: Command) -> list[dict[str, Any]]:
+        return await self._call(lambda client: client.execute(command))
+
+    async def insert(
+        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
+    ) -> BlockOutcome:
+        def send(client: EndpointClient) -> BlockOutcome:
+            with client.insert(database, table, block.schema, options, first_block=source_number) as insert:
+                return insert.send(block)
+
+        return await self._call(send)
+
+    async def scan(self, database: str, table: str, columns: list[str] | None = None) -> pa.Table:
+        return await self._call(lambda client: client.scan(database, table, columns))
+
+    async def _call(self, request: Callable[[EndpointClient], T]) -> T:
+        """A thread of its own, since a stalled server must block neither a pool nor the exit of this process."""
+        result: Future[T] = Future()
+
+        def call() -> None:
+            if not result.set_running_or_notify_cancel():
+                return
+            try:
+                if not (address := self.addresses().get(self.name)):
+                    raise NetworkError(f"Cannot connect to {self.name}: see `chsim status`")
+                with EndpointClient(address) as client:
+                    result.set_result(request(client))
+            except Exception as problem:
+                result.set_exception(problem)
+
+        threading.Thread(target=call, daemon=True, name="shard insert").start()
+        return await asyncio.wrap_future(result)

@@ -1,0 +1,11 @@
+"""The plan `sharded-inserts` passes, and reaches the cases that its invariants are about."""
+
+from __future__ import annotations
+
+from clickhouse_sim.simulation.runners import sharded_inserts
+from clickhouse_sim.simulation.runners.registry import ALL_PLANS, play
+
+
+def test_rows_reach_their_shards_under_faults() -> None:
+    reached = {name for seed in (1, 2) for name in play(seed, ALL_PLANS["sharded-inserts"]).sometimes}
+    assert reached >= {sharded_inserts.RESENT, sharded_inserts.SURVIVED}
