@@ -94,7 +94,7 @@ def _text(element: Element, tag: str, default: str = "") -> str:
 
 def _shards(cluster: Element) -> tuple[Shard, ...]:
     """Return the shards of an element of remote_servers, with `host:port` for each replica."""
-    shards = []
+    shards: list[Shard] = []
     for element in cluster:
         where = f"shard {len(shards) + 1} of the cluster {cluster.tag}"
         if element.tag == "discovery":

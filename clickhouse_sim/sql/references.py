@@ -101,8 +101,8 @@ def references(tree: Node, database: str) -> Iterator[Reference]:
             case "TableExpression" if is_view_call(call := node.get("table_function", {})):
                 parts = call["name"].split(".", 1)  # `db.view(…)` is printed as one quoted name
                 yield Reference(_name(parts, database), call, node, select)
-            case "Function" if _IN.fullmatch(node["name"]) and len(arguments := children(node, "arguments")) == 2:
-                right = arguments[1]
+            case "Function" if is_in_call(node):
+                right = children(node, "arguments")[1]
                 if right["type"] == "Identifier" and name_parts(right)[0] not in common | aliases:
                     yield Reference(_name(name_parts(right), database), right, None, select)
         waiting += [(each, common, select) for each in reversed(below)]
@@ -159,8 +159,17 @@ def _lambda_parameters(tree: Node) -> set[str]:
 
 
 def _lookup_calls(tree: Node) -> list[Node]:
-    calls = (node for node in walk(tree) if node["type"] == "Function" and _LOOKUP.fullmatch(node["name"]))
-    return [call for call in calls if children(call, "arguments")]
+    return list(filter(is_lookup_call, walk(tree)))
+
+
+def is_lookup_call(node: Node) -> bool:
+    return node.get("type") == "Function" and bool(_LOOKUP.fullmatch(node["name"]) and children(node, "arguments"))
+
+
+def is_in_call(node: Node) -> bool:
+    return (
+        node.get("type") == "Function" and bool(_IN.fullmatch(node["name"])) and len(children(node, "arguments")) == 2
+    )
 
 
 def table_references(tree: Node, database: str) -> list[TableName]:

@@ -59,7 +59,8 @@ _REFUSED = {
     """,
     "system.events": "system_events_show_zero_values",
     # Each server is read without the query's WHERE and GROUP BY.
-    "clusterAllReplicas": f"""
+    "a read from other servers": f"""
+        additional_table_filters execute_exists_as_scalar_subquery
         {_OF_READING} distributed_group_by_no_merge force_optimize_skip_unused_shards max_skip_unavailable_shards_num
         max_skip_unavailable_shards_ratio read_overflow_mode read_overflow_mode_leaf skip_unavailable_shards_mode
     """,

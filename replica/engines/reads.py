@@ -11,6 +11,7 @@ import pyarrow as pa
 from replica.api.commands import CreatePlainView, ListParts
 from replica.api.errors import NoSuchDataPart, TooDeepRecursion
 from replica.api.fault_points import Point
+from replica.distributed.table import DistributedTable
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Name, Table, Views
 from replica.expression.defaults import with_columns
@@ -46,7 +47,7 @@ class Reads:
         """
         if keys and keys[0].startswith(KEY_PREFIX):
             return await scan_listed(self._with_parts(name).state, keys, columns, enough_rows)
-        last = self._views.chain(name)[-1]
+        last = self._views.written(name)[-1]
         shown, held = self._views.schema(name), self._views.schema(last)
         names = list(shown.stored.names) if columns is None else columns
         computed = tuple(each for each in names if each in held and each not in held.stored)
@@ -82,10 +83,24 @@ class Reads:
     def neighbours(self, trail: tuple[Name, ...]) -> Neighbours:
         return Neighbours(self._views.names, partial(self.snapshots, trail=trail))
 
+    async def _gathered(self, table: DistributedTable, columns: list[str], schema: TableSchema) -> pa.Table:
+        """Read one replica of each shard. Raises AllConnectionTriesFailed."""
+        target = (table.definition.target_database, table.definition.target_table)
+        wanted = [schema.column(each).name for each in columns]
+        found = []
+        for shard in table.initiator.layout(table.engine.cluster):
+            rows = await table.initiator.connections.scan(
+                shard.replicas, target, wanted or list(schema.ordinary.names[:1])
+            )
+            found.append(await self._workers.run("scan", partial(conform, rows, schema)))
+        return pa.concat_tables(found).select(wanted)
+
     async def _stored(
         self, name: Name, columns: list[str], sequential: bool, enough_rows: int | None, trail: tuple[Name, ...]
     ) -> pa.Table:
         schema = self._views.schema(name)
+        if name in self._views.distributed:
+            return await self._gathered(self._views.distributed[name], columns, schema)
         if isinstance(view := self._views.get(name), CreatePlainView):
             if name in trail:
                 raise TooDeepRecursion(f"View {'.'.join(name)} reads itself: drop or replace it")

@@ -162,8 +162,10 @@ class TableRegistry:
             system_table(command.table)
             return row
         found = self.views.definition((command.database, command.table))
+        if isinstance(found, CreateDistributed):
+            row["distributed_engine"] = found.engine_full
         if not (isinstance(found, CreateDistributed) and found.target_database == SYSTEM_DATABASE):
-            found = self.shown(self.views.chain((command.database, command.table))[-1])
+            found = self.shown(self.views.read((command.database, command.table))[-1])
         if isinstance(found, CreateTable):
             row.update(order_by=found.order_by, partition_by=found.partition_by, sample_by=found.sample_by)
             if found.merging_mode:

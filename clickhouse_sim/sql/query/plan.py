@@ -14,9 +14,11 @@ from dataclasses import replace
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.mirror.objects import ABSENT, DATABASE, Mirrored
 from clickhouse_sim.sql.query import definitions, system_views
-from clickhouse_sim.sql.query.all_replicas import Stage, gathered, require_same_tables
+from clickhouse_sim.sql.query.distributed import SHARD_NUM, DistributedSelect, is_leftmost, needs_shards
+from clickhouse_sim.sql.query.gathering import Gatherer, Stage
 from clickhouse_sim.sql.query.inner_settings import restrict_settings, settings_at
 from clickhouse_sim.sql.query.merge_tables import exact_merge, matched_tables
+from clickhouse_sim.sql.query.scopes import Scopes
 from clickhouse_sim.sql.query.server_functions import (
     is_shard_call,
     keep_column_names,
@@ -24,7 +26,8 @@ from clickhouse_sim.sql.query.server_functions import (
     replace_call,
     replace_server_calls,
 )
-from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, GivenSource, Source, Storage
+from clickhouse_sim.sql.query.shards import Remote, chosen_servers, distributed_table, remote_of
+from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, GivenSource, Source, Storage, reads_rows
 from clickhouse_sim.sql.query.usage import mentioned_names, only_counts, takes_all_columns
 from clickhouse_sim.sql.references import (
     Reference,
@@ -60,7 +63,7 @@ from replica.sql_engine.syntax import (
 )
 
 _MAX_DEPTH = 32
-_SHARD_NUM = Column("_shard_num", parse_type("UInt32"), "1", "ALIAS")
+_SHARD_NUM = Column(SHARD_NUM, parse_type("UInt32"), "1", "ALIAS")
 
 
 class Plan:
@@ -81,7 +84,7 @@ class Plan:
         self._unstored: dict[str, TableName] = {}
         self._settings = dict(context.effective_settings)  # of the SELECT around the view being planned
         self.objects: dict[TableName, Mirrored] = {}
-        self.reads_tables = self.has_totals = False
+        self._needs_shards = self.reads_tables = self.has_totals = False
 
     def query(self, tree: Node) -> Node:
         """Add what a statement needs, and return it as the engine must run it."""
@@ -89,7 +92,8 @@ class Plan:
             self.objects[TableName(self._context.database, "")] = DATABASE
         if isinstance(self._source, ClusterSource) and only_counts(tree, self._settings):
             (table,) = references(tree, self._context.database)
-            if self._clause(table.name, "engine").endswith("MergeTree"):
+            is_local = distributed_table(table.name, self._source) is None
+            if is_local and self._clause(table.name, "engine").endswith("MergeTree"):
                 rows = parse(f"SELECT * FROM numbers({self._source.count(table.name)})")
                 table.replace({"type": "Subquery", "children": [rows]}, table.name.table)
                 return tree
@@ -112,38 +116,38 @@ class Plan:
         mentioned, whole = mentioned_names(tree), takes_all_columns(tree)
         has_shard_calls = any(map(is_shard_call, nodes))
         self._mentioned |= mentioned
+        self._needs_shards |= self._settings.get("final", "0") != "0" or "_table" in mentioned
         found, unsure = list(references(tree, database)), list(possible_tables(tree, database))
-        remote = [each for each in found if each.all_replicas or (each.is_remote and _SHARD_NUM.name in mentioned)]
         paths = self._paths([each for each in found if each.name == ZOOKEEPER])
-        places: dict[TableName, TableName] = {}
-        for each in remote:
-            require_same_tables(each, tree, self._context, self._source)
-        for each in remote:
-            context = replace(self._context, settings=settings_at(each, tree, self._settings))
-            table = gathered(each, mentioned, paths, context, self._source, self._stage, whole=whole)
-            places[each.name] = self._add_private(each.name, table)
-            each.move_to(places[each.name])
+        places = self._gather(tree, found, paths, mentioned, whole=whole)
+        if places:
+            found = [each for each in references(tree, database) if PRIVATE_MARK not in each.name.database]
         for each in found if has_shard_calls else ():
-            calls = own_calls(each.select, is_shard_call) if each.table_expression and each not in remote else []
+            calls = own_calls(each.select, is_shard_call) if each.table_expression else []
             if calls and (each.is_remote or self._clause(each.name, "own_engine") == "Distributed"):
                 for call in calls:
                     replace_call(call, parse_expressions("toUInt32(1)")[0])  # there is one shard
+        if has_shard_calls and isinstance(self._source, ClusterSource) and (shard := self._source.shard):
+            for call in list(filter(is_shard_call, walk(tree))):
+                replace_call(call, parse_expressions(f"toUInt32({shard[call['name'].lower() == 'shardcount']})")[0])
         replace_server_calls(tree, self._context, self._source)
         groups: dict[TableName, list[Reference]] = defaultdict(list)
         for each in found:
-            if each not in remote:
-                groups[each.name].append(each)
+            groups[each.name].append(each)
         outer = self._settings
         for name, group in groups.items():
             self._settings = settings_at(group[0], tree, outer) if any("settings" in n for n in nodes) else outer
             takes_all = whole or not all(each.table_expression for each in group)
+            needed = self._needs_shards
+            self._needs_shards |= any(map(_needs_shards, group))
             if place := self._referenced(name, group, mentioned, paths, whole=takes_all):
                 places[name] = place
                 for each in group:
                     each.move_to(place)
-            self._settings = outer
+            self._settings, self._needs_shards = outer, needed
         for call in [node["table_function"] for node in nodes if "table_function" in node]:
             if call["name"].lower() == "merge":
+                self._needs_shards |= any(needs_shards(each) for each in nodes if each["type"] == "SelectQuery")
                 self._merge(call, mentioned, whole=whole)
         for function, name in lookups(tree, database, self._constant):
             self._looked_up(function, name)
@@ -152,6 +156,63 @@ class Plan:
                 self.objects.setdefault(name, ABSENT)
         requalify(tree, places)
         return tree
+
+    def _gather(
+        self, tree: Node, found: list[Reference], paths: list[str], mentioned: frozenset[str], *, whole: bool
+    ) -> dict[TableName, TableName]:
+        """Replace the references that read other servers with gathered tables. Return where they have moved."""
+        remotes = [(each, remote) for each in found if (remote := remote_of(each, self._source, self._constant))]
+        scopes, places = Scopes(tree) if remotes else None, {}
+        for each, remote in sorted(remotes, key=lambda pair: not is_leftmost(pair[0])):
+            if scopes is None or not any(node is each.node for node in walk(tree)):
+                continue  # it was in a subquery that the shards have run
+            gatherer = self._gatherer(remote, settings_at(each, tree, self._settings), mentioned)
+            if (
+                not self._is_local(remote, gatherer)
+                or each.all_replicas
+                or (each.is_remote and SHARD_NUM in mentioned)
+            ):
+                select = DistributedSelect(each, remote, gatherer, scopes, self._add_private, whole)
+                places[each.name] = select.rewrite(paths)
+        return places
+
+    def _gatherer(self, remote: Remote, settings: dict[str, str], mentioned: frozenset[str]) -> Gatherer:
+        context = replace(self._context, settings=settings)
+        return Gatherer(
+            chosen_servers(remote, context, self._source),
+            len(remote.shards),
+            context,
+            self._source,
+            self._stage,
+            mentioned,
+        )
+
+    def _is_local(self, remote: Remote, gatherer: Gatherer) -> bool:
+        if not reads_rows(self._source):
+            return True
+        if len(remote.shards) > 1 or gatherer.chosen[0][1].name != self._source.servers.local().name:
+            return False
+        behind = distributed_table(remote.target, self._source)
+        return behind is None or len(behind.shards) == 1
+
+    def _behind_another(self, name: TableName, storage: Storage) -> Mirrored | None:
+        """Return the rows of a Distributed table that a Merge table reads, unless the local table has them all."""
+        if (remote := distributed_table(name, self._source)) is None:
+            return None
+        gatherer = self._gatherer(remote, self._settings, frozenset(storage.schema.names))
+        if self._is_local(remote, gatherer):
+            return None
+        self._require_plain(name)
+        visible, hidden = gatherer.columns(remote.target, remote.schema, whole=True)
+        return gatherer.table(visible, hidden, f"FROM {definitions.quoted(remote.target)}", declared=remote.schema)
+
+    def _require_plain(self, name: TableName) -> None:
+        if self._needs_shards:
+            raise NotImplementedInModel(
+                f"FINAL, SAMPLE, joins, IN subqueries and functions of the server are not supported for the "
+                f"Distributed table {name} in a Merge table, materialized view, dictionary or mutation: read it "
+                "in a subquery by itself, or use its local table"
+            )
 
     def _clause(self, name: TableName, key: str) -> str:
         return "" if system_views.is_built_in(name) else self._source.describe(name).clauses.get(key, "")
@@ -186,6 +247,8 @@ class Plan:
             storage = self._source.describe(name)
             self.reads_tables = True
             clauses, is_own = storage.clauses, name.database in (SYSTEM, TEMPORARY_DATABASE)
+            if "is_gathered" in clauses:
+                self._require_plain(name)
             if "statement" in clauses or not (is_own or "is_given" in clauses):
                 return self._add(name, self._table(name, storage))
             if "mirror_engine" in clauses:
@@ -229,6 +292,11 @@ class Plan:
         if engine == "View":
             columns = "" if "is_parameterized" in clauses else definitions.column_list(schema.columns)
             return Mirrored("VIEW", f"{columns} AS {to_sql(self._select(parse(clauses['select'])))}")
+        if "target_table" in clauses and (gathered := self._behind_another(name, storage)):
+            return gathered
+        if clauses.get("engine") == engine == "Distributed" and not reads_rows(self._source):
+            extra = [_SHARD_NUM] * (_SHARD_NUM.name not in schema)  # only other servers may have its target
+            return definitions.memory_table(schema, schema.stored.arrow_schema.empty_table(), extra)
         if "target_table" in clauses:
             return self._forwarder(engine, storage, TableName(clauses["target_database"], clauses["target_table"]))
         if engine == "Merge":
@@ -317,3 +385,8 @@ class Plan:
     def _add_private(self, name: TableName, table: Mirrored) -> TableName:
         self._private += 1
         return self._add(TableName(f"{name.database}{PRIVATE_MARK}{self._lane}_{self._private}", name.table), table)
+
+
+def _needs_shards(reference: Reference) -> bool:
+    table = reference.table_expression or {}
+    return needs_shards(reference.select) if is_leftmost(reference) else "final" in table or "sample_size" in table

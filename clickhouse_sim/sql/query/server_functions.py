@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 from clickhouse_sim.formats.native.revisions import REVISION
 from clickhouse_sim.sql.context import Context
@@ -56,6 +56,19 @@ def own_calls(select: Node, is_wanted: Callable[[Node], bool]) -> list[Node]:
         elif node.get("type") != "SelectQuery":
             waiting += subtrees(node)
     return calls
+
+
+def own_nodes(select: Node) -> Iterator[Node]:
+    """Yield the nodes of a SELECT, parents first, without those of its subqueries."""
+    for node in subtrees(select):
+        if node.get("type") != "SelectQuery":
+            yield node
+            yield from own_nodes(node)
+
+
+def is_host_call(node: Node) -> bool:
+    """Return whether a call has another value on each server."""
+    return is_server_call(node) and node["name"].lower() not in _OF_CONTEXT
 
 
 def is_server_call(node: Node) -> bool:

@@ -75,12 +75,16 @@ def _schema_of(described: str) -> TableSchema:
 
 @dataclass(frozen=True, slots=True)
 class ClusterSource:
-    """With `enough_rows` for a table, later rows may be left out. Without `has_rows`, users' tables are empty."""
+    """With `enough_rows` for a table, later rows may be left out. Without `has_rows`, users' tables are empty.
+
+    If another server has sent the query, `shard` has this shard's number and the number of shards.
+    """
 
     servers: Servers
     sequential_consistency: bool = False
     enough_rows: Mapping[TableName, int] = field(default_factory=dict)
     has_rows: bool = True
+    shard: tuple[int, int] | None = None
 
     def describe(self, name: TableName) -> Storage:
         local = self.servers.local()
@@ -225,13 +229,17 @@ class _SeenFrom:
         return self.servers.connect(member)
 
 
-def source_on(member: Member, source: Source) -> Source:
+def source_on(member: Member, source: Source, shard: tuple[int, int] | None = None) -> Source:
     """Return the source of a query that another server runs for this one."""
     while isinstance(source, GivenSource) and source.others is not None:
         source = source.others
     servers = _SeenFrom(source.servers, member)
-    return (
-        replace(source, servers=servers, enough_rows={})
-        if isinstance(source, ClusterSource)
-        else ClusterSource(servers)
-    )
+    own = source if isinstance(source, ClusterSource) else ClusterSource(servers)
+    return replace(own, servers=servers, enough_rows={}, shard=shard)
+
+
+def reads_rows(source: Source) -> bool:
+    """Return False if the query runs only to find its columns."""
+    while isinstance(source, GivenSource) and source.others is not None:
+        source = source.others
+    return not isinstance(source, ClusterSource) or source.has_rows

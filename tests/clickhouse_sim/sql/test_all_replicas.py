@@ -28,15 +28,26 @@ def two():
     ("query", "reason"),
     [
         (f"SELECT joinGet('own', 's', dummy) FROM {ALL}", "default.own differs"),
-        (f"SELECT 1 FROM {ALL} WHERE dummy IN (SELECT k FROM own)", "default.own differs"),
-        (f"WITH c AS (SELECT k FROM own) SELECT 1 FROM {ALL} AS a JOIN c ON dummy = k", "default.own differs"),
+        (f"SELECT 1 FROM {ALL} AS a ANY LEFT JOIN own ON dummy = k", "default.own differs"),
         ("SELECT 1 FROM clusterAllReplicas(default, same) WHERE hasAllTokens(s, 'bc')", "hasAllTokens is not"),
     ],
-    ids=range(4),
+    ids=range(3),
 )
 def test_what_would_differ_is_refused(two, query, reason):
     with pytest.raises(NotImplementedInModel, match=reason):
         two.sql(query)
+
+
+def test_each_server_runs_the_subqueries_on_its_own_tables(two):
+    assert two.sql(f"SELECT hostName() FROM {ALL} WHERE dummy IN (SELECT k FROM own)") == [("r1",)]
+    assert two.sql(f"WITH c AS (SELECT k FROM own) SELECT hostName() FROM {ALL} AS a JOIN c ON dummy = k") == [
+        ("r1",)
+    ]
+    macros = "(SELECT substitution AS name FROM system.macros WHERE macro = 'replica')"
+    assert two.sql(f"SELECT hostName(), name FROM {ALL} AS a, {macros} AS b ORDER BY 1") == [
+        ("r1", "r1"),
+        ("r2", "r2"),
+    ]
 
 
 def test_equal_tables_global_clauses_and_views_work(two):
