@@ -5,15 +5,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.harness.sharded import ShardedCluster
 from clickhouse_sim.simulation.model.client_history import block_of
 from clickhouse_sim.simulation.model.errors import ScenarioError
 from clickhouse_sim.simulation.model.standard_table import DEFINITION, TABLE
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
-from clickhouse_sim.simulation.scenarios.expectations import EXPECTATIONS, unmet
+from clickhouse_sim.simulation.scenarios.expectations import EXPECTATIONS, cluster_work, unmet
 from clickhouse_sim.simulation.scenarios.fault_points import PausingInjector, SimulatedHost, lose_disk
 from clickhouse_sim.simulation.scenarios.scenario import Scenario, Step
 from clickhouse_sim.simulation.scenarios.sql import Link
@@ -30,6 +32,7 @@ from clickhouse_sim.sql.view_select import ViewEngine
 from replica.api.commands import ArmFault, BlockOutcome, InsertOptions, ListFaults
 from replica.api.errors import ClickHouseError, NetworkError
 from replica.api.fault_points import Point
+from replica.protocol.topology import Shard, Topology
 from replica.runtime.environment import Environment
 from replica.sql_engine.syntax import parse, settings_of
 
@@ -64,18 +67,21 @@ class _Play:
         self._injectors: list[tuple[str, PausingInjector]] = []
         lost = any(step.kind == "lose disk" or step.values.get("fault") == "lost-disk" for step in scenario.steps)
         self._tables = ScenarioTables(
-            lambda name, path: lost or self._cluster.is_safe(name, path), disks_are_lost=lost
+            lambda name, path: lost or self._cluster.is_safe(name, path),
+            disks_are_lost=lost,
+            shards=len(scenario.shards) or 1,
         )
         for step in scenario.steps:
             _check_sql(step)
 
     async def run(self) -> None:
         scenario = self._scenario
-        self._cluster = SimulatedCluster(
-            self._tape,
-            scenario.replicas,
-            "t",
-            TABLE,
+        build: Callable[..., SimulatedCluster] = (
+            partial(ShardedCluster, self._tape, Topology(tuple(map(Shard, scenario.shards))))
+            if scenario.shards
+            else partial(SimulatedCluster, self._tape, scenario.replicas, "t", TABLE)
+        )
+        self._cluster = build(
             recording=self._recording,
             follow=self._tables.follow,
             moved=self._tables.moved,
@@ -233,11 +239,13 @@ class _Play:
     async def _everything_is_done(self, where: str) -> None:
         try:
             async with asyncio.timeout(_LONGEST_WAIT_SECONDS):
+                while await cluster_work(self._cluster):
+                    await asyncio.sleep(1)
                 await self._cluster.find_tables()
                 while not await self._cluster.is_quiet(self._session):
                     await asyncio.sleep(1)
         except TimeoutError:
-            left = await self._cluster.why_not_quiet(self._session)
+            left = await cluster_work(self._cluster) or await self._cluster.why_not_quiet(self._session)
             raise PropertyBroken(EXPECTED, f"{where}: after {_LONGEST_WAIT_SECONDS} s {left}") from None
 
     def _link(self, client: str, replica: str) -> Link:

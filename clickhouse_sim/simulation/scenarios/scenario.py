@@ -25,6 +25,7 @@ _BLOCK += r"(?: with settings (?P<settings>.+))?"
 GRAMMAR = MappingProxyType(
     {
         "replicas": rf"replicas (?P<names>{_NAME}(?: {_NAME})*)",
+        "shard": rf"shard (?P<names>{_NAME}(?: {_NAME})*)",
         "table": r"table (?P<sql>CREATE .+)",
         "crash": rf"{_WHO} is killed",
         "power": rf"{_WHO} loses power",
@@ -80,12 +81,16 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """`create_table` holds the CREATE statements; without any, the standard table is used."""
+    """`create_table` holds the CREATE statements; without any, the standard table is used.
+
+    `shards` divides the replicas, and is empty for one shard.
+    """
 
     title: str
     replicas: tuple[str, ...]
     create_table: str
     steps: tuple[Step, ...]
+    shards: tuple[tuple[str, ...], ...] = ()
 
     @classmethod
     def parse(cls, text: str) -> Scenario:
@@ -103,11 +108,16 @@ class Scenario:
         for again in named[1:2]:
             raise ScenarioError(f"line {again.line}: {again.kind} may appear only once: {again.text!r}")
         replicas = tuple(named[0].values["names"].split()) if named else ("r1", "r2", "r3")
+        if listed := [step for step in steps if step.kind == "shard"]:
+            if named:
+                raise ScenarioError(f"line {named[0].line}: the shard lines name the replicas, so omit this line")
+            named, replicas = listed, tuple(name for step in listed for name in step.values["names"].split())
         if "coordinator" in replicas or len(set(replicas)) < len(replicas):
             raise ScenarioError(f"line {named[0].line}: replicas need distinct names, and none may be coordinator")
-        story = tuple(step for step in steps if step.kind not in ("replicas", "table"))
+        story = tuple(step for step in steps if step.kind not in ("replicas", "shard", "table"))
+        shards = tuple(tuple(step.values["names"].split()) for step in listed)
         _check_names(story, replicas)
-        return cls(title, replicas, "\n;".join(step.values["sql"] for step in created), story)
+        return cls(title, replicas, "\n;".join(step.values["sql"] for step in created), story, shards)
 
 
 def _lines(text: str) -> Iterator[tuple[int, str]]:

@@ -81,11 +81,14 @@ class Link:
         return last
 
     def local(self) -> Member:
-        return Member(self.replica, f"{self.replica}:9000")
+        return Member(self.replica, f"{self.replica}:9000", self.cluster.config(self.replica).shard)
 
     def members(self) -> Sequence[Member]:
         running = (*self.cluster.world.running, self.replica)
-        return [Member(name, f"{name}:9000" * (name in running)) for name in self.cluster.replicas]
+        return [
+            Member(name, f"{name}:9000" * (name in running), self.cluster.config(name).shard)
+            for name in self.cluster.replicas
+        ]
 
     def connect(self, member: Member) -> AbstractContextManager[Replica]:
         return nullcontext(replace(self, replica=member.name))

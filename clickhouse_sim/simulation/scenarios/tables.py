@@ -35,7 +35,8 @@ Name = tuple[str, str]
 class ScenarioTables:
     """Implements `sql.Witness`. The invariants follow the replicated tables created before the first step."""
 
-    def __init__(self, is_safe: Callable[[str, str], bool], *, disks_are_lost: bool) -> None:
+    def __init__(self, is_safe: Callable[[str, str], bool], *, disks_are_lost: bool, shards: int = 1) -> None:
+        self._shards = shards
         self.line = 0  # of the current step
         self.first: Name | None = None
         self._is_safe = is_safe
@@ -51,7 +52,8 @@ class ScenarioTables:
         if isinstance(command, CreateTable):
             self.first = self.first or (command.database, command.table)
             if not self.line and command.engine is Engine.REPLICATED_MERGE_TREE:
-                self._follow(command)
+                for number in range(1, self._shards + 1):
+                    self._follow(command, f"{number:02}")
         elif not isinstance(command, SystemCommand | OptimizeTable | AlterSettings):  # it may remove rows on purpose
             self._acknowledged = [each for each in self._acknowledged if each[0][1] != getattr(command, "table", "")]
 
@@ -59,8 +61,13 @@ class ScenarioTables:
         if outcome.failure() is None:
             self._acknowledged.append((table, self.line, block))
 
-    def _follow(self, table: CreateTable) -> None:
-        macros = {**ServerConfig("").macros, "database": table.database, "table": table.table, "uuid": table.uuid}
+    def _follow(self, table: CreateTable, shard: str) -> None:
+        macros = {
+            **ServerConfig("", shard).macros,
+            "database": table.database,
+            "table": table.table,
+            "uuid": table.uuid,
+        }
         path = expanded_where_known(table.zookeeper_path, macros)
         if path not in self._followed:
             folder = table_folder(table.database, table.table)
