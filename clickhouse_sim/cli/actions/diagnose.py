@@ -22,6 +22,7 @@ from clickhouse_sim.inspector.diagnosis.wording import entry_count, listed
 from clickhouse_sim.inspector.model.decoding import decode_tables
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.model.servers import selected_states
+from clickhouse_sim.inspector.model.shards import send_queues, sharded_tables
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.selection import only_selected
@@ -36,6 +37,7 @@ def write_snapshot(table: str | None, output: Path, origin: Origin) -> None:
     tables = decode_tables(snapshot)
     if table:
         names = {each.table_name for found in tables for each in found.replicas}
+        names |= {each.table_name for each in send_queues(snapshot)}
         snapshot = only_selected(snapshot, names | {each.table_name for each in selected_states(snapshot)})
     if output == Path("-"):
         write(b"".join(snapshot_lines(snapshot)))
@@ -51,6 +53,11 @@ def _ddl_counts(snapshot: Snapshot) -> list[str]:
     counts = Counter(snapshot.structures[path] for path in snapshot.ddl_logs)
     nouns = {Structure.DDL_QUEUE: "DDL queue", Structure.DATABASE: "Replicated database"}
     return [counted(counts[structure], noun) for structure, noun in nouns.items() if counts[structure]]
+
+
+def _shard_notes(diagnosis: Diagnosis) -> list[str]:
+    counts = [f"{name} has {len(shards)}" for name, shards in sharded_tables(diagnosis.tables).items()]
+    return [f"Each shard counts as a table: {listed(counts)}."] if counts else []
 
 
 def _unchecked_notes(diagnosis: Diagnosis) -> list[str]:
@@ -87,19 +94,20 @@ def show_why(table: str | None, question: Question, stuck_after: float, origin: 
     diagnosis = Diagnosis(origin.capture(table, Detail.DIAGNOSIS), stuck_after)
     hosts = [host for queue in diagnosis.ddl_queues for host in queue.hosts]
     hosts += (replica.name for database in diagnosis.databases for replica in database.replicas)
+    hosts += (each.server for each in diagnosis.send_queues)
     require_replica(question.replica, diagnosis.tables, hosts)
     explanations = diagnosis.explanations(question)
     print_explanations(explanations, renderer)
     findings = diagnosis.findings()
     unread = unread_notes(diagnosis.snapshot, diagnosis.tables)
-    if diagnosis.has_ddl:  # then it is no fault that there are no tables
+    if diagnosis.has_ddl or diagnosis.send_queues:  # then it is no fault that there are no tables
         unread = [note for note in unread if note in {each.evidence for each in findings}]
     unread += (each.evidence for each in diagnosis.ddl_problems if each.kind == "unreadable")
     unread += unregistered_notes(diagnosis.snapshot, diagnosis.tables, question.replica)
     notes = [*unread, *_whereabouts(diagnosis.tables, question)]
     if explanations:
         notes += diagnosis.limits()
-    elif diagnosis.tables or diagnosis.has_ddl:
+    elif diagnosis.tables or diagnosis.has_ddl or diagnosis.send_queues:
         notes.append(
             _nothing_waits(diagnosis.tables, question) + " in the znodes that could be read" * bool(unread) + "."
         )
@@ -108,7 +116,7 @@ def show_why(table: str | None, question: Question, stuck_after: float, origin: 
         notes.append(f"`chsim check` also reports {listed(sorted(others))}.")
     if counts := _ddl_counts(diagnosis.snapshot):
         notes.append(f"Checked {listed([*counts, counted(len(diagnosis.tables), 'table')])}.")
-    for note in [*notes, *_unchecked_notes(diagnosis)]:
+    for note in [*notes, *_shard_notes(diagnosis), *_unchecked_notes(diagnosis)]:
         narrate(note)
 
 
@@ -142,7 +150,9 @@ def _pending_work(diagnosis: Diagnosis) -> str:
     )
     tasks = len({(each.path, task.name) for each in diagnosis.ddl_problems for task in each.tasks})
     counts = [entries and entry_count(entries), mutations and counted(mutations, "mutation")]
-    return listed(filter(None, [*counts, tasks and counted(tasks, "DDL task")]))
+    files, moves = sum(each.row["data_files"] for each in diagnosis.send_queues), len(diagnosis.moves)
+    counts += [tasks and counted(tasks, "DDL task"), moves and counted(moves, "part move")]
+    return listed(filter(None, [*counts, files and f"{counted(files, 'file')} in send queues"]))
 
 
 def run_check(table: str | None, stuck_after: float, origin: Origin, renderer: Renderer) -> int:
@@ -150,7 +160,7 @@ def run_check(table: str | None, stuck_after: float, origin: Origin, renderer: R
     diagnosis = Diagnosis(origin.capture(table, Detail.DIAGNOSIS), stuck_after)
     findings = diagnosis.findings()
     print_findings(findings, renderer)
-    for note in [*diagnosis.limits(), *_unchecked_notes(diagnosis)]:
+    for note in [*diagnosis.limits(), *_shard_notes(diagnosis), *_unchecked_notes(diagnosis)]:
         narrate(note)
     if not findings and (pending := _pending_work(diagnosis)):
         narrate(f"Pending but not overdue: {pending}. See `chsim why`.")
@@ -160,5 +170,6 @@ def run_check(table: str | None, stuck_after: float, origin: Origin, renderer: R
     replicas = counted(sum(len(each.replicas) for each in diagnosis.tables), "replica")
     result = f"{counted(len(findings), 'finding')} ({counts})" if findings else "no findings"
     checked = [*_ddl_counts(diagnosis.snapshot), counted(len(diagnosis.tables), "table"), replicas]
+    checked += [counted(len(diagnosis.send_queues), "send queue")] * bool(diagnosis.send_queues)
     narrate(f"Checked {listed(checked)}: {result}.")
     return exit_code(findings)

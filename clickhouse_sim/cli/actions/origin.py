@@ -20,6 +20,7 @@ from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.errors import InvalidSource
 from clickhouse_sim.inspector.model.servers import selected_states
+from clickhouse_sim.inspector.model.shards import send_queues
 from clickhouse_sim.inspector.sources.capture import Detail
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import load
@@ -78,7 +79,7 @@ class Origin:
         source = self.source()
         with told_if_slow(f"Reading {source.name}. To read less, name a table or a path."):
             snapshot = source.snapshot(table or "", detail)
-        if not selected_states(snapshot) and not snapshot.ddl_logs:
+        if not (selected_states(snapshot) or snapshot.ddl_logs or send_queues(snapshot)):
             require_tables(table, snapshot.tables, snapshot.unsearched)
         return snapshot
 

@@ -30,6 +30,8 @@ def unchecked(snapshot: Snapshot) -> list[str]:
         ):
             absent.append("zero-copy locks")
         phrases += [f"{listed(absent)}, which the file does not record"] * bool(absent)
+    if unread := [each.name for each in snapshot.servers if each.rows and "distribution_queue" not in each.rows]:
+        phrases.append(f"the send queues of {listed(unread)}")
     if snapshot.scope:
         phrases.append(
             f"anything outside {snapshot.scope}"

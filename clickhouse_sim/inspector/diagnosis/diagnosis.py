@@ -4,7 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from clickhouse_sim.inspector.diagnosis import disk_checks, part_checks, replica_checks, table_checks, topology_checks
+from clickhouse_sim.inspector.diagnosis import (
+    disk_checks,
+    part_checks,
+    replica_checks,
+    shard_checks,
+    table_checks,
+    topology_checks,
+)
 from clickhouse_sim.inspector.diagnosis.advice import advice
 from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS, reported_reason
 from clickhouse_sim.inspector.diagnosis.coverage import unchecked
@@ -19,6 +26,7 @@ from clickhouse_sim.inspector.model.absence import explain_absences
 from clickhouse_sim.inspector.model.ddl import decode_databases, decode_queues
 from clickhouse_sim.inspector.model.decoding import decode_tables
 from clickhouse_sim.inspector.model.servers import selected_states
+from clickhouse_sim.inspector.model.shards import send_queues, unfinished_moves
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import is_below
 from clickhouse_sim.inspector.sources.snapshot import Snapshot
@@ -62,6 +70,13 @@ class Diagnosis:
             *(each for database in self.databases for each in database_problems(database, snapshot, stuck_after)),
         ]
         self.ddl_problems = [with_stalled_table(each, self.waits) for each in problems]
+        self.send_queues = send_queues(snapshot)
+        moves = list(map(unfinished_moves, self.tables))
+        self.moves = [each for own in moves for each in own]
+        self.shard_problems = [
+            *(each for queue in self.send_queues for each in shard_checks.queue_problems(queue)),
+            *(each for own in moves for each in shard_checks.move_problems(own, self.tables, stuck_after)),
+        ]
 
     @property
     def has_ddl(self) -> bool:
@@ -72,6 +87,7 @@ class Diagnosis:
         """Return the explanations, the worst first."""
         found = [each for waits in self.waits for each in explain(waits, question)]
         found += filter(None, (each.explanation(question, self.snapshot.time) for each in self.ddl_problems))
+        found += filter(None, (each.explanation(question) for each in self.shard_problems))
         return sorted(found, key=lambda each: each.verdict.rank)
 
     def findings(self) -> list[Finding]:
@@ -83,10 +99,12 @@ class Diagnosis:
             for each in check(waits)
         ]
         found += filter(None, (each.finding() for each in self.ddl_problems))
+        found += filter(None, (each.finding() for each in self.shard_problems))
         found += topology_checks.split_shards(self.snapshot, self.tables)
         found += unregistered(self.snapshot, self.tables)
         found += disk_checks.non_replicated(self.snapshot)
-        found += (each for each in source_findings(self.snapshot) if each.kind != "no-tables" or not self.has_ddl)
+        has_others = self.has_ddl or self.send_queues
+        found += (each for each in source_findings(self.snapshot) if each.kind != "no-tables" or not has_others)
         return sorted(found, key=lambda each: list(Severity).index(each.severity))
 
     def unchecked(self) -> list[str]:
@@ -102,7 +120,8 @@ class Diagnosis:
         if unasked:
             notes.append(
                 f"Only znodes were read for {listed(sorted(unasked))}. They do not show attempts, exceptions, "
-                "running work, SYSTEM STOP, settings or disks. For those, read the cluster with --clickhouse."
+                "running work, SYSTEM STOP, send queues, settings or disks. For those, read the cluster with "
+                "--clickhouse."
             )
         if self.snapshot.is_time_estimated:
             notes.append(

@@ -13,6 +13,7 @@ from operator import itemgetter
 from clickhouse_sim.inspector.diagnosis.causes import MERGE_PATIENCE, Cause, Verdict, stuck_if
 from clickhouse_sim.inspector.diagnosis.wording import duration, listed, mutation_label
 from clickhouse_sim.inspector.model.entries import DecodedEntry
+from clickhouse_sim.inspector.model.shards import has_pinned_parts
 from clickhouse_sim.inspector.model.table import Lock, Mutation, Replica, Table
 from replica.protocol.log_entry import MERGE_TYPES, LogEntry
 from replica.protocol.part_name import PartName
@@ -91,6 +92,9 @@ class MutationProgress:
             ):
                 return Cause("no-leader", Verdict.STUCK, name, f"{root} No active replica is a leader.")
             is_late = idle >= stuck_after * MERGE_PATIENCE or min(idle, self._seconds_without_merges) >= stuck_after
+            if has_pinned_parts(table):
+                root += " A move between shards has pinned a part, which cannot be mutated meanwhile."
+                return Cause("part-pinned", stuck_if(is_late), name, root)
             if is_late and not (server and server.parts is not None):
                 root += f" A part that is on no disk is never assigned; add --clickhouse to compare {name}'s disk."
             return Cause("mutation-not-assigned", stuck_if(is_late), name, root)

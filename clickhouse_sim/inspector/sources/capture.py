@@ -29,6 +29,8 @@ _DIAGNOSED = (
     "lost_part_count",
     "table_shared_id",
     "dropped",
+    "part_moves_shard",
+    "pinned_part_uuids",
 )
 
 

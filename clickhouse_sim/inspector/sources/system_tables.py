@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from clickhouse_sim.access.redaction import HIDDEN
 from clickhouse_sim.inspector.sources.snapshot import Row, ServerReport
 
 _NAME = {"database": str, "table": str}
@@ -33,6 +35,11 @@ COLUMNS: dict[str, dict[str, type]] = {
     "parts": {**_NAME, "name": str, "active": int, "rows": int},
     "detached_parts": {**_NAME, "name": str, "partition_id": str, "reason": str},
     "detached_tables": dict[str, type](_NAME),
+    "distribution_queue": {
+        **_NAME,
+        **dict.fromkeys(("data_path", "last_exception"), str),
+        **dict.fromkeys(("is_blocked", "error_count", "data_files", "broken_data_files"), int),
+    },
 }
 CLICKHOUSE_COLUMNS: dict[str, dict[str, type]] = {
     **COLUMNS,
@@ -41,6 +48,7 @@ CLICKHOUSE_COLUMNS: dict[str, dict[str, type]] = {
 }
 REQUIRED = ("replicas", "replication_queue")
 
+_PASSWORD = re.compile(r":[^:@/\s]*@")  # in the old names of send queues: user:password@host:port
 _DEFAULTS = {"is_leader": 1}  # a snapshot without the column must not look leaderless
 
 
@@ -54,4 +62,7 @@ def server_report(name: str, tables: Mapping[str, Iterable[Mapping[str, Any]]]) 
 
 
 def _typed(row: Mapping[str, Any], columns: dict[str, type]) -> Row:
-    return {name: kind(row.get(name, _DEFAULTS.get(name)) or kind()) for name, kind in columns.items()}
+    typed = {name: kind(row.get(name, _DEFAULTS.get(name)) or kind()) for name, kind in columns.items()}
+    for name in ("data_path", "last_exception") if "data_path" in typed else ():
+        typed[name] = _PASSWORD.sub(f":{HIDDEN}@", typed[name])
+    return typed

@@ -94,6 +94,21 @@ function tableList(tables, route) {
     !kept.length && note("No table matches."), pager({page, pages}, route));
 }
 
+function shortList(id, title, columns, items, cells) {
+  const shown = items.slice(0, TABLES_PER_PAGE);
+  return items.length > 0 && element(`section#${id}`, element("h2", title), grid(columns, shown.map(item => row(...cells(item)))),
+    items.length > shown.length && note(`${number(items.length - shown.length)} more are not shown.`));
+}
+
+const shardLists = ({shards, send_queues, part_moves}) => [
+  shortList("send-queues", "Send queues", ["Server", "Distributed table", "To", "Files", "Broken", "Errors", "Sends"], send_queues, queue =>
+    [queue.server, queue.table, queue.destination, number(queue.data_files), number(queue.broken_data_files), number(queue.error_count), queue.is_blocked ? "stopped" : "on"]),
+  shortList("part-moves", "Unfinished part moves", ["From", "Part", "To", "State"], part_moves, move =>
+    [link({table: move.path}, move.path), move.part, element("code", move.to_shard), `${move.state}${move.rollback ? ", rolling back" : ""}`]),
+  shortList("shards", "Shards", ["Table", "Replicas of each shard"], shards, table =>
+    [table.name, element("span", joined(table.shards.map(shard => link({table: shard.path}, some(shard.replicas))), " | "))]),
+];
+
 export function overviewPage(overview, route) {
   const {tables, ddl, groups} = overview;
   const logs = ["DDL queue", "Replicated database"].map(name => [ddl.filter(log => log.name === name).length, name]);
@@ -106,6 +121,7 @@ export function overviewPage(overview, route) {
     ddl.length > 0 && element("section#ddl", element("h2", "DDL queues and Replicated databases"),
       grid(["Path", "Findings", "Type", "Hosts", "Unfinished tasks"], ddl.map(log => keyed(log.path,
         row(link({ddl: log.path}, log.path), kindBadges(log.kinds), log.name, number(log.hosts), `${number(log.unfinished)} of ${number(log.tasks)}`))))),
+    ...shardLists(overview),
     tables.length > 0 && tableList(tables, route),
   ];
 }

@@ -32,6 +32,8 @@ ROWS_AT_RISK = frozenset(
         "parts-intersect",
         "replicas-on-different-paths",
         "rows-detached",
+        "send-queue-broken",
+        "send-queue-failing",
     }
 )
 """The kinds with which rows are gone, may go, or differ between replicas although no entry will repair that."""

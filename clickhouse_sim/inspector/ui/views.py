@@ -18,6 +18,7 @@ from clickhouse_sim.inspector.sources.snapshot import Node, Row, Snapshot, child
 from clickhouse_sim.inspector.ui.ddl_views import ddl_logs, ddl_summary
 from clickhouse_sim.inspector.ui.harm import Harm, Wait, cause_group, cause_groups, harms, pending
 from clickhouse_sim.inspector.ui.lists import ROWS, matcher, paged
+from clickhouse_sim.inspector.ui.shard_views import shard_lists
 from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES
 from replica.protocol.part_name import PartName
 from replica.protocol.quoting import abbreviated
@@ -42,6 +43,7 @@ def overview(diagnosis: Diagnosis, found: Sequence[Harm] | None = None) -> Row:
         "tables": [_table_summary(each) | _problems(by_path[each.table.path]) for each in tables],
         "ddl": [ddl_summary(each) | _problems(by_path[each.path]) for each in ddl_logs(diagnosis)],
         "findings": [asdict(each) for each in _by_severity(found) if each.zookeeper_path not in paths],
+        **shard_lists(diagnosis),
         "unchecked": diagnosis.unchecked(),
         "limits": diagnosis.limits(),
     }

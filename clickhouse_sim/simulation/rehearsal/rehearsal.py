@@ -23,6 +23,7 @@ from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_part
+from clickhouse_sim.inspector.model.shards import has_pinned_parts, unfinished_moves
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.rehearsal.incident import Incident
 from clickhouse_sim.simulation.rehearsal.intervention import Intervention
@@ -161,6 +162,8 @@ class Rehearsal:
         queued = (each for replica in table.replicas for each in replica.queue)
         if any(each.entry and each.entry.type is EntryType.CLONE_PART_FROM_SHARD for each in queued):
             yield "A replica is waiting for a part from another shard, and a rehearsal loads only one table."
+        if has_pinned_parts(table) or unfinished_moves(table):
+            yield "A part is moving between shards, and a rehearsal loads only one of them."
 
     def _play(
         self, incident: Incident, steps: Sequence[Step] | None, seed: int, recording: Recording | None = None

@@ -47,3 +47,9 @@ def test_no_verdict_contradicts_the_executed_remedy():
                 assert report.verdict == ("not-cured" if incident.then else "cured"), name
                 cured.add(incident.kind)
     assert len(cured) >= 25
+
+
+def test_a_part_move_gets_no_verdict():
+    reports = rehearsed("part-move-replica-inactive:destination_is_down")
+    assert {each.verdict for each in reports} == {"no-verdict"}
+    assert any("moving between shards" in reason for each in reports for reason in each.reasons)

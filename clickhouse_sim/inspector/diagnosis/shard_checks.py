@@ -1,0 +1,119 @@
+"""Checks of send queues and part moves. `check` reports a problem as a finding, and `why` as an explanation."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from clickhouse_sim.inspector.diagnosis.advice import Advice, advice
+from clickhouse_sim.inspector.diagnosis.causes import MERGE_PATIENCE, Verdict
+from clickhouse_sim.inspector.diagnosis.explanations import Explanation, Question
+from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
+from clickhouse_sim.inspector.diagnosis.wording import duration, listed
+from clickhouse_sim.inspector.model.shards import Move, SendQueue
+from clickhouse_sim.inspector.model.table import Table
+from clickhouse_sim.inspector.sources.discovery import TableName
+from replica.protocol.part_move import MoveState, PartMove
+from replica.protocol.part_name import PartName
+from replica.protocol.plurals import counted
+from replica.protocol.quoting import abbreviated
+
+_VERDICTS = {Severity.UNKNOWN: Verdict.UNKNOWN, None: Verdict.WAITING}
+_MANY_ERRORS = 10  # about a minute of backoff
+_AT_SOURCE = (MoveState.SYNC_SOURCE, MoveState.SOURCE_DROP)
+_AT_DESTINATION = (MoveState.SYNC_DESTINATION, MoveState.DESTINATION_FETCH, MoveState.DESTINATION_ATTACH)
+_ON_BOTH = (MoveState.DESTINATION_ATTACH, MoveState.SOURCE_DROP_PRE_DELAY, MoveState.SOURCE_DROP)
+
+
+@dataclass(frozen=True, slots=True)
+class ShardProblem:
+    """`severity` is None for a normal wait. `replica` is the server to act on."""
+
+    severity: Severity | None
+    kind: str
+    table: TableName | None
+    path: str
+    replica: str
+    evidence: str
+    age: float = 0
+    part: PartName | None = None
+
+    def finding(self) -> Finding | None:
+        if self.severity is None:
+            return None
+        return Finding(self.severity, self.kind, self._name, self.path, self.replica, self.evidence, *self._advice())
+
+    def explanation(self, question: Question) -> Explanation | None:
+        is_asked = question.is_general or (self.part is not None and question.part == self.part)
+        if not is_asked or question.replica not in (None, self.replica):
+            return None
+        help_ = self._advice() if self.severity else Advice()
+        verdict = _VERDICTS.get(self.severity, Verdict.STUCK)
+        return Explanation(
+            verdict, self.kind, self._name, self.path, self.replica, [], [], int(self.age), self.evidence, *help_
+        )
+
+    @property
+    def _name(self) -> str:
+        return ".".join(self.table or [self.path])
+
+    def _advice(self) -> Advice:
+        return advice(self.kind, self.table, self.path, self.replica)
+
+
+def queue_problems(queue: SendQueue) -> Iterator[ShardProblem]:
+    """The rows in a send queue were acknowledged, and are on no shard."""
+    row, server = queue.row, queue.server
+
+    def problem(severity: Severity | None, kind: str, evidence: str) -> ShardProblem:
+        return ShardProblem(severity, kind, queue.table_name, "", server, evidence)
+
+    if broken := row["broken_data_files"]:
+        files = f"{counted(broken, 'file')} of acknowledged rows for {queue.destination}"
+        yield problem(Severity.ERROR, "send-queue-broken", f"{server} has {files} in broken/, which it never sends.")
+    if not row["data_files"]:
+        return
+    held = f"{server} holds {counted(row['data_files'], 'file')} of acknowledged rows for {queue.destination}."
+    if row["is_blocked"]:
+        yield problem(Severity.WARNING, "send-queue-stopped", f"{held} Its sends are stopped.")
+    elif row["last_exception"]:
+        severity = Severity.ERROR if row["error_count"] >= _MANY_ERRORS else Severity.WARNING
+        reason = abbreviated(" ".join(row["last_exception"].split()), 400)
+        failed = f"After {counted(row['error_count'], 'failure')}, the last error is: {reason}"
+        yield problem(severity, "send-queue-failing", f"{held} {failed}")
+    else:
+        yield problem(None, "send-queue-pending", f"{held} Its last send did not fail.")
+
+
+def move_problems(moves: Sequence[Move], tables: Sequence[Table], stuck_after: float) -> Iterator[ShardProblem]:
+    """Report the first of a table's unfinished moves. The others wait behind it."""
+    for each in moves[:1]:
+        table, move, age = each.table, each.move, each.table.age(each.since)
+        if move is None:
+            unreadable = f"Cannot read the part move {table.path}/part_moves_shard/{each.task}."
+            yield ShardProblem(Severity.UNKNOWN, "unreadable", table.table_name, table.path, "", unreadable)
+            return
+        action = "rollback of the move" if move.rollback else "move"
+        evidence = f"The {action} of {move.part_name} to {move.to_shard} is in {move.state}."
+        evidence += f" It last progressed {duration(age)} ago."
+        evidence += " A query of both shards may see its rows twice." * (move.state in _ON_BOTH)
+        evidence += f" It holds up {counted(len(moves) - 1, 'later move')}." * (len(moves) > 1)
+        severity, kind, replica = None, "part-move-running", ""
+        if age >= stuck_after and (absent := _absent_replicas(table, move, tables)):
+            severity, kind, replica = Severity.ERROR, "part-move-replica-inactive", absent[0]
+            evidence += f" It needs {listed(absent)}, which must be active."
+        elif age >= stuck_after * MERGE_PATIENCE:
+            severity, kind = Severity.WARNING, "part-move-stuck"
+        if move.last_exception and not replica:
+            evidence += f" The last error is: {abbreviated(' '.join(move.last_exception.split()), 400)}"
+        yield ShardProblem(severity, kind, table.table_name, table.path, replica, evidence, age, move.part_name)
+
+
+def _absent_replicas(source: Table, move: PartMove, tables: Sequence[Table]) -> list[str]:
+    """A state that writes a log entry waits for every replica of that shard, and each needs one of the source."""
+    if all(each.is_active is False for each in source.replicas):
+        return [each.name for each in source.replicas]
+    awaited = [source] * (move.state in _AT_SOURCE and not move.rollback)
+    if move.state in (_AT_DESTINATION[-1:] if move.rollback else _AT_DESTINATION):
+        awaited = [each for each in tables if each.path == move.destination.root]
+    return [each.name for table in awaited for each in table.replicas if each.is_active is False]

@@ -1,0 +1,81 @@
+"""The send queues of Distributed tables, and the moves of parts between shards."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from clickhouse_sim.inspector.model.table import Table
+from clickhouse_sim.inspector.sources.discovery import TableName, is_named
+from clickhouse_sim.inspector.sources.snapshot import Row, Snapshot
+from replica.api.errors import CannotParseText
+from replica.protocol.part_move import PartMove, parse_pins
+
+_SHARD = re.compile(r"/shard([0-9]+)_[^/]*/?$")
+
+
+@dataclass(frozen=True, slots=True)
+class SendQueue:
+    """A server's row of system.distribution_queue."""
+
+    server: str
+    row: Row
+
+    @property
+    def table_name(self) -> TableName:
+        return self.row["database"], self.row["table"]
+
+    @property
+    def destination(self) -> str:
+        return f"shard {found[1]}" if (found := _SHARD.search(self.row["data_path"])) else "a shard"
+
+
+@dataclass(frozen=True, slots=True)
+class Move:
+    """An unfinished task in a source table. `move` is None if it cannot be read. `since` is its last progress."""
+
+    table: Table
+    task: str
+    move: PartMove | None
+    since: float
+
+
+def send_queues(snapshot: Snapshot) -> list[SendQueue]:
+    """Return those that the snapshot's scope selects."""
+    found = (
+        SendQueue(each.name, row) for each in snapshot.servers for row in each.rows.get("distribution_queue", ())
+    )
+    return [each for each in found if not snapshot.scope or is_named([each.table_name], snapshot.scope)]
+
+
+def unfinished_moves(table: Table) -> list[Move]:
+    """Return them in the order in which they run."""
+    found = []
+    for task in table.node("part_moves_shard").children:
+        path = f"part_moves_shard/{task}"
+        node = table.node(path)
+        try:
+            move = PartMove.parse(node.data or b"", path)
+        except CannotParseText:
+            move = None
+        if move is None or not move.state.is_final:
+            logged = (table.node(f"{path}/{name}") for name in node.children if name.startswith("log_"))
+            found.append(Move(table, task, move, max(each.stat.ctime for each in (node, *logged)) / 1000))
+    return found
+
+
+def has_pinned_parts(table: Table) -> bool:
+    try:
+        return bool(parse_pins(table.node("pinned_part_uuids").data or b"", ""))
+    except CannotParseText:
+        return False
+
+
+def sharded_tables(tables: Sequence[Table]) -> dict[str, list[Table]]:
+    """Return the shards of each table name that has several."""
+    by_name = defaultdict(list)
+    for table in sorted(tables, key=lambda each: (each.name, each.path)):
+        by_name[table.name].append(table)
+    return {name: shards for name, shards in by_name.items() if len(shards) > 1}

@@ -1,0 +1,62 @@
+"""Send queues and part moves in `why`, `check` and the page. Their remedies are in incidents/cases/shards.py."""
+
+from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
+from clickhouse_sim.inspector.diagnosis.explanations import Question
+from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
+from clickhouse_sim.inspector.sources.system_tables import server_report
+from clickhouse_sim.inspector.ui.views import overview
+from clickhouse_sim.simulation.scenarios.sql import in_greenlet
+from tests.support.incidents.cases import shards
+from tests.support.incidents.site import ModelSite
+
+
+def with_queue(**row):
+    row = {"database": "d", "table": "t", "data_path": "/store/shard2_all_replicas/", **row}
+    return Diagnosis(Snapshot(0, servers=[server_report("s", {"distribution_queue": [row]})]))
+
+
+def kinds(diagnosis):
+    return [(each.severity, each.kind) for each in diagnosis.findings() if each.kind != "no-tables"]
+
+
+def test_the_state_of_a_send_queue_decides_the_finding():
+    assert kinds(with_queue(error_count=50, last_exception="old", is_blocked=1)) == []
+    assert kinds(with_queue(data_files=2, error_count=1, last_exception="x")) == [("warning", "send-queue-failing")]
+    assert kinds(with_queue(data_files=2, error_count=10, last_exception="x")) == [("error", "send-queue-failing")]
+    assert kinds(with_queue(broken_data_files=1)) == [("error", "send-queue-broken")]
+    (waiting,) = with_queue(data_files=2).explanations(Question())
+    assert (waiting.verdict, waiting.cause, waiting.replica) == ("waiting", "send-queue-pending", "s")
+    assert "2 files of acknowledged rows for shard 2" in waiting.explanation
+
+
+def test_an_old_directory_name_shows_no_password():
+    path = "/data/d/t/user:hunter2@host:9000/"
+    diagnosis = with_queue(data_files=1, data_path=path, last_exception=f"While sending {path}1.bin")
+    assert "hunter2" not in repr((diagnosis.findings(), diagnosis.snapshot))
+
+
+def test_unread_send_queues_are_named():
+    snapshot = Snapshot(0, servers=[ServerReport("old", {"replicas": []})])
+    assert "the send queues of old" in Diagnosis(snapshot).unchecked()
+
+
+async def test_a_stalled_move_and_the_mutation_behind_it(cluster):
+    def run(site):
+        shards.destination_is_down(site)
+        site.sql("r1", "SYSTEM START MERGES")
+        site.sleep(2)
+        assert "part-move-running" in [each.cause for each in site.diagnosis().explanations(Question())]
+        site.sleep(60)
+        page = overview(site.diagnosis())
+        assert [[each["replicas"] for each in table["shards"]] for table in page["shards"]] == [[["r1"], ["r2"]]]
+        assert [(each["part"], each["state"]) for each in page["part_moves"]] == [("all_0_0_0", "SYNC_DESTINATION")]
+        site.sql("r1", "ALTER TABLE t MODIFY SETTING part_moves_between_shards_enable = 0")
+        site.start("r2")
+        site.sql("r1", "ALTER TABLE t DELETE WHERE k = 1", mutations_sync=0)
+        site.sleep(600)
+        assert {each.cause for each in site.diagnosis().explanations(Question())} == {
+            "part-move-stuck",
+            "part-pinned",
+        }
+
+    await in_greenlet(lambda: run(ModelSite(cluster)))

@@ -1,0 +1,46 @@
+"""Send queues and part moves that make no progress. The rows are those of each running replica's table."""
+
+from replica.protocol.topology import Topology
+from tests.support.cluster import ROOT
+from tests.support.incidents.registry import incident, lacks
+
+NO_QUEUE_TABLE = lacks("system.distribution_queue")
+OTHER = "/clickhouse/tables/02/t"
+
+
+def two_shards(site, settings=""):
+    site.cluster.topology = Topology.uniform(2, 1)
+    for name, path in (("r1", ROOT), ("r2", OTHER)):
+        site.start(name)
+        engine = f"ReplicatedMergeTree('{path}', '{name}')"
+        site.sql(
+            name,
+            f"CREATE TABLE t (k UInt64, v String) ENGINE = {engine} ORDER BY k {settings}",
+        )
+    site.sql("r1", "CREATE TABLE d AS t ENGINE = Distributed(default, default, t, v = 'second')")
+
+
+@incident("send-queue-stopped", [1], not_on_18=NO_QUEUE_TABLE)
+def sends_stopped(site):
+    two_shards(site)
+    site.sql("r1", "SYSTEM STOP DISTRIBUTED SENDS d; INSERT INTO d VALUES (1, 'first'), (1, 'second')")
+
+
+@incident("send-queue-failing", [1], not_on_18=NO_QUEUE_TABLE)
+def shard_is_down(site):
+    two_shards(site)
+    site.stop("r2")
+    site.sql("r1", "INSERT INTO d VALUES (1, 'first'), (1, 'second')")
+    site.repairs["send-queue-failing"] = lambda: (site.start("r2"), site.settle())
+
+
+@incident("part-move-replica-inactive", [1], not_on_18=lacks("MOVE PART"))
+def destination_is_down(site):
+    two_shards(
+        site,
+        "SETTINGS assign_part_uuids = 1, part_moves_between_shards_enable = 1, "
+        "part_moves_between_shards_delay_seconds = 1",
+    )
+    site.sql("r1", "SYSTEM STOP MERGES; INSERT INTO t VALUES (1, 'moved'); INSERT INTO t VALUES (1, 'stays')")
+    site.stop("r2")
+    site.sql("r1", f"ALTER TABLE t MOVE PART 'all_0_0_0' TO SHARD '{OTHER}'")
