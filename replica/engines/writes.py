@@ -16,6 +16,7 @@ from replica.api.commands import BlockOutcome, CreateAlias, CreateDistributed, C
 from replica.api.errors import TooDeepRecursion
 from replica.dedup.mode import Deduplication, deduplication_of
 from replica.dedup.tokens import SourceToken
+from replica.distributed.settings import SendSettings
 from replica.distributed.sink import DistributedSink, Statement
 from replica.distributed.table import DistributedTable
 from replica.engines.reads import Reads
@@ -48,7 +49,18 @@ class Writes:
             return await self._insert_sharded(table, options, [token], block, route, is_async=False)
         if isinstance(table, MemoryTable):
             return await insert_into_memory(table, options, [token], block, route, is_async=False)
+        if source_number and options.insert_deduplication_token and self._starts_new_inserts(name, options):
+            outcome = await table.insert(options, 0, block.replace_schema_metadata(), route)
+            return replace(outcome, source_number=source_number)
         return await table.insert(options, source_number, block, route)
+
+    def _starts_new_inserts(self, name: Name, options: InsertOptions) -> bool:
+        """In the background, a Distributed table writes each block to its own shard as the first of a new INSERT.
+
+        With a token, all blocks then have one id, and all but the first are lost (DistributedSink.cpp).
+        """
+        is_distributed = any(each in self._views.distributed for each in self._views.written(name, options))
+        return is_distributed and not SendSettings.of(options).is_foreground
 
     async def insert_together(
         self, name: Name, options: InsertOptions, tokens: Sequence[SourceToken], block: pa.Table

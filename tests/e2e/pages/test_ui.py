@@ -3,11 +3,15 @@
 import subprocess
 import sys
 from contextlib import contextmanager
+from uuid import UUID
 
 import pytest
 import urllib3
 
 from clickhouse_sim.inspector.sources.snapshot_file import save
+from clickhouse_sim.inspector.sources.system_tables import server_report
+from replica.protocol.part_move import PartMove
+from replica.protocol.part_name import PartName
 from tests.support.http_cluster import http_cluster
 from tests.support.inspected import Tree, get, merge
 from tests.support.paths import ROOT
@@ -146,3 +150,18 @@ def test_a_killed_replica_falls_behind_and_catches_up(page, tmp_path):
         shows(page, ".pointer .active", "r2 at 1")
         chsim.run("down")
         shows(page, "#error", "out of date")
+
+
+def test_shards_send_queues_and_moves(page, tmp_path):
+    move = PartMove(1, 1, str(UUID(int=1)), PartName.parse("all_0_0_0"), str(UUID(int=2)), "/02/t")
+    first = Tree("/01/t").put("part_moves_shard/task-0000000000", move.to_bytes().decode())
+    snapshot = first.snapshot(Tree("/02/t", "t", ("r3", "r4")))
+    queue = {"database": "default", "table": MARKUP, "data_path": "/q/shard2_all_replicas/", "broken_data_files": 1}
+    snapshot.servers.append(server_report("r9", {"distribution_queue": [queue]}))
+    save(snapshot, tmp_path / "snapshot")
+    with ui("--snapshot", tmp_path / "snapshot") as url:
+        page.goto(url)
+        shows(page, "#send-queues", MARKUP)
+        shows(page, "#findings", "send-queue-broken")
+        shows(page, "#part-moves", "SYNC_SOURCE")
+        shows(page, "#shards", "r1, r2 | r3, r4")

@@ -384,7 +384,7 @@ async def test_an_asynchronous_batch_is_passed_on_as_one_insert(cluster):
     assert len(cluster.parts("r2")) == 1
 
 
-@pytest.mark.parametrize(("mode", "expected"), [(2, [[3], [2]]), (1, [[2], [3]])])
+@pytest.mark.parametrize(("mode", "expected"), [(2, [[3], [2]]), (1, [[2], [3]]), (0, [[2], [3]])])
 async def test_a_parallel_insert_select_ignores_the_sharding_key(cluster, mode, expected):
     await start(cluster)
     await insert(cluster, 1, 2, **FOREGROUND)
@@ -394,3 +394,12 @@ async def test_a_parallel_insert_select_ignores_the_sharding_key(cluster, mode, 
     )
     await let_run()
     assert await keys(cluster, "u") == expected
+
+
+@pytest.mark.parametrize(("settings", "expected"), [((), [1]), (tuple(FOREGROUND.items()), [1, 2])])
+async def test_a_token_loses_the_later_blocks_also_with_one_shard(cluster, settings, expected):
+    await start(cluster, shards=(Shard(("r1",)),))
+    options = InsertOptions("token", view_settings=tuple((name, str(value)) for name, value in settings))
+    for number in (0, 1):
+        await cluster.server("r1").insert("default", "d", options, number, pa.table({"k": [number + 1]}))
+    assert await keys(cluster) == [expected]

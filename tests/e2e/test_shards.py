@@ -1,0 +1,30 @@
+"""Two shards as processes: sends over Flight, a queue that survives a crash, and a server that misses a statement."""
+
+import json
+
+import pytest
+
+from tests.support.chsim import Chsim
+from tests.support.http_cluster import wait_until
+
+pytestmark = pytest.mark.slow
+
+
+def test_rows_and_statements_reach_a_shard_that_returns(tmp_path):
+    chsim = Chsim(tmp_path / "cluster", CHSIM_SECRET="secret-of-this-test")
+    try:
+        assert chsim.run("up", "--shards", "2", "--replicas", "1", "--session-timeout", "2").returncode == 0
+        assert [each["shard"] for each in chsim.records("status")] == [None, "01", "02"]
+        chsim.sql("CREATE TABLE t (k UInt8) ENGINE = ReplicatedMergeTree ORDER BY k")
+        chsim.sql("CREATE TABLE d AS t ENGINE = Distributed(default, default, t, k)")
+        assert chsim.run("kill", "r2").returncode == 0
+        chsim.sql("INSERT INTO d VALUES (1), (2)")
+        chsim.run("sql", "CREATE TABLE late ON CLUSTER default (k UInt8) ENGINE = Memory")
+        wait_until(lambda: "send-queue-failing" in chsim.run("check").stdout)
+        for command in (("kill", "r1"), ("start", "r2"), ("start", "r1")):
+            assert chsim.run(*command).returncode == 0
+        chsim.sql("SYSTEM FLUSH DISTRIBUTED d")
+        assert chsim.sql("SELECT _shard_num AS s, k FROM d ORDER BY k") == [{"s": 2, "k": 1}, {"s": 1, "k": 2}]
+        wait_until(lambda: json.loads(chsim.run("sql", "EXISTS late", "--replica", "r2").stdout)["result"])
+    finally:
+        chsim.run("down")
