@@ -18,7 +18,7 @@ from replica.api.commands import Mutate, RowSource
 
 Outcome = tuple[Observation, Judgement]
 
-_CHANGED_RETRY = ("changed-token", "changed-value", "changed-order", "changed-columns")
+_CHANGED_RETRY = ("changed-token", "changed-value", "changed-order", "changed-columns", "random-sharding-key")
 
 
 @dataclass(slots=True)

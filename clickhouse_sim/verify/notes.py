@@ -11,11 +11,13 @@ from clickhouse_sim.verify.report import Report
 from clickhouse_sim.verify.run.attempts import Attempt
 from clickhouse_sim.verify.run.observation import Observation
 from replica.protocol.plurals import counted
+from replica.protocol.topology import Topology
 
 _NAMED = 3
+_POWER_LOSS = "power-loss-before-distributed-send"
 
 
-def notes_on_clean_run(clean: Observation) -> Iterator[str]:
+def notes_on_clean_run(clean: Observation, options: Options) -> Iterator[str]:
     written = {clean.tables.shown(name) for each in clean.attempts for name, _ in each.parts()}
     is_read = {clean.tables.shown(name) for each in clean.history.statements for name in each.reads}
     is_read |= staging_tables(clean)
@@ -28,10 +30,24 @@ def notes_on_clean_run(clean: Observation) -> Iterator[str]:
         yield f"Declared, but without effect: {names}. No rights or limits were checked, and no broker was contacted."
     for table in clean.tables.keeper_maps:
         yield f"{table} is a KeeperMap table, and its rows were not compared. Use --assert to check them."
-    for table in clean.tables.distributed:
+    yield from _on_shards(clean, options)
+
+
+def _on_shards(clean: Observation, options: Options) -> Iterator[str]:
+    routes = {route.table: route for each in clean.attempts for route in each.routes}
+    if len(clean.trial.topology.shards) == 1:
+        for table, route in routes.items():
+            yield (
+                f"{table} is a Distributed table, and there is one shard, so its sharding key was not used. If "
+                "production has several, use --shards or --config."
+                + " Inserts are then acknowledged while rows wait in a send queue."
+                * (not route.settings.is_foreground)
+            )
+    if (queued := sum(each.is_queued for each in clean.attempts)) and _POWER_LOSS not in options.faults:
         yield (
-            f"{table} is a Distributed table, and there is one shard. With several, ClickHouse queues inserts "
-            "by default, and a sharding key such as rand() sends a retry to other shards."
+            f"{counted(queued, 'insert')} had rows in a send queue when acknowledged. They survive a killed server, "
+            f"but not the loss of its disk or, by default, of power (--faults lost-disk,{_POWER_LOSS}). "
+            "With distributed_foreground_insert = 1, the shards have the rows first."
         )
 
 
@@ -74,8 +90,9 @@ def scratch_note(tables: Sequence[str]) -> str:
     return f"Scratch tables were left behind and not compared: {names}. They do not exist after runs without faults."
 
 
-def assumptions(options: Options, version: str, *, fails_over: bool) -> list[str]:
-    routing = f"{options.routing} routing over {counted(options.replicas, 'replica')}"
+def assumptions(options: Options, topology: Topology, version: str, *, fails_over: bool) -> list[str]:
+    shards, servers = len(topology.shards), sum(len(each.replicas) for each in topology.shards)
+    routing = f"{options.routing} routing over {counted(servers, 'replica')}" + f" in {shards} shards" * (shards > 1)
     return [
         routing if fails_over else "that the program stays on one server (see the note)",
         "a restart after an error" if options.restart else "no restart after an error",
@@ -83,7 +100,9 @@ def assumptions(options: Options, version: str, *, fails_over: bool) -> list[str
     ]
 
 
-def untested(options: Options, faults: Sequence[Fault], *, is_sampled: bool, unjudged: int) -> list[str]:
+def untested(
+    options: Options, topology: Topology, faults: Sequence[Fault], *, is_sampled: bool, unjudged: int
+) -> list[str]:
     omitted = [name for name, each in FAULTS.items() if each not in faults]
     limit = f"{counted(options.outage_attempts, 'attempt')} or {options.outage_seconds:g} s"
     phrases = {
@@ -96,6 +115,6 @@ def untested(options: Options, faults: Sequence[Fault], *, is_sampled: bool, unj
         f"outages and lag longer than {limit}": True,
         f"the tables after {counted(unjudged, 'run')} that the program did not finish": bool(unjudged),
         "the other tables": bool(options.tables),
-        "shards": True,
+        "shards": len(topology.shards) == 1,
     }
     return [phrase for phrase, applies in phrases.items() if applies]

@@ -11,7 +11,7 @@ from pathlib import Path
 from clickhouse_sim.access.redaction import redacted, redacted_command
 
 _SELECTS_RUNS = ("faults", "positions", "max_positions", "seed", "statements", "schedule", "explore")
-_REPEATABLE = ("keys", "expect", "assertions", "tables", "clusters", "macros")
+_REPEATABLE = ("keys", "expect", "assertions", "tables", "clusters", "macros", "clickhouse_config")
 _FREE_TEXT = ("--setup", "--until", "--assert")
 
 
@@ -53,6 +53,8 @@ class Options:
     no_config: bool = False  # a configuration file exists, and the repeat command must not apply it
     clusters: tuple[str, ...] = ()
     macros: Mapping[str, str] = field(default_factory=dict)
+    shards: int | None = None  # one, although the user has not said so
+    clickhouse_config: tuple[Path, ...] = ()
 
     def repeat_command(self, fault: str, position: int, statement: int = 0, schedule: str = "") -> str:
         """Return the command line for one run, without credentials."""
@@ -67,6 +69,7 @@ class Options:
             "--expect": [f"{table}={path}" for table, path in self.expect.items()],
             "--assert": list(self.assertions),
             "--tables": [",".join(self.tables)] * bool(self.tables),
+            "--clickhouse-config": list(map(str, self.clickhouse_config)),
             "--cluster": list(self.clusters),
             "--macro": [f"{name}={value}" for name, value in self.macros.items()],
         }

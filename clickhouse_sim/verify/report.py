@@ -156,6 +156,7 @@ class Report:
     unjudged: list[Run] = field(default_factory=list)
     assumed: list[str] = field(default_factory=list)
     untested: list[str] = field(default_factory=list)
+    shards: list[list[str]] = field(default_factory=list)  # the servers of each
 
     @property
     def verdict(self) -> Verdict:

@@ -15,10 +15,11 @@ from clickhouse_sim.verify.judging.clean_runs import judge_clean, judge_removals
 from clickhouse_sim.verify.judging.clock_values import Clock, clock_notes
 from clickhouse_sim.verify.judging.judgement import Judgement, inconclusive, judge_stated
 from clickhouse_sim.verify.judging.keys import automatic_keys, with_repeatable_columns
+from clickhouse_sim.verify.judging.shard_causes import untested_key
 from clickhouse_sim.verify.judging.statement_causes import has_removals
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan import Planner, smaller_schedules
-from clickhouse_sim.verify.report import Report, Run
+from clickhouse_sim.verify.report import Report, Run, Verdict
 from clickhouse_sim.verify.run.observation import Observation, observe
 from clickhouse_sim.verify.run.schedule import Conditions, Injection, Schedule, parse_schedule
 from clickhouse_sim.verify.tables.comparison import differences, resolved_keys
@@ -53,6 +54,8 @@ def runs(
         parse_schedule(options.schedule)
     with ThrowawayCluster(
         options.replicas,
+        shards=options.shards or 1,
+        config=options.clickhouse_config,
         port=options.port,
         native_port=options.native_port,
         clickhouse_version=options.clickhouse_version,
@@ -122,12 +125,13 @@ class _Verification:
             self._add(clean, judgement) and self._add(again, judge_stated(again) if repetition.passed else repetition)
         ):
             return False
-        report.notes += notes.notes_on_clean_run(clean)
+        report.notes += notes.notes_on_clean_run(clean, options)
         return True
 
     def _describe(self, clean: Observation) -> None:
         report, statements = self.report, clean.history.statements
         report.inserts, report.statements = len(clean.attempts), len(statements)
+        report.shards = [list(each.replicas) for each in self._cluster.topology.shards]
         report.rows = {table: each.rows.total() for table, each in clean.tables.contents.items()}
         report.refused = [each.summary() for each in statements if each.refusal]
 
@@ -161,13 +165,21 @@ class _Verification:
             if not (judgement := judge_repetition(self._clean, last, self._experiment.keys)).passed:
                 del report.runs[before_faults:]
                 self._add(last, judgement)
+        if (
+            report.passed
+            and not (options.shards or options.clickhouse_config)
+            and (cause := untested_key(self._clean, self._raw[1]))
+        ):
+            report.runs.append(self._run((), Judgement(Verdict.INCONCLUSIVE, cause)))
         report.notes += notes.notes_on_unjudged(report, options)
         report.notes += [notes.scratch_note(list(self._scratch))] if self._scratch else []
         if reason := self._experiment.no_failover:
             self._note(f"In some runs the program was kept on one server after a fault, because {reason}.")
-        report.assumed = notes.assumptions(options, report.clickhouse_version, fails_over=not reason)
+        report.assumed = notes.assumptions(
+            options, self._cluster.topology, report.clickhouse_version, fails_over=not reason
+        )
         report.untested = notes.untested(
-            options, planner.faults, is_sampled=is_sampled, unjudged=len(report.unjudged)
+            options, self._cluster.topology, planner.faults, is_sampled=is_sampled, unjudged=len(report.unjudged)
         )
 
     def _note_plan(self, planner: Planner, single: dict[Fault, list[Injection]]) -> bool:
@@ -180,6 +192,8 @@ class _Verification:
             )
         unreached = [fault for fault, chosen in single.items() if not chosen]
         if not options.faults:
+            if len(self._cluster.topology.shards) == 1:
+                unreached = [each for each in unreached if not each.needs_shards]
             if names := [each.name for each in unreached if each.point and not each.is_advisory]:
                 report.notes.append(f"No insert reaches {', '.join(names)}.")
             return is_sampled
@@ -196,6 +210,8 @@ class _Verification:
         """`finished` collects the faults that need not run at further inserts."""
         seen, judgement = self._experiment.outcome(schedule)
         is_advisory = self._is_advisory(schedule[0])
+        if judgement.kind == "not-fired" and schedule[0].fault.needs_shards and not self._is_exact:
+            is_advisory = True  # a key that is new in every run has sent these rows to other shards
         self._add(seen, judgement, schedule, is_advisory=is_advisory)
         if seen.exit.status is None and not (is_advisory or judgement.is_due_to_lag):  # the verdict is no pass
             finished.add(schedule[0].fault)

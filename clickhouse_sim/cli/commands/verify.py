@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 _INPUT_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _OUTPUT_FILE = click.Path(dir_okay=False, writable=True, path_type=Path)
+_TOML_FILE = "verify.toml"
 _delay = click.option(
     "--delay", type=FiniteRange(0, 3000), default=5.0, show_default=True, help="Seconds that slow-response waits."
 )
@@ -70,20 +71,25 @@ def _table_names(context: click.Context, option: click.Parameter, values: tuple[
     return names
 
 
-def _load_config(context: click.Context, option: click.Parameter, path: Path | None) -> Path | None:
-    """Runs after --no-config, unless both are given, and before the other options."""
+def _load_config(context: click.Context, option: click.Parameter, value: Any) -> Any:
+    """Runs for --config and --no-config in either order, before the other options. The second call reads the file."""
     from clickhouse_sim.cli.commands.verify_config import check_owner, find_config, read_config
     from clickhouse_sim.terminal.escaping import printable
 
-    if context.resilient_parsing or (path is None and context.params["no_config"]):
-        return path
-    if path is None:
-        if (path := find_config()) is None:
-            return None
+    given = {**context.params, option.name: value}
+    if context.resilient_parsing or not {"config", "no_config"} <= given.keys():
+        return value
+    path = next((each for each in reversed(given["config"]) if not _is_for_clickhouse(each)), None)
+    if path is None and not given["no_config"] and (path := find_config()) is not None:
         check_owner(path)
-    context.default_map = read_config(path, context.command.params)
-    click.echo(printable(f"Using options from {path}"), err=True)
-    return path
+    if path is not None:
+        context.default_map, context.meta[_TOML_FILE] = read_config(path, context.command.params), path
+        click.echo(printable(f"Using options from {path}"), err=True)
+    return value
+
+
+def _is_for_clickhouse(path: Path) -> bool:
+    return path.is_dir() or path.suffix.lower() in (".xml", ".yaml", ".yml")
 
 
 def options_of(context: click.Context) -> Options:
@@ -92,13 +98,30 @@ def options_of(context: click.Context) -> Options:
     from clickhouse_sim.verify.options import Options
 
     values = {name: value for name, value in context.params.items() if name not in ("output", "junit", "html")}
-    if (config := values.pop("config")) is not None:
+    sources = {name: context.get_parameter_source(name) for name in values}
+    if files := tuple(filter(_is_for_clickhouse, values.pop("config"))):
+        is_given = sources["clickhouse_config"] is ParameterSource.COMMANDLINE
+        values["clickhouse_config"] = (*files, *values["clickhouse_config"] * is_given)
+        sources["clickhouse_config"] = ParameterSource.COMMANDLINE
+    _keep_one_topology(values, sources)
+    if (config := context.meta.get(_TOML_FILE)) is not None:
         if values["no_config"]:
             raise click.UsageError("Give only one of --config and --no-config.")
-        stored = {name for name in values if context.get_parameter_source(name) is ParameterSource.DEFAULT_MAP}
+        stored = {name for name in values if sources[name] is ParameterSource.DEFAULT_MAP}
         _apply_stored(values, stored, config.parent)
     values["no_config"] = find_config() is not None
     return Options(**values)
+
+
+def _keep_one_topology(values: dict[str, Any], sources: dict[str, ParameterSource | None]) -> None:
+    """A configuration on the command line replaces stored numbers, and the other way round. Raises UsageError."""
+    numbers = {sources[name] for name in ("shards", "replicas")} - {ParameterSource.DEFAULT}
+    if not (numbers and values["clickhouse_config"]):
+        return
+    if sources["clickhouse_config"] in numbers:
+        raise click.UsageError("The ClickHouse configuration decides --shards and --replicas: omit it or them.")
+    for name in ["clickhouse_config"] if ParameterSource.COMMANDLINE in numbers else ["shards", "replicas"]:
+        del values[name]
 
 
 def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> None:
@@ -167,10 +190,10 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
 @click.option("--until", default="", metavar="SQL", help="Stop a daemon with SIGTERM once this query is true.")
 @click.option(
     "--routing",
-    type=click.Choice(["sticky", "failover", "round-robin"]),
+    type=click.Choice(["sticky", "failover", "failover-in-shard", "round-robin"]),
     default="failover",
     show_default=True,
-    help="When the load balancer changes replicas: never, after an error, or for each statement.",
+    help="When the load balancer changes replicas: never, after an error (to any shard or its own), or each time.",
 )
 @click.option(
     "--faults",
@@ -214,7 +237,14 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     help="Sample this many inserts or statements for each fault.",
 )
 @click.option("--seed", type=int, default=0, show_default=True, help="Seed of that sample and of --explore.")
-@click.option("--replicas", type=click.IntRange(1, 32), default=3, show_default=True, help="Number of replicas.")
+@click.option("--replicas", type=click.IntRange(1, 32), default=3, show_default=True, help="Replicas in each shard.")
+@click.option("--shards", type=click.IntRange(1, 32), help="Number of shards. Default: 1.")
+@click.option(
+    "--clickhouse-config",
+    multiple=True,
+    type=click.Path(exists=True, path_type=Path),
+    help="ClickHouse XML or YAML file, or a folder of them, that has the shards and macros. Repeatable.",
+)
 @click.option("--port", type=click.IntRange(0, 65535), default=0, help="Port of CLICKHOUSE_URL. Default: a free one.")
 @click.option(
     "--native-port",
@@ -256,13 +286,17 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
 )
 @click.option("--junit", type=_OUTPUT_FILE, help="Also write a JUnit XML report.")
 @click.option("--html", type=_OUTPUT_FILE, help="Also write an HTML report.")
-@click.option("--no-config", is_flag=True, is_eager=True, help="Do not read options from a file.")
+@click.option(
+    "--no-config", is_flag=True, is_eager=True, callback=_load_config, help="Do not read options from a file."
+)
 @click.option(
     "--config",
-    type=_INPUT_FILE,
+    multiple=True,
+    type=click.Path(exists=True, path_type=Path),
     is_eager=True,
     callback=_load_config,
-    help="TOML file with options. Default: the nearest chsim.toml or pyproject.toml.",
+    help="TOML file with options. Default: the nearest chsim.toml or pyproject.toml. "
+    "An XML or YAML file or a folder is taken as --clickhouse-config.",
 )
 @click.pass_context
 def verify(context: click.Context, /, output: str, junit: Path | None, html: Path | None, **_: Any) -> None:

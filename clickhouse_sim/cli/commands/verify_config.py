@@ -118,7 +118,7 @@ def _default(key: str, value: Any, parameter: click.Parameter, folder: Path) -> 
     if parameter.name == "expect":
         parts = (each.partition("=") for each in items)
         return [table + equals + (path and _path(path, folder)) for table, equals, path in parts]
-    return items
+    return [_path(each, folder) for each in items] if isinstance(parameter.type, click.Path) else items
 
 
 def _items(key: str, value: Any, parameter: click.Parameter) -> list[Any]:

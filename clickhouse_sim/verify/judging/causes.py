@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.judging.retries import repeated_inserts, retry_of
+from clickhouse_sim.verify.judging.shard_causes import lost_from_queue, moved_retry, queue_duplicates, resent_block
 from clickhouse_sim.verify.judging.statement_causes import (
     RETRY_OR_EXIT,
     lost_session,
@@ -38,6 +39,7 @@ _TOKEN_FROM_INPUT = (
 )
 _BY_ACKNOWLEDGEMENT = "Count progress by acknowledged batches, not by attempts or by the rows that a SELECT finds."
 _AFTER_A_PART = (Point.AFTER_COMMIT, Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW)
+_AFTER_STORING = (Point.AFTER_COMMIT, Point.BETWEEN_SHARDS, Point.BEFORE_RESPONSE)
 _SURVIVES_RESTART = ("changed-value", "changed-token", "changed-order", "rebuilt-batch")
 
 
@@ -68,15 +70,16 @@ def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tu
         if attempt.outcome and not attempt.options.insert_deduplicate:
             setting = attempt.outcome.deduplication.removeprefix("on: ")
             why += f". Its insert_deduplicate = 0 is overridden by {setting}"
-        table = parts[0][0]
-        lost = sum(part.removed_rows or part.rows for name, part in parts if name == table)
-        rows = sum(part.rows for name, part in attempt.parts() if name == table)
+        shown = seen.tables.shown
+        table = shown(parts[0][0])
+        lost = sum(part.removed_rows or part.rows for name, part in parts if shown(name) == table)
+        rows = sum(part.rows for name, part in attempt.parts() if shown(name) == table)
         columns, sample = tuple(attempt.block.column_names), attempt.sample(SAMPLE_ROWS)
         remedy = _TOKEN_FROM_INPUT if seen.exit.restarts else _OWN_TOKEN
         remedy += " If one copy is intended, state the rows with --expect." * (kind == "equal-batches")
         yield (
             Cause(kind, f"Insert {attempt.number} was acknowledged but dropped: {why}.", remedy),
-            Difference(seen.tables.shown(table), (), columns, rows, rows - lost, lost, missing_sample=sample),
+            Difference(table, (), columns, rows, rows - lost, lost, missing_sample=sample),
         )
 
 
@@ -85,7 +88,10 @@ def unconfirmed_loss(attempts: Sequence[Attempt]) -> Cause | None:
         if (
             each.is_unconfirmed
             and not each.error
-            and (each.flush_error or each.parts()[0][1].status is InsertStatus.QUEUED)
+            and (
+                each.flush_error
+                or (each.outcome and each.outcome.status is InsertStatus.QUEUED and not each.outcome.shards)
+            )
         ):
             return Cause(
                 "unconfirmed-insert",
@@ -101,6 +107,8 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
     target, insert, effect = hit.attempt, hit.place, hit.injection.fault.effect
     if target is None:
         return next((cause for cause, _ in dropped_inserts(seen, retries_expected=True)), None)
+    if queued := lost_from_queue(hit):
+        return queued
     if effect is Effect.LOSE_DISK:
         return Cause(
             "single-copy",
@@ -158,19 +166,47 @@ def cause_of_duplicates(
     """`tables` are those that have duplicates. With `only_stored`, the retry of a failed write is no cause."""
     for hit in seen.trial.faults.hits:
         target = hit.attempt
+        if target and (resent := resent_block(seen, hit, tables)):
+            return _resent(seen, target, *resent, tables)
         pairs = [each for each in repeated_inserts(seen, clean, hit.inserts, tables) if each[0] is not target]
         retry = retry_of(target, seen, clean) if target else None
         if target and retry and tables & seen.tables_written([target, retry]):
-            was_stored = any(point in (Point.AFTER_COMMIT, Point.BEFORE_RESPONSE) for point, _ in target.points)
+            was_stored = any(point in _AFTER_STORING for point, _ in target.points)
             if was_stored or (hit is seen.trial.faults.hits[-1] and not only_stored):
                 pairs.insert(0 if was_stored else len(pairs), (target, retry))
         for original, again in pairs:
             if cause := _cause_in_retry(seen, original, again, hit.injection.fault.effect, tables):
+                if cause.kind == "id-not-found":
+                    cause = queue_duplicates(seen, hit, tables) or cause
                 if seen.exit.restarts and cause.kind in _SURVIVES_RESTART:
                     cause = replace(cause, remedy=_TOKEN_FROM_INPUT)
                 also = f"After the fault, the program also repeated insert {original.number}, which had succeeded. "
                 return replace(cause, explanation=also * (original is not target) + cause.explanation)
     return None
+
+
+def cause_in_other_shard(seen: Observation, clean: Observation, tables: set[str]) -> Cause | None:
+    """Find a retry that reached other shards. It duplicates rows, and with a token it also loses some."""
+    for hit in seen.trial.faults.hits if len(seen.trial.topology.shards) > 1 else ():
+        pairs = list(repeated_inserts(seen, clean, hit.inserts, tables))
+        if hit.attempt and (retry := retry_of(hit.attempt, seen, clean)) and retry.changed_key:
+            pairs.append((hit.attempt, retry))
+        for original, again in pairs:
+            was_stored = any(point in _AFTER_STORING for point, _ in original.points) or original.is_queued
+            if was_stored and (cause := moved_retry(seen, original, again)):
+                if not again.changed_key and (also := _changed_retry(original, again)):
+                    return Cause(
+                        cause.kind, f"{cause.explanation} {also.explanation}", f"{cause.remedy} {also.remedy}"
+                    )
+                return cause
+    return None
+
+
+def _resent(seen: Observation, target: Attempt, first: Attempt, again: Attempt, tables: set[str]) -> Cause:
+    why = f"A send queue sent rows of insert {target.number} to {again.replica} again, and they were stored twice."
+    off = _deduplication_off(seen, first, again, tables)
+    remedy = off.remedy if off else "Use a replicated local table whose partition key the server does not compute."
+    return Cause("resent-block", f"{why} A queue repeats a block until it gets a response.", remedy)
 
 
 def _cause_in_retry(
@@ -203,6 +239,9 @@ def _cause_in_retry(
 
 
 def _deduplication_off(seen: Observation, target: Attempt, retry: Attempt, tables: set[str]) -> Cause | None:
+    for each in retry.delivered:
+        if cause := _deduplication_off(seen, target, each, tables):
+            return cause
     if (outcome := retry.outcome) is None:
         return None
     written = [(seen.tables.shown(view.table), view.parts, view.deduplication) for view in outcome.views]

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from clickhouse_sim.verify.judging.causes import dropped_inserts, unconfirmed_loss
 from clickhouse_sim.verify.judging.judgement import PASSED, Judgement, inconclusive, judge_stated, unfinished
+from clickhouse_sim.verify.judging.shard_causes import split_versions
 from clickhouse_sim.verify.judging.statement_causes import deleted_before_retry
 from clickhouse_sim.verify.report import Cause, Difference, Verdict
 from clickhouse_sim.verify.run.observation import Observation
@@ -75,6 +76,8 @@ def judge_rows(seen: Observation, *, is_limited: bool) -> Judgement:
     if (stated := judge_stated(seen)) is not PASSED:
         causes = (cause for cause, _ in dropped_inserts(seen, retries_expected=False))
         return replace(stated, cause=next(causes, stated.cause)) if stated.verdict is Verdict.LOST else stated
+    if split := split_versions(seen):
+        return Judgement(Verdict.DUPLICATED, *split)
     if seen.exit.never_reached:
         why = "The query of --until was not true before the timeout, although there was no fault."
         return inconclusive("until-not-reached", why, "Correct the query, or raise --timeout.")

@@ -5,9 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from clickhouse_sim.verify.judging.causes import cause_of_duplicates, cause_of_loss, unconfirmed_loss
+from clickhouse_sim.verify.judging.causes import (
+    cause_in_other_shard,
+    cause_of_duplicates,
+    cause_of_loss,
+    unconfirmed_loss,
+)
 from clickhouse_sim.verify.judging.retries import was_stored_by_retry
 from clickhouse_sim.verify.judging.safer_model import reliance
+from clickhouse_sim.verify.judging.shard_causes import scattered_rows, unsent_rows
 from clickhouse_sim.verify.judging.side_tables import SideWrites, side_writes
 from clickhouse_sim.verify.judging.statement_causes import (
     abandoned_statement,
@@ -131,6 +137,10 @@ def _with_side_writes(
 
 
 def _judge_differences(seen: Observation, clean: Observation, keys: Keys, found: Sequence[Difference]) -> Judgement:
+    if found and (moved := cause_in_other_shard(seen, clean, {each.table for each in found} | staging_tables(seen))):
+        is_lost = any(each.lost for each in found) and not seen.exit.status
+        if is_lost or not seen.exit.status or any(each.duplicated for each in found):
+            return Judgement(Verdict.LOST if is_lost else Verdict.DUPLICATED, moved, found)
     duplicated = {each.table for each in found if each.duplicated}
     duplication = None
     if duplicated:
@@ -146,7 +156,7 @@ def _judge_differences(seen: Observation, clean: Observation, keys: Keys, found:
     repeated = repeated_statement(seen, clean, is_changed=any(each.changed for each in found))
     loss = loss_after_faults(seen, clean, found)
     local = missed_local_write(seen)
-    otherwise = left_behind(seen) or local or started_over(seen, clean) or _UNEXPLAINED
+    otherwise = left_behind(seen) or local or started_over(seen, clean) or scattered_rows(seen, found) or _UNEXPLAINED
     if lost or (loss and not duplicated):
         cause = deleted_before_retry(seen, lost) or repeated or loss or deleted_before_retry(seen)
         return Judgement(Verdict.LOST, cause or otherwise, found)
@@ -253,6 +263,8 @@ def unfinished(seen: Observation) -> Judgement | None:
             "An insert arrived after the program and the processes that could be followed had exited.",
             "Run the loader in the foreground, or make the command wait for it.",
         )
+    if unsent := unsent_rows(seen):
+        return Judgement(Verdict.LOST, unsent)
     if seen.problem:
         why = f"The tables could not be compared: {seen.problem}."
         return inconclusive(

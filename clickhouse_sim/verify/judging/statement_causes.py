@@ -7,6 +7,7 @@ from collections.abc import Iterator, Set
 from itertools import takewhile
 
 from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.judging.shard_causes import overtaken_rows
 from clickhouse_sim.verify.report import Cause
 from clickhouse_sim.verify.run.attempts import Attempt
 from clickhouse_sim.verify.run.effects import is_detach
@@ -47,6 +48,8 @@ def may_be_stale(history: History) -> bool:
 
 def stale_cause(seen: Observation) -> Cause:
     """Explain a run that has the right rows when it is repeated without lag."""
+    if queued := overtaken_rows(seen):
+        return queued
     statements = seen.history.statements
     # Reads that the program repeated were polls, so begin with the statements that used stale rows directly.
     for each in sorted(statements, key=lambda each: (not each.has_subquery, each.is_read, -each.number)):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import filterfalse
@@ -11,10 +12,34 @@ from itertools import filterfalse
 import pyarrow as pa
 
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
+from replica.api.errors import ClickHouseError
 from replica.api.fault_points import Point
-from replica.schema import readable
+from replica.distributed.settings import SendSettings
+from replica.distributed.sharding import sharding_key
+from replica.schema import TableSchema, readable
 
 _EMPTY = re.compile(r"(?:1970-01-01)?[0 .:-]*|False|None|\[\]")
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    """A Distributed table that an insert entered with the `listed` columns."""
+
+    table: str
+    key: str
+    schema: TableSchema
+    listed: tuple[str, ...]
+    settings: SendSettings
+
+    @property
+    def is_random(self) -> bool:
+        """True if an equal retry may reach other shards. This uses the SQL engine."""
+        if self.settings.insert_shard_id or not self.key:
+            return self.settings.insert_distributed_one_random_shard and not self.settings.insert_shard_id
+        try:
+            return not sharding_key(self.key, self.schema).is_deterministic(self.listed)
+        except ClickHouseError:  # one shard needs no key, so the insert has not compiled it
+            return True
 
 
 @dataclass(eq=False)
@@ -24,6 +49,9 @@ class Attempt:
     `outcome` is what the server did, if it finished; the program may not have learned it. `error` is what the program
     got instead of success, and `flush_error` is why a queued block failed later. `points` holds each fault point that
     it passed, with the ZooKeeper path of a replicated commit.
+
+    A block that a Distributed table sends to another server is not the program's. Its `origins` are the program's
+    inserts that have the rows, and if it came from a send queue, it is among their `delivered`.
     """
 
     number: int
@@ -38,6 +66,12 @@ class Attempt:
     error: str = ""
     flush_error: str = ""
     is_unconfirmed: bool = False  # acknowledged before it was written
+    routes: Sequence[Route] = ()
+    origins: Sequence[Attempt] = ()
+    delivered: list[Attempt] = field(default_factory=list)
+    is_queued: bool = False  # some rows entered a send queue
+    random_key: str = ""  # a Distributed table that chose among several shards by chance
+    changed_key: str = ""  # one whose sharding key has other values than in the insert that this one repeats
 
     @property
     def token(self) -> str:
@@ -69,10 +103,12 @@ class Attempt:
 
     def parts(self) -> list[tuple[str, PartOutcome]]:
         """Return the parts in the table and in the targets of its views, each with its table's name."""
-        if self.outcome is None:
-            return []
-        own = [(self.table, part) for part in self.outcome.parts]
-        return own + [(view.table, part) for view in self.outcome.views for part in view.parts]
+        found = [] if self.outcome is None else [(self.table, part) for part in self.outcome.parts]
+        found += [(view.table, part) for view in (self.outcome.views if self.outcome else ()) for part in view.parts]
+        if not self.delivered:
+            return found
+        found = [(name, part) for name, part in found if not (part.shard and part.status is InsertStatus.QUEUED)]
+        return found + [part for each in self.delivered for part in each.parts()]
 
     def deduplicated(self) -> list[tuple[str, PartOutcome]]:
         """Return the parts that lost rows to deduplication."""

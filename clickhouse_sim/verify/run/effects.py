@@ -22,7 +22,7 @@ from replica.mutations.commands import parse_commands
 from replica.service.server import Server
 from replica.state.replicated import TableState
 
-REPLICATION_TABLES = frozenset(("mutations", "replicas", "replication_queue"))
+REPLICATION_TABLES = frozenset(("distribution_queue", "mutations", "replicas", "replication_queue"))
 """A program that reads one of these system tables twice is waiting for replication."""
 
 _Write = (
@@ -49,6 +49,15 @@ class Effects:
 def is_detach(command: Command) -> bool:
     """Each replica detaches the parts that it has by then, and cancels its other fetches (executeDropRange)."""
     return isinstance(command, DropPartition | DropPart) and command.detach
+
+
+def tables_named(command: Command) -> list[str]:
+    """Return the tables that a command acts on, including the source or target of a RENAME or partition command."""
+    names = (
+        (getattr(command, f"{prefix}database", ""), getattr(command, f"{prefix}table", ""))
+        for prefix in ("", "from_", "to_")
+    )
+    return [f"{database}.{table}" for database, table in names if table]
 
 
 def effects_of(command: Command, server: Server) -> Effects:

@@ -16,12 +16,14 @@ from clickhouse_sim.sql.query_settings import amount
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.run.attempts import Attempt
+from clickhouse_sim.verify.run.balancer import fails_over, move_on
 from clickhouse_sim.verify.run.history import History, Statement
 from clickhouse_sim.verify.run.lag import Lag
 from clickhouse_sim.verify.run.schedule import Conditions, Injection, Outage
 from replica.api.errors import TimeoutExceeded
 from replica.api.fault_points import Point
 
+_KILLS = (Effect.KILL_REPLICA, Effect.LOSE_POWER)
 _BEFORE_STORING = (Point.INSERT_RECEIVED, Point.BEFORE_ASYNC_FLUSH, Point.BEFORE_WRITE, Point.BEFORE_COMMIT)
 
 
@@ -74,7 +76,11 @@ class Faults:
 
     def end(self) -> None:
         """End everything except the faults of queued inserts, whose flush can come after the program has exited."""
-        queued = [each for place, each in self._armed.items() if isinstance(place, Attempt) and place.is_unconfirmed]
+        queued = [
+            each
+            for place, each in self._armed.items()
+            if isinstance(place, Attempt) and (place.is_unconfirmed or place.is_queued)
+        ]
         self._pending = [each for each in self._pending if each in queued]
         self._outages.clear()
         for each in self._delayed.values():
@@ -89,7 +95,7 @@ class Faults:
 
     async def before(self, statement: Statement) -> None:
         if not statement.is_insert:
-            await self._continue_outage(statement, Point.INSERT_RECEIVED, "")
+            await self._continue_outage(statement, Point.INSERT_RECEIVED, "", statement.replica)
         await self._statement_point(statement, Point.INSERT_RECEIVED)
 
     async def distributing(self, statement: Statement, context: Context) -> None:
@@ -106,12 +112,23 @@ class Faults:
         self._arm(attempt, lambda each: each.position == self._inserts)
 
     async def reached(
-        self, attempts: Sequence[tuple[Attempt, Statement]], point: Point, table: str, zookeeper_path: str
+        self,
+        attempts: Sequence[tuple[Attempt, Statement]],
+        server: str,
+        point: Point,
+        table: str,
+        zookeeper_path: str,
     ) -> None:
-        await self._continue_outage(attempts[0][1], point, table)
+        await self._continue_outage(attempts[0][1], point, table, server)
         for attempt, statement in attempts:
             if (armed := self._armed.get(attempt)) and can_fire(armed.fault, point, zookeeper_path):
-                await self._hit(armed, statement, attempt, table)
+                # The program learns of a fault in a send queue only if its own server dies.
+                is_killed = server == statement.replica and armed.fault.effect in _KILLS
+                is_error = statement.ended is None or attempt.is_unconfirmed or is_killed
+                await self._hit(armed, statement, attempt, table, server=server, is_error=is_error)
+
+    def armed_for(self, attempt: Attempt) -> Fault | None:
+        return armed.fault if (armed := self._armed.get(attempt)) else None
 
     def is_armed_for(self, statement: Statement) -> bool:
         return statement in self._armed or statement in self.late
@@ -146,9 +163,10 @@ class Faults:
         attempt: Attempt | None,
         table: str,
         *,
+        server: str = "",
         is_error: bool = True,
     ) -> None:
-        fault, replicas = injection.fault, self._replicas
+        fault, replicas, server = injection.fault, self._replicas, server or statement.replica
         del self._armed[attempt or statement]
         if injection not in self._pending:
             return None
@@ -156,31 +174,34 @@ class Faults:
         self.hits.append(
             Hit(injection, statement, attempt, attempt.number if attempt else len(self._history.attempts), table)
         )
-        self._mark(statement, fault, attempt)
+        self._mark(statement, fault, attempt, server)
         self._lag.begin()
-        if self._conditions.next_second and not (attempt and fault.point in _BEFORE_STORING):
+        is_sent_later = attempt and attempt.is_queued and statement.ended is not None
+        if self._conditions.next_second and not (is_sent_later or (attempt and fault.point in _BEFORE_STORING)):
             await asyncio.sleep(1 - time.time() % 1)
         if fault.effect is Effect.DELAY:
             return await self._delay(statement)
-        if is_error and self._conditions.routing == "failover" and statement.replica == replicas.primary:
+        if is_error and fails_over(self._conditions.routing) and statement.replica == replicas.primary:
             if reason := await self._why_single_server(statement.replica):
                 self.no_failover = reason if self._history.attempts else ""  # until then, no rows can be stale
             else:
-                replicas.fail_over()
+                move_on(replicas, self._conditions.routing)
         if fault.lasts:
             self._outages.append(
                 (fault, table, Outage(self._options.outage_attempts, self._options.outage_seconds, 1))
             )
         if fault.effect is Effect.KILL_PROGRAM:
             self._kill_program()
-        return await replicas.host(statement.replica).injector.fire(fault, table, 0)
+        if fault.effect is Effect.LOSE_POWER:
+            await self._lag.sends.lose_unsynced(server)
+        return await replicas.host(server).injector.fire(fault, table, 0)
 
-    async def _continue_outage(self, statement: Statement, point: Point, table: str) -> None:
+    async def _continue_outage(self, statement: Statement, point: Point, table: str, server: str) -> None:
         for fault, affected, outage in self._outages:
             is_affected = fault.point is point and (fault.in_statements or affected == table)
             if is_affected and outage.fails_attempt():
-                self._mark(statement, fault, None)
-                await self._replicas.host(statement.replica).injector.fire(fault, table, 0)
+                self._mark(statement, fault, None, server)
+                await self._replicas.host(server).injector.fire(fault, table, 0)
 
     async def _delay(self, statement: Statement) -> None:
         """Respond after `--delay`, or as soon as the program has retried or ended."""
@@ -194,7 +215,10 @@ class Faults:
         """Return why the program cannot work behind a load balancer, if its tables show that."""
         replicas = self._replicas
         tables = {name: await replicas.tables(host) for name, host in replicas.running.items()}
-        if not any(each["engine"].startswith("Replicated") for each in tables[replica]):
+        is_sharded = len(replicas.topology.shards) > 1  # then a Distributed table also serves on each server
+        if not any(
+            each["engine"].startswith(("Replicated", *["Distributed"] * is_sharded)) for each in tables[replica]
+        ):
             return "no table is replicated"
         for each in tables[replica]:
             is_needed = each["name"] not in self._conditions.only_created and not each["name"].startswith(".inner")
@@ -202,10 +226,10 @@ class Faults:
                 return f"it uses {each['database']}.{each['name']}, which not all servers have"
         return ""
 
-    def _mark(self, statement: Statement, fault: Fault, attempt: Attempt | None) -> None:
+    def _mark(self, statement: Statement, fault: Fault, attempt: Attempt | None, server: str) -> None:
         statement.fault = fault.name
         text = f"{fault.name}: {fault.description}"
-        self._history.add_step(statement, statement.replica, statement.replica, text, "fault", attempt)
+        self._history.add_step(statement, server, server, text, "fault", attempt)
 
 
 def _reports_timeout(context: Context) -> bool:

@@ -17,6 +17,7 @@ from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.run.ddl_tasks import DdlTasks
 from clickhouse_sim.verify.run.history import Statement
 from clickhouse_sim.verify.run.schedule import Outage, Staleness
+from clickhouse_sim.verify.run.sends import Sends
 from coordinator.api import CoordinationError
 from replica.api.commands import Action, AlterTable, Mutate, OptimizeTable, SyncMode, SyncReplica
 from replica.api.errors import ClickHouseError, TableIsReadOnly
@@ -61,6 +62,7 @@ class Lag:
         self._subqueries: dict[str, tuple[Statement, dict[str, str]]] = {}  # by the table that is mutated
         self._unassigned: dict[str, list[Statement]] = {}  # mutations that nothing has waited for, by table
         self.ddl = DdlTasks(replicas)
+        self.sends = Sends(replicas)
         self._late_ddl: dict[str, str] = {}  # the last held task of each server
         self._waiters: list[tuple[object, Copy | None]] = []  # None stands for all copies
         self._polls: dict[str, _Polls] = {}
@@ -124,6 +126,8 @@ class Lag:
         elif last.is_read or any(each.deduplicated() for each in last.attempts):
             servers = {statement.replica, *last.servers}
             await self.execute_late_ddl(servers)
+            if "distribution_queue" in last.inspects or any(map(self.sends.waiting_for, last.reads)):
+                await self.sends.flush()
             await asyncio.gather(*map(self._catch_up, self._asked_about(last, servers)))
 
     def _asked_about(self, poll: Statement, servers: Iterable[str]) -> Iterator[Copy]:
@@ -133,6 +137,8 @@ class Lag:
             tables = self._replicas.host(server).server.stored_tables()
             named = [each for each in tables if each.name in words or each.full_name in poll.reads]
             for table in named or tables:
+                if poll.inspects == {"distribution_queue"}:
+                    continue
                 if poll.inspects != {"mutations"} or table.mutations.unfinished():
                     yield server, identity(table)
 
@@ -144,6 +150,15 @@ class Lag:
         elif missing := [each for each in self._missing.get(copy, ()) if each is not statement]:
             statement.stale[name] = missing
             statement.stale_on.setdefault(name, set()).add(copy[0])
+
+    def replicas_of(self, server: str, table: str) -> list[str]:
+        """Return the servers of this one's shard, and any others that have a replica of the table."""
+        shard_of = self._replicas.topology.shard_of
+        return [
+            name
+            for name in self._replicas.names
+            if shard_of(name) == shard_of(server) or self._replicated((name, table))
+        ]
 
     def check_columns(self, statement: Statement, copy: Copy, name: str) -> None:
         """Mark an insert into a copy that has not executed an ALTER."""
@@ -212,12 +227,15 @@ class Lag:
         """Wait until these servers, or all, have executed everything so far. Later writes are held again."""
         names = list(self._replicas.names if servers is None else servers)
         await self.execute_late_ddl(names)
+        await self.sends.flush()
         await asyncio.gather(*(self._catch_up(copy) for copy in list(self._missing) if copy[0] in names))
 
     async def end(self) -> None:
         await self.execute_late_ddl(self._replicas.names)
         await self._start_mutations(None)
         self._open(self, None)
+        await self.sends.flush()
+        self.sends.released.set()
 
     async def execute_late_ddl(self, servers: Iterable[str]) -> None:
         """Release the held tasks of the DDL queue. One that takes long is taken to wait for replication."""

@@ -31,6 +31,7 @@ class Observation:
     """If the cluster did not recover, `problem` says why and `tables` is empty.
 
     With `has_late_inserts`, a process that could not be followed was still inserting while the tables were read.
+    `unsent` describes a send queue that kept rows.
     `leftovers` are the scratch tables that `compared` has removed from `tables`.
     """
 
@@ -42,6 +43,7 @@ class Observation:
     problem: str
     has_late_inserts: bool = False
     has_abandoned_insert: bool = False
+    unsent: str = ""
     leftovers: Tables = field(default_factory=lambda: Tables({}, {}))
 
     @property
@@ -97,8 +99,9 @@ def observe(
         is_late = _writes(trial) > writes
     except ClickHouseError as error:
         problem = f"{error.message} ({error.name})"
+    unsent = cluster.call(_unsent(trial))
     failed = tuple(cluster.failed_inserts)
-    return Observation(trial, exit, tables, stated, failed, problem, is_late, cluster.has_abandoned_insert)
+    return Observation(trial, exit, tables, stated, failed, problem, is_late, cluster.has_abandoned_insert, unsent)
 
 
 def _start(cluster: ThrowawayCluster, trial: Trial, *, has_data: bool) -> None:
@@ -127,6 +130,10 @@ async def _settle(cluster: ThrowawayCluster, trial: Trial) -> int:
     return writes
 
 
+async def _unsent(trial: Trial) -> str:
+    return next(trial.lag.sends.unsent(), "") if trial.is_recording else ""
+
+
 def _writes(trial: Trial) -> int:
     return sum(not each.is_read for each in trial.history.statements)
 
@@ -138,6 +145,9 @@ def _environment(cluster: ThrowawayCluster) -> dict[str, str]:
         "CLICKHOUSE_HOST": cluster.host,
         "CLICKHOUSE_PORT": str(cluster.port),
         "CLICKHOUSE_URLS": ",".join(cluster.urls.values()),
+        "CLICKHOUSE_SHARD_URLS": ";".join(
+            ",".join(map(cluster.urls.__getitem__, each.replicas)) for each in cluster.topology.shards
+        ),
         "CLICKHOUSE_NATIVE_PORT": str(cluster.native_port),
         "CLICKHOUSE_NATIVE_PORTS": ",".join(map(str, cluster.native_ports.values())),
         "no_proxy": no_proxy,

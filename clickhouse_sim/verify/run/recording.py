@@ -10,6 +10,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
+import numpy as np
 import pyarrow as pa
 
 from clickhouse_sim.endpoints.servers import LocalReplica, OnLoop
@@ -28,6 +29,7 @@ from clickhouse_sim.testing.replica_host import ReplicaHost
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.run.attempts import Attempt
 from clickhouse_sim.verify.run.history import NO_RESPONSE, Statement
+from clickhouse_sim.verify.run.placement import routes
 from clickhouse_sim.verify.run.trial import Trial
 from replica.api.commands import (
     AwaitDdl,
@@ -37,6 +39,8 @@ from replica.api.commands import (
     EnqueueDdl,
     InsertOptions,
     InsertStatus,
+    RankReplicas,
+    RowSource,
     SyncReplica,
 )
 from replica.api.errors import ClickHouseError
@@ -45,11 +49,12 @@ from replica.ddl_queue.entry import DdlEntry
 from replica.ddl_queue.queue import DdlQueue
 from replica.ddl_queue.statements import Prepared, Statements
 from replica.dedup.tokens import SourceToken
+from replica.distributed.connections import REPLICA_DRAW
 from replica.engines.views import Name
 from replica.metadata.clauses import engine_name
 from replica.protocol.log_entry import LogEntry
-from replica.runtime.environment import Environment
-from replica.runtime.fault_points import FaultPoints
+from replica.runtime.environment import Chance, Environment, Peer, Peers
+from replica.runtime.fault_points import FaultPoints, Sharding
 from replica.service.server import Server, ServerConfig
 from replica.state.dictionary import Dictionary
 from replica.state.memory import MemoryTable
@@ -61,6 +66,13 @@ _LOCAL_ENGINES = ("Dictionary", "Join", "Set", "Memory")
 _UNREADABLE = "(not one statement)"
 _STATEMENT: ContextVar[Statement | None] = ContextVar("statement", default=None)
 _ATTEMPTS: ContextVar[Sequence[Attempt]] = ContextVar("attempts", default=())
+_IS_SENDING: ContextVar[bool] = ContextVar("is_sending", default=False)  # from a send queue
+_IS_READING: ContextVar[bool] = ContextVar("is_reading", default=False)
+
+
+def _origins() -> list[Attempt]:
+    """Return the program's inserts that the current task works for."""
+    return list(dict.fromkeys(one for each in _ATTEMPTS.get() for one in each.origins or [each] if one.statement))
 
 
 def _statement() -> Statement | None:
@@ -175,27 +187,94 @@ class _OnLoopFor:
 
 
 class _ObservedPoints(FaultPoints):
-    def __init__(self, inner: FaultPoints, trial: Trial, replica: str) -> None:
+    def __init__(self, inner: FaultPoints, trial: Trial, replica: str, server: Server) -> None:
         self._inner = inner
+        self._server = server
         self._replica = replica
         self._trial = trial
 
     async def reach(self, point: Point, table: str, zookeeper_path: str = "") -> None:
         await self._inner.reach(point, table, zookeeper_path)
         copy = (self._replica, zookeeper_path or table)
-        if point in (Point.BEFORE_QUEUE, Point.BEFORE_ASSIGNMENT):
+        if point is Point.BEFORE_QUEUE and any(
+            each.full_name == table for each in self._server.views.distributed.values()
+        ):
+            if self._trial.is_recording:
+                await self._trial.lag.sends.released.wait()
+        elif point in (Point.BEFORE_QUEUE, Point.BEFORE_ASSIGNMENT):
             await self._trial.hold(point, copy)
         elif point is Point.BEFORE_READ:
             if statement := _statement():
                 await self._trial.lag.reading(statement, copy, table)
+                if not statement.attempts or statement.attempts[0].options.row_source is not RowSource.DATA:
+                    self._trial.overtaking(statement, table)
         elif point is Point.BEFORE_WAIT:
             if statement := _statement():
                 await self._trial.awaiting(statement, copy)
-        elif attempts := _ATTEMPTS.get():
-            await self._trial.reached(attempts, point, table, zookeeper_path)
+        elif not (
+            point in (Point.INSERT_RECEIVED, Point.BEFORE_RESPONSE) and any(each.origins for each in _ATTEMPTS.get())
+        ):
+            await self._trial.reached(_origins(), self._replica, point, table, zookeeper_path)
+
+    def placed(self, sharding: Sharding) -> np.ndarray:
+        return self._trial.placed(_origins(), sharding)
+
+    def queued(self, file: str) -> None:
+        if self._trial.is_recording:
+            self._trial.lag.sends.queued(self._replica, file, attempts := _origins())
+            for each in attempts:
+                each.is_queued = True
+
+    def sending(self, files: Sequence[str]) -> None:
+        _IS_SENDING.set(True)
+        _ATTEMPTS.set(self._trial.lag.sends.attempts_in(self._replica, files) if self._trial.is_recording else ())
 
     def holds(self, zookeeper_path: str, entry: LogEntry) -> bool:
         return self._trial.holds_queues and self._trial.lag.holds_entry((self._replica, zookeeper_path), entry)
+
+
+@dataclass(frozen=True, slots=True)
+class _ObservedPeers(Peers):
+    inner: Peers
+    trial: Trial
+
+    def connect(self, name: str) -> Peer:
+        return _ObservedPeer(self.inner.connect(name), self.trial)
+
+
+@dataclass(frozen=True, slots=True)
+class _ObservedPeer:
+    """Lets the other server know which of the program's inserts a block comes from."""
+
+    inner: Peer
+    trial: Trial
+
+    async def execute(self, command: Command) -> list[dict[str, Any]]:
+        return await self.inner.execute(command)
+
+    async def scan(self, database: str, table: str, columns: list[str] | None = None) -> pa.Table:
+        return await self.inner.scan(database, table, columns)
+
+    async def insert(
+        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
+    ) -> BlockOutcome:
+        self.trial.forwarded[id(block)] = (_origins(), _IS_SENDING.get())
+        try:
+            return await self.inner.insert(database, table, options, source_number, block)
+        finally:
+            del self.trial.forwarded[id(block)]
+
+
+@dataclass(frozen=True, slots=True)
+class _OrderedReplicas:
+    """With `load_balancing = 'random'`, inserts go to a shard's first replica and reads to its last, which lags."""
+
+    inner: Chance
+
+    def choose(self, label: str, options: Sequence[T]) -> T:
+        if label == REPLICA_DRAW:
+            return options[-1 if _IS_READING.get() else 0]
+        return self.inner.choose(label, options)
 
 
 class _ObservedDdlQueue(DdlQueue):
@@ -246,7 +325,12 @@ class RecordingServer(Server):
 
     def __init__(self, trial: Trial, environment: Environment, config: ServerConfig) -> None:
         super().__init__(
-            replace(environment, fault_points=_ObservedPoints(environment.fault_points, trial, config.name)),
+            replace(
+                environment,
+                fault_points=_ObservedPoints(environment.fault_points, trial, config.name, self),
+                peers=_ObservedPeers(environment.peers, trial),
+                chance=_OrderedReplicas(environment.chance),
+            ),
             replace(config, preserves_rows=True),
         )
         self._trial = trial
@@ -278,9 +362,18 @@ class RecordingServer(Server):
     async def insert(
         self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
     ) -> BlockOutcome:
-        attempt = await self._trial.inserting(_statement(), self._config.name, f"{database}.{table}", options, block)
+        statement = None if options.distributed_depth else _statement()
+        attempt = await self._trial.inserting(statement, self._config.name, f"{database}.{table}", options, block)
+        if options.distributed_depth:  # a server that sends to itself continues in the same task
+            attempt.origins, is_sent = self._trial.forwarded.get(id(block), (_origins(), _IS_SENDING.get()))
+            for each in attempt.origins:
+                attempt.statement = each.statement
+                each.delivered += [attempt] * is_sent
+            _STATEMENT.set(self._trial.statement_of(attempt))  # for the reads of views
+        else:
+            attempt.routes = routes(self.views, attempt, (database, table))
         attempt.error = NO_RESPONSE  # unless it gets further
-        _ATTEMPTS.set([attempt])
+        outer = _ATTEMPTS.set([attempt])
         try:
             outcome = await super().insert(database, table, attempt.options, source_number, block)
             attempt.error = failure.name if (failure := outcome.failure()) else ""
@@ -288,15 +381,19 @@ class RecordingServer(Server):
         except ClickHouseError as error:
             attempt.error = NO_RESPONSE if isinstance(error, ConnectionDropped) else error.name
             raise
+        finally:
+            _ATTEMPTS.reset(outer)
 
     async def _insert(
         self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
     ) -> BlockOutcome:
-        (attempt,) = _ATTEMPTS.get()
+        attempt = next((each for each in _ATTEMPTS.get() if each.block is block), None)
+        if attempt is None:  # a Distributed table writes to its own shard
+            return await super()._insert(database, table, options, source_number, block)
         self._queued.append(attempt)
         try:
             attempt.outcome = await super()._insert(database, table, options, source_number, block)
-            attempt.is_unconfirmed = attempt.outcome.status is InsertStatus.QUEUED
+            attempt.is_unconfirmed = attempt.outcome.status is InsertStatus.QUEUED and not attempt.outcome.shards
             return attempt.outcome
         finally:
             if attempt in self._queued and not attempt.is_unconfirmed:
@@ -319,7 +416,9 @@ class RecordingServer(Server):
         try:
             outcome = await super().insert_together(database, table, options, tokens, block)
             error = failure.name if (failure := outcome.failure()) else ""
-            for attempt, parts in zip(flushed, outcome.inserts, strict=False):
+            for attempt, parts in zip(
+                flushed, outcome.inserts or [outcome.parts] * len(flushed) * bool(outcome.shards), strict=False
+            ):
                 attempt.outcome = replace(outcome, parts=parts)
             return outcome
         except ClickHouseError as problem:
@@ -330,6 +429,8 @@ class RecordingServer(Server):
                 attempt.flush_error = error
 
     async def execute(self, command: Command) -> list[dict[str, Any]]:
+        if isinstance(command, RankReplicas):
+            _IS_READING.set(True)
         if isinstance(command, CreateRefreshableView):
             self._trial.refreshable_views.append(f"{command.database}.{command.table}")
         if statement := _statement():

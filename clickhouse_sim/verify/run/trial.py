@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
+import numpy as np
 import pyarrow as pa
 
 from clickhouse_sim.sql.statements import Parsed
@@ -17,24 +18,29 @@ from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.report import COORDINATOR, PROGRAM
 from clickhouse_sim.verify.run.attempts import Attempt
-from clickhouse_sim.verify.run.effects import REPLICATION_TABLES, effects_of, is_detach
+from clickhouse_sim.verify.run.balancer import move_on
+from clickhouse_sim.verify.run.effects import REPLICATION_TABLES, effects_of, is_detach, tables_named
 from clickhouse_sim.verify.run.firing import Faults
 from clickhouse_sim.verify.run.history import NO_RESPONSE, History, Statement
 from clickhouse_sim.verify.run.lag import Copy, Lag, identity
+from clickhouse_sim.verify.run.placement import Placement
 from clickhouse_sim.verify.run.schedule import Conditions, Staleness
 from replica.api.commands import (
     Command,
     DeduplicateInsert,
     DeduplicateInsertSelect,
+    FlushDistributed,
     InsertOptions,
     Mutate,
     Question,
     ReloadDictionaries,
+    SwitchDistributedSends,
 )
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ConnectionDropped, Point
 from replica.protocol.plurals import counted
 from replica.quorum.size import quorum_size
+from replica.runtime.fault_points import Sharding
 from replica.state.replicated import TableState
 
 _BLOCKED_SECONDS = 10.0  # a statement that runs so long is taken to wait for replication
@@ -52,10 +58,14 @@ class Trial:
         self.is_recording = False
         self.refreshable_views: list[str] = []
         self.dictionaries: dict[str, list[tuple[str, str]]] = {}  # by server, when the program started
+        self.forwarded: dict[int, tuple[Sequence[Attempt], bool]] = {}  # by the id of a block on its way to a shard
+        self._placement = Placement()
+        self._last_points: dict[tuple[Attempt, str], Point] = {}  # on each server
         self._watches: dict[Statement, asyncio.Task[None]] = {}
 
     async def start(self, replicas: ReplicaSet) -> None:
         self._replicas = replicas
+        self.topology = replicas.topology
         options = self._options
         self.lag = Lag(replicas, self.conditions.staleness, options.outage_attempts, options.outage_seconds)
         self.faults = Faults(options, self.conditions, self.history, replicas, self.lag, self._kill_program)
@@ -89,7 +99,7 @@ class Trial:
         statement = self.history.add(replica, sql)
         self.history.add_step(statement, PROGRAM, replica, statement.text)
         if self.conditions.routing == "round-robin":
-            self._replicas.fail_over()
+            move_on(self._replicas, self.conditions.routing)
         self.faults.received(statement)
         return statement
 
@@ -132,21 +142,32 @@ class Trial:
         else:
             statement.is_distributed_ddl = True
         effects = effects_of(command, self._replicas.host(server).server)
+        if not isinstance(command, FlushDistributed | SwitchDistributedSends):
+            for name in tables_named(command):
+                self.overtaking(statement, name)
         for name, table in effects.reads.items():
-            for reader in self._replicas.names if is_detach(command) else [server]:
+            for reader in self.lag.replicas_of(server, table) if is_detach(command) else [server]:
                 await self.lag.reading(statement, (reader, table), name, reaches_program=reader == server)
         for table, is_replicated in effects.writes.items():
             if effects.subquery_reads:
                 await self.lag.mutating_by_subquery(statement, table, effects.subquery_reads)
-            await self.lag.writing(statement, table, self._replicas.names if is_replicated else [server])
+            await self.lag.writing(
+                statement, table, self.lag.replicas_of(server, table) if is_replicated else [server]
+            )
             if is_replicated and isinstance(command, Mutate):
                 self.lag.mutating(statement, table)
         if effects.subquery_reads and not self.lag.is_visible:
             for table, is_replicated in effects.writes.items():  # before the next statement changes the sources
-                for name in self._replicas.names if is_replicated else [server]:
+                for name in self.lag.replicas_of(server, table) if is_replicated else [server]:
                     await self.lag.awaiting(statement, (name, table))
         statement.reads.update(effects.subquery_reads)
         statement.has_subquery |= bool(effects.subquery_reads)
+
+    def overtaking(self, statement: Statement, table: str) -> None:
+        """Mark a statement that uses a table while rows of earlier inserts are queued for it."""
+        writers = (self.history.statement_of(each) for each in self.lag.sends.waiting_for(table))
+        if earlier := [each for each in writers if each is not statement]:
+            statement.stale[table] = statement.unsent[table] = earlier
 
     async def inspecting(self, statement: Statement, server: str, system_table: str) -> None:
         statement.inspects |= {system_table} & REPLICATION_TABLES
@@ -175,10 +196,13 @@ class Trial:
         await self.lag.ended(statement)
         statement.ended = time.monotonic()
         self.history.add_step(statement, statement.replica, PROGRAM, statement.outcome, "response")
+        if not self.lag.is_visible:
+            await self.lag.sends.flush()
 
     async def _release_if_blocked(self, statement: Statement) -> None:
         await asyncio.sleep(_BLOCKED_SECONDS)
         await self.lag.awaiting(statement, None)
+        await self.lag.sends.flush()
 
     # --- inserts -------------------------------------------------------------------------------------------------
 
@@ -204,32 +228,44 @@ class Trial:
         self.faults.inserting(statement, attempt)
         return attempt
 
-    async def reached(self, attempts: Sequence[Attempt], point: Point, table: str, zookeeper_path: str) -> None:
-        """There are several attempts if they are flushed together."""
+    def placed(self, attempts: Sequence[Attempt], sharding: Sharding) -> np.ndarray:
+        if not attempts or len(sharding.choices) < 2:
+            return sharding.shards
+        for each in attempts if sharding.is_random else ():
+            each.random_key = sharding.table
+        fault = self.faults.armed_for(attempts[0])
+        is_split = fault is not None and fault.needs_shards
+        hits = len(self.faults.hits)
+        return self._placement.shards(attempts[0], sharding, hits, is_armed=fault is not None, is_split=is_split)
+
+    async def reached(
+        self, attempts: Sequence[Attempt], server: str, point: Point, table: str, zookeeper_path: str
+    ) -> None:
+        """There are several attempts if they are flushed together. `server` may be that of another shard."""
         recorded = [(each, statement) for each in attempts if (statement := self.statement_of(each))]
         if not recorded:
             return
         first, statement = recorded[0]
-        previous = first.last_point
+        previous, self._last_points[first, server] = self._last_points.get((first, server)), point
         for attempt, _ in recorded:
             attempt.points.add((point, zookeeper_path))
             attempt.last_point = point
         if zookeeper_path and point in _COORDINATOR_STEPS:
             self.history.add_step(
-                statement, first.replica, COORDINATOR, f"{_COORDINATOR_STEPS[point]} in {table}", insert=first
+                statement, server, COORDINATOR, f"{_COORDINATOR_STEPS[point]} in {table}", insert=first
             )
-        await self.faults.reached(recorded, point, table, zookeeper_path)
-        others = self._before(first.replica)
+        await self.faults.reached(recorded, server, point, table, zookeeper_path)
+        others = self._before(server, zookeeper_path)
         if zookeeper_path and point is Point.BEFORE_COMMIT:
-            self.lag.check_columns(statement, (first.replica, zookeeper_path), table)
+            self.lag.check_columns(statement, (server, zookeeper_path), table)
             await self.lag.writing(statement, zookeeper_path, others)
         elif point is Point.BEFORE_QUORUM:
-            size = quorum_size(first.options.insert_quorum) or len(self._replicas.names) // 2 + 1
+            size = quorum_size(first.options.insert_quorum) or (len(others) + 1) // 2 + 1
             # The inserting replica counts, unless the block is a duplicate of a part that it may lack.
-            for name in [*others, first.replica][: size - (previous is Point.AFTER_COMMIT)]:
+            for name in [*others, server][: size - (previous is Point.AFTER_COMMIT)]:
                 await self.lag.awaiting(statement, (name, zookeeper_path))
 
-    def _before(self, replica: str) -> list[str]:
+    def _before(self, replica: str, table: str) -> list[str]:
         """Return the other replicas. The one that the load balancer would choose next comes last."""
-        names = self._replicas.names
+        names = self.lag.replicas_of(replica, table)
         return [names[names.index(replica) - distance] for distance in range(1, len(names))]

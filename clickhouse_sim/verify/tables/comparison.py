@@ -12,7 +12,7 @@ from itertools import islice
 from clickhouse_sim.verify.options import BadOptions
 from clickhouse_sim.verify.report import Difference
 from clickhouse_sim.verify.tables.contents import Contents, Rows, Tables
-from clickhouse_sim.verify.tables.table_choice import resolved_name
+from clickhouse_sim.verify.tables.table_choice import stored_table
 from replica.protocol.quoting import abbreviated, did_you_mean
 
 Keys = Mapping[str, tuple[str, ...]]
@@ -29,7 +29,7 @@ def resolved_keys(keys: Keys, tables: Tables) -> dict[str, tuple[str, ...]]:
     """Return the keys by full table name. The database may be omitted if the name is unique. Raises BadOptions."""
     resolved = {}
     for given, columns in keys.items():
-        table = resolved_name("--key", given, tables.contents)
+        table = stored_table("--key", given, tables)
         known = tables.contents[table].columns
         for column in columns:
             if column not in known:

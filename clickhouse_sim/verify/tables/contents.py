@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import pyarrow as pa
 
@@ -15,6 +15,7 @@ from clickhouse_sim.sql.query.sources import ClusterSource, GivenSource, Source,
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.tables.column_roles import Roles, column_roles, mentions
+from clickhouse_sim.verify.tables.shards import Gathered, Groups, one_of_each, replica_groups
 from replica.api.commands import QUEUE_ENGINES, CreateSpecialTable
 from replica.protocol.quoting import backquote
 from replica.schema import TableSchema
@@ -30,13 +31,16 @@ _FRACTION = re.compile(r"\d+\.\d{7,}")
 class Contents:
     """A table's rows on each replica. Those of a non-replicated table are added up, under an empty name.
 
-    A merging engine is read with FINAL, and `unmerged` has its rows without FINAL.
+    A merging engine is read with FINAL, and `unmerged` has its rows without FINAL. In a sharded table, a replica
+    stands for the whole: its rows and those of the first replica of each other shard. `split` counts the rows that
+    only a merge across shards would replace.
     """
 
     columns: tuple[str, ...]
     copies: dict[str, Rows]
     roles: Roles
     unmerged: Contents | None = None
+    split: int = 0
 
     @property
     def rows(self) -> Rows:
@@ -61,7 +65,8 @@ class Contents:
 class Tables:
     """`contents` is by table name. An inner table has the name of its view, since its own differs between runs.
 
-    `distributed` names the Distributed tables, and `partition_columns` the columns in each table's partition key.
+    `distributed` names the Distributed tables, which `shown` maps to their local ones.
+    `partition_columns` are the columns in each table's partition key.
     `without_effect` describes what was declared but does nothing here, and `keeper_maps` are not compared.
     """
 
@@ -81,6 +86,8 @@ def read_tables(cluster: ThrowawayCluster) -> Tables:
     views: dict[str, str] = {}
     distributed: set[str] = set()
     partition_columns: dict[str, tuple[str, ...]] = {}
+    held: dict[str, dict[str, _Held]] = defaultdict(dict)
+    targets: dict[str, str] = {}
     reader, without_effect, keeper_maps = _Reader(), set[str](), set[str]()
     for replica in cluster.urls:
         source = ClusterSource(cluster.servers(replica))
@@ -94,6 +101,8 @@ def read_tables(cluster: ThrowawayCluster) -> Tables:
                 continue
             if engine == "Distributed":
                 distributed.add(shown)
+                if found := cluster.replicas.host(replica).server.views.distributed.get((name.database, name.table)):
+                    targets[shown] = ".".join(found.target)
                 continue
             views[str(name)] = shown
             storage = source.describe(name)
@@ -108,11 +117,60 @@ def read_tables(cluster: ThrowawayCluster) -> Tables:
             rows, total = reader.rows(source, name, storage, roles, final=final), table.copies.get(copy, Counter())
             is_keyed = engine in ("Join", "Set") and _keeps_one_row(cluster, replica, name)
             table.copies[copy] = total | rows if is_keyed else total + rows
+            before_merges = reader.rows(source, name, storage, roles, final=False) if table.unmerged else rows
             if table.unmerged:
-                rows = reader.rows(source, name, storage, roles, final=False)
-                table.unmerged.copies.setdefault(copy, Counter()).update(rows)
+                table.unmerged.copies.setdefault(copy, Counter()).update(before_merges)
+            if not is_keyed:
+                held[shown][replica] = _Held(name, storage, rows, before_merges)
+    for shown, copies in held.items():
+        contents[shown] = _whole(cluster, contents[shown], copies)
+    for shown, target in targets.items():
+        for _ in targets:  # it may name another Distributed table
+            target = targets.get(target, target)
+        views[shown] = views.get(target, target)
     others = (tuple(sorted(each)) for each in (without_effect, keeper_maps))
     return Tables(contents, views, tuple(sorted(distributed)), partition_columns, *others)
+
+
+@dataclass(frozen=True, slots=True)
+class _Held:
+    """A table on one server."""
+
+    name: TableName
+    storage: Storage
+    rows: Rows
+    unmerged: Rows
+
+
+def _whole(cluster: ThrowawayCluster, table: Contents, held: Mapping[str, _Held]) -> Contents:
+    """Add up the shards of a table. Merges combine rows only within a shard, but queries add up totals."""
+    first = next(iter(held.values()))
+    names = {each.name for each in held.values()}  # the inner table of a view can have a name on each server
+    found = [replica_groups(cluster, name, [r for r, each in held.items() if each.name == name]) for name in names]
+    groups: Groups = sorted(group for each in found for group in each)
+    if len(cluster.topology.shards) == 1 and ("" not in table.copies or len(groups) == len(held)):
+        return table
+    is_copied = len(groups) < len(held) or "" not in table.copies
+    parts = {replica: one_of_each(groups, replica) for replica in (held if is_copied else [""])}
+    rows = {replica: sum((held[each].rows for each in servers), Rows()) for replica, servers in parts.items()}
+    if not table.unmerged:
+        return replace(table, copies=rows)
+    unmerged = {r: sum((held[each].unmerged for each in servers), Rows()) for r, servers in parts.items()}
+    whole = replace(table, copies=rows, unmerged=replace(table.unmerged, copies=unmerged))
+
+    def merged(replica: str) -> Rows:
+        source = Gathered([ClusterSource(cluster.servers(each)) for each in parts[replica]])
+        return read_rows(source, first.name, first.storage.schema.stored, table.roles, final=True)
+
+    if len(names) > 1 or sum(bool(held[group[0]].unmerged) for group in groups) < 2:
+        return whole
+    if table.roles.sums:
+        own = next(iter(parts))
+        usual = merged(own)
+        return replace(whole, copies={r: usual if rows[r] == rows[own] else merged(r) for r in parts})
+    if "Replacing" in first.storage.clauses["engine"]:
+        return replace(whole, split=max(0, whole.rows.total() - merged(next(iter(parts))).total()))
+    return whole
 
 
 def _keeps_one_row(cluster: ThrowawayCluster, replica: str, name: TableName) -> bool:

@@ -26,12 +26,15 @@ from clickhouse_sim.verify.tables.column_roles import Roles
 from clickhouse_sim.verify.tables.comparison import differences
 from clickhouse_sim.verify.tables.contents import Contents, Rows, Tables, read_rows, select_values
 from clickhouse_sim.verify.tables.expected_file import file_format, read_expected
+from clickhouse_sim.verify.tables.shards import Groups, one_of_each, replica_groups
 from clickhouse_sim.verify.tables.table_choice import resolved_name
 from replica.api.commands import ListTables
 from replica.api.errors import BadArguments, ClickHouseError, UnknownDatabase, UnknownTable
-from replica.protocol.quoting import abbreviated
+from replica.protocol.quoting import abbreviated, string_literal
 from replica.schema import Column, TableSchema, parse_type
 from replica.schema.virtual_columns import with_part
+
+_PER_SHARD = ("ReplacingMergeTree", "CollapsingMergeTree", "CoalescingMergeTree")
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +92,7 @@ def check_stated(cluster: ThrowawayCluster, options: Options, tables: Tables, fi
 
 @dataclass(frozen=True, slots=True)
 class _Settled:
-    """A replica's tables as `read_tables` counts them: the rows of a non-replicated table are added up.
+    """A replica's tables as `read_tables` counts them: shards and non-replicated tables are added up.
 
     A table that the replica lacks is read from another. `read` collects the tables behind the names that are used.
     """
@@ -117,8 +120,27 @@ class _Settled:
         replica, storage = next(self.holders(name))
         if name.database != SYSTEM and not storage.clauses["select"]:
             views = self.cluster.replicas.host(replica).server.views
-            self.read.add(".".join(views.chain((name.database, name.table))[-1]))
+            self.read.add(".".join(views.chain((name.database, name.table), views.distributed.__contains__)[-1]))
+            if storage.clauses["engine"].endswith(_PER_SHARD) and "target_table" not in storage.clauses:
+                return self._as_distributed(name, storage)
         return storage
+
+    def _as_distributed(self, name: TableName, storage: Storage) -> Storage:
+        """FINAL must not combine the rows of different shards, so read them as a Distributed table does."""
+        topology, groups = self.cluster.topology, self._groups(name)
+        layouts = {"default": topology.shards, **topology.clusters}
+        for cluster, layout in layouts.items() if len(groups) > 1 else ():
+            if len(layout) == len(groups) and all(
+                set(s.replicas) == set(g) for s, g in zip(layout, groups, strict=True)
+            ):
+                engine = f"Distributed({', '.join(map(string_literal, (cluster, name.database, name.table)))})"
+                remote = {"target_database": name.database, "target_table": name.table, "distributed_engine": engine}
+                return replace(storage, clauses={**storage.clauses, **remote})
+        return storage
+
+    def _groups(self, name: TableName) -> Groups:
+        holders = dict(self.holders(name))
+        return replica_groups(self.cluster, name, [each for each in self.cluster.urls if each in holders])
 
     def scan(self, name: TableName, columns: TableSchema, paths: Sequence[str], member: Member | None) -> pa.Table:
         if member or name.database == SYSTEM:
@@ -129,12 +151,13 @@ class _Settled:
         return parts_in(self._scans(name, with_part(columns)), columns)
 
     def _scans(self, name: TableName, columns: TableSchema) -> list[pa.Table]:
-        rows = []
-        for replica, storage in self.holders(name):
-            rows.append(ClusterSource(self.cluster.servers(replica)).scan(name, columns, (), None))
-            if storage.clauses["engine"].startswith(("Replicated", "KeeperMap", "Dictionary")):
-                break
-        return rows
+        first, storage = next(self.holders(name))
+        stored = TableName(*self.cluster.replicas.host(first).server.views.chain((name.database, name.table))[-1])
+        is_shared = storage.clauses["engine"].startswith(("KeeperMap", "Dictionary"))
+        holders = dict(self.holders(name))
+        servers = [first] if is_shared else one_of_each(self._groups(stored), first)
+        sources = (ClusterSource(self.cluster.servers(each)) for each in servers if each in holders)
+        return [each.scan(name, columns, (), None) for each in sources]
 
 
 def _read_files(cluster: ThrowawayCluster, options: Options, tables: Tables) -> dict[TableName, Contents]:
@@ -142,14 +165,14 @@ def _read_files(cluster: ThrowawayCluster, options: Options, tables: Tables) -> 
     keys = {}
     for given, key in options.keys.items():
         with suppress(BadOptions):  # `resolved_keys` reports it
-            keys[resolved_name("--key", given, known)] = key
+            keys[tables.shown(resolved_name("--key", given, known))] = key
     files = {}
     for given, path in options.expect.items():
         name = known[resolved_name("--expect", given, known)]
         with _as_usage_error(f"--expect {given}={path}"):
             if name in files:
                 raise BadArguments(f"there is already a file for {name}. Put all its rows into one")
-            files[name] = _read_file(cluster, name, path, keys.get(str(name)), tables)
+            files[name] = _read_file(cluster, name, path, keys.get(tables.shown(str(name))), tables)
     return files
 
 
@@ -196,6 +219,13 @@ def _contents(sources: Mapping[str, _Settled], name: TableName, wanted: Contents
     """Return the compared columns of a table, or of a name that reads other tables. A missing table is empty."""
     if str(name) in tables.contents:
         return tables.contents[str(name)].projected(wanted.columns)
+    local = tables.contents.get(tables.shown(str(name)))
+    if (
+        local
+        and len(next(iter(sources.values())).cluster.topology.shards) > 1
+        and {*wanted.columns} <= {*local.columns}
+    ):
+        return local.projected(wanted.columns)  # behind a Distributed table
     copies: dict[str, Rows] = {}
     for replica, source in sources.items():
         try:

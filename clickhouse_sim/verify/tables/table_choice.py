@@ -27,6 +27,14 @@ def resolved_name(option: str, given: str, known: Collection[str]) -> str:
     raise BadOptions(f"{option} {given} must name one of the tables {', '.join(matches or known)}.{hint}")
 
 
+def stored_table(option: str, given: str, tables: Tables) -> str:
+    """As `resolved_name`, for the compared tables. A Distributed table stands for its local one."""
+    through = [each for each in tables.distributed if tables.shown(each) in tables.contents]
+    if _matches(given, tables.contents) or not _matches(given, through):
+        return resolved_name(option, given, tables.contents)
+    return tables.shown(resolved_name(option, given, through))
+
+
 def _matches(given: str, known: Collection[str]) -> list[str]:
     database, table = parse_table_name(given)
     if exact := [name for name in (f"{database}.{table}", given) if name in known]:
@@ -39,10 +47,12 @@ def selected(tables: Tables, names: Sequence[str], *, strict: bool) -> Tables:
     if not names:
         return tables
     for given in names if strict else ():
-        if not _matches(given, tables.contents) and _matches(given, tables.distributed):
-            raise BadOptions(f"--tables {given}: a Distributed table stores no rows. Name its local table")
-        resolved_name("--tables", given, tables.contents)
-    kept = {name for given in names for name in _matches(given, tables.contents)}
+        stored_table("--tables", given, tables)
+    kept = {
+        tables.shown(name)
+        for given in names
+        for name in _matches(given, tables.contents) or _matches(given, tables.distributed)
+    }
     return replace(tables, contents={name: each for name, each in tables.contents.items() if name in kept})
 
 

@@ -1,0 +1,173 @@
+"""Sharded tables: each cause of wrong rows, and its remedy."""
+
+import json
+import sys
+
+import pytest
+
+from clickhouse_sim import testing
+from clickhouse_sim.faults.catalog import FAULTS
+from tests.clickhouse_sim.verify.programs import EXAMPLES, PASSED, failures, finding
+
+pytestmark = pytest.mark.usefixtures("no_clock_tick")
+
+SHARDS = "--shards 2 --replicas 1"
+REPLICATED = "ReplicatedMergeTree('/tables/{shard}/local', '{replica}') ORDER BY id"
+REPLACING = REPLICATED.replace("Merge", "ReplacingMerge")
+LOAD = "retry(EVENTS[:2], async_insert=0{})"
+QUEUED, FOREGROUND = LOAD.format(""), LOAD.format(", distributed_foreground_insert=1")
+TOKEN = LOAD.format(", insert_deduplication_token='a'")
+LOCAL = "retry(EVENTS[:2], table='local', async_insert=0)"
+RANDOM = ("duplicated", "random-sharding-key")
+
+
+def schema(key="id", engine=REPLICATED, settings="", columns="name String"):
+    return (
+        f"CREATE TABLE local (id UInt64, {columns}) ENGINE = {engine};"
+        f"CREATE TABLE events AS local ENGINE = Distributed(default, default, local, {key}) {settings};"
+    )
+
+
+def test_the_example_duplicates_rows_and_its_fix_does_not(verify):
+    options, tables = f"{SHARDS} --faults shard-failure --position 2", (EXAMPLES / "sharded.sql").read_text()
+    assert finding(verify(options, (EXAMPLES / "random_shard.py").read_text(), tables)) == RANDOM
+    fixed = verify(options, (EXAMPLES / "random_shard_fixed.py").read_text(), tables)
+    assert finding(fixed) == PASSED
+    report = json.loads(fixed.stdout)
+    assert (report["rows"], report["shards"]) == ({"default.events_local": 6}, [["r1"], ["r2"]])
+
+
+@pytest.mark.parametrize(
+    ("program", "tables"),
+    [
+        (TOKEN, schema("rand()")),
+        ("retry(EVENTS[:1])", schema("rand()", REPLACING)),
+    ],
+    ids=["token", "one row"],
+)
+def test_a_small_insert_does_not_pass_by_luck(verify, program, tables):
+    assert finding(verify(f"{SHARDS} --faults lost-response --key events=id", program, tables)) == RANDOM
+
+
+def test_a_retry_that_changes_its_sharding_key_is_not_saved_by_a_token(verify):
+    program = "name = 'a'\nwhile insert([{'id': 1, 'name': name}], insert_deduplication_token='a'): name += 'aa'"
+    options = f"{SHARDS} --faults lost-response --key local=id"
+    assert finding(verify(options, program, schema("length(name)"))) == ("duplicated", "changed-sharding-key")
+    assert finding(verify(options, program, schema())) == PASSED
+
+
+def test_the_faults_of_a_send_queue_run_by_default_and_lose_nothing(verify):
+    faults = {name for name, each in FAULTS.items() if each.is_default and each.needs_shards}
+    assert faults == {"shard-failure", "resent-block", "kill-before-distributed-send", "kill-after-distributed-send"}
+    result = verify(f"{SHARDS} --faults {','.join(faults)}", QUEUED, schema())
+    assert finding(result) == PASSED
+    report = json.loads(result.stdout)
+    assert faults <= {run["fault"] for run in report["runs"]}
+    assert any("had rows in a send queue" in note for note in report["notes"])
+
+
+def test_power_loss_takes_queued_rows_unless_they_are_synced(verify):
+    options, synced = f"{SHARDS} --faults power-loss-before-distributed-send", "SETTINGS fsync_after_insert = 1"
+    assert finding(verify(options, QUEUED, schema(settings=synced))) == ("lost", "queued-rows")
+    assert finding(verify(options, QUEUED, schema(settings=f"{synced}, fsync_directories = 1"))) == PASSED
+
+
+def test_a_lost_disk_takes_queued_rows(verify):
+    options, quorum = "--shards 2 --replicas 2 --faults lost-disk", ", insert_quorum='auto'"
+    assert finding(verify(options, LOAD.format(quorum), schema())) == ("lost", "queued-rows")
+    assert finding(verify(options, LOAD.format(f"{quorum}, distributed_foreground_insert=1"), schema())) == PASSED
+
+
+def test_a_resent_block_needs_deduplication_on_the_shard(verify):
+    options, plain = f"{SHARDS} --faults resent-block", "MergeTree ORDER BY id"
+    assert finding(verify(options, QUEUED, schema(engine=plain))) == ("duplicated", "resent-block")
+    window = f"{plain} SETTINGS non_replicated_deduplication_window = 10"
+    assert finding(verify(options, QUEUED, schema(engine=window))) == PASSED
+
+
+def test_a_batch_hides_a_retry(verify):
+    options, tables = (
+        f"{SHARDS} --faults lost-response --routing sticky",
+        schema(settings="SETTINGS background_insert_batch = 1"),
+    )
+    assert finding(verify(options, TOKEN, tables)) == ("duplicated", "batched-retry")
+    assert finding(verify(options, FOREGROUND, tables)) == PASSED
+
+
+def test_a_read_overtakes_queued_rows(verify):
+    tables = schema() + "CREATE TABLE counts (n UInt64) ENGINE = MergeTree ORDER BY n"
+    copy = "\nsql('INSERT INTO counts SELECT count() FROM events')"
+    assert finding(verify(f"{SHARDS} --faults lag", QUEUED + copy, tables)) == ("lost", "queued-rows")
+    assert finding(verify(f"{SHARDS} --faults lag", FOREGROUND + copy, tables)) == PASSED
+
+
+def test_rows_that_stay_in_a_queue_are_lost(verify):
+    program = f"sql('SYSTEM STOP DISTRIBUTED SENDS events')\n{QUEUED}"
+    assert finding(verify(SHARDS, program, schema())) == ("lost", "unsent-rows")
+
+
+def test_a_load_balancer_takes_a_local_insert_to_another_shard(verify):
+    options = "--shards 2 --replicas 2 --faults lost-response"
+    assert finding(verify(options, LOCAL, schema())) == ("duplicated", "other-shard")
+    assert finding(verify(f"{options} --routing failover-in-shard", LOCAL, schema())) == PASSED
+
+
+def test_a_table_with_one_zookeeper_path_is_counted_once(verify):
+    result = verify(f"{SHARDS} --faults lost-response", LOCAL, schema(engine=REPLICATED.replace("{shard}", "all")))
+    assert (finding(result), json.loads(result.stdout)["rows"]) == (PASSED, {"default.local": 2})
+
+
+def test_versions_on_two_shards_are_duplicates(verify):
+    program, options = "retry([{'id': 1, 'name': 'a'}]); retry([{'id': 1, 'name': 'bb'}])", f"{SHARDS} --faults lag"
+    assert finding(verify(options, program, schema("id", REPLACING))) == PASSED
+    (run,) = failures(verify(options, program, schema("length(name)", REPLACING)))
+    assert (run["cause"]["kind"], run["differences"][0]["duplicated"]) == ("split-versions", 1)
+
+
+def test_totals_are_added_across_shards(verify):
+    tables = schema("n", REPLICATED.replace("Merge", "SummingMerge"), columns="n UInt64")
+    result = verify(f"{SHARDS} --faults lag", "retry([{'id': 1, 'n': 1}, {'id': 1, 'n': 2}])", tables)
+    assert (finding(result), json.loads(result.stdout)["rows"]) == (PASSED, {"default.local": 1})
+
+
+@pytest.mark.parametrize("name", ["events", "local"])
+def test_either_name_stands_for_the_whole_table(tmp_path, name):
+    (tmp_path / "schema.sql").write_text(schema("length(name)", REPLACING))
+    (tmp_path / "rows.jsonl").write_text('{"id": 1, "name": "a"}\n{"id": 1, "name": "bb"}\n')
+    program = "from common import insert\nfor name in ('a', 'bb'): insert([{'id': 1, 'name': name}], async_insert=0)"
+    report = testing.verify(
+        [sys.executable, "-c", program],
+        tmp_path / "schema.sql",
+        shards=2,
+        replicas=2,
+        faults="lag",
+        tables=name,
+        key={name: ["id", "name"]},
+        expect={name: tmp_path / "rows.jsonl"},
+        assertions=f"SELECT count() = 2 FROM {name} FINAL",
+    )
+    assert (report.passed, report.rows) == (True, {"default.local": 2})
+
+
+def test_a_configuration_gives_the_shards(verify, tmp_path):
+    shard = "<shard><replica><host>{0}1</host></replica><replica><host>{0}2</host></replica></shard>"
+    cluster = f"<default>{shard.format('a')}{shard.format('b')}</default>"
+    (config := tmp_path / "servers.xml").write_text(
+        f"<clickhouse><remote_servers>{cluster}</remote_servers></clickhouse>"
+    )
+    result = verify(f"--config {config} --faults lost-request", QUEUED, schema(engine="MergeTree ORDER BY id"))
+    report = json.loads(result.stdout)  # without internal_replication, each replica gets its own insert
+    assert (finding(result), report["rows"]) == (PASSED, {"default.local": 2})
+    assert f"--clickhouse-config {config}" in report["runs"][0]["repeat"]
+    (toml := tmp_path / "chsim.toml").write_text('[verify]\nclickhouse-config = "servers.xml"\nshards = 2')
+    refused = verify(f"--config {toml}", QUEUED)
+    assert (refused.exit_code, "decides --shards" in refused.stderr) == (2, True)
+
+
+def test_a_random_key_does_not_pass_unless_one_shard_is_stated(verify):
+    options, tables = "--replicas 1 --faults lost-response", schema("rand()")
+    assert finding(verify(options, QUEUED, tables)) == ("inconclusive", "random-sharding-key")
+    assert finding(verify(f"{options} --shards 1", QUEUED, tables)) == PASSED
+    assert finding(verify(options, LOCAL, tables)) == PASSED
+    default = schema("n", columns="name String, n UInt64 DEFAULT rand64()")
+    assert finding(verify(options, TOKEN, default)) == ("inconclusive", "random-sharding-key")
