@@ -109,6 +109,7 @@ class _Verification:
             next_second=_depends_on_time(clean, again),
             vocabulary=first.history.vocabulary,
             only_created=first.history.only_created(),
+            usual_keys=first.trial.placement.keys & second.trial.placement.keys,
         )
         backoff = options.timeout * _BACKOFF_SHARE
         self._experiment = Experiment(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Set
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -24,9 +25,15 @@ class _Placed:
 
 
 class Placement:
-    """With a random key, rows go to the shards in turn, and each fault shifts them by one shard."""
+    """With a random key, rows go to the shards in turn, and each fault shifts them by one shard.
 
-    def __init__(self) -> None:
+    `keys` collects the values of the other keys. `usual` are those of a run without faults.
+    """
+
+    def __init__(self, usual: Set[int]) -> None:
+        self.keys: set[int] = set()
+        self._usual = usual
+        self._moved: dict[tuple[str, int], int] = {}  # the shards of key values that were new in this run
         self._placed: dict[str, list[_Placed]] = {}  # of inserts that a fault may hit
 
     def shards(
@@ -35,9 +42,11 @@ class Placement:
         """`faults` have fired so far. With `is_split`, the fault that is armed for the insert needs two shards."""
         choices, count, shards = np.array(sharding.choices), sharding.rows.num_rows, sharding.shards
         earlier = self._placed.setdefault(sharding.table, [])
+        # A token protects a retry only on the shards that got rows of the first attempt.
+        is_together = sharding.keys is None or (is_armed and not is_split and count <= _FEW_ROWS)
+        if not sharding.is_random and sharding.keys is not None:
+            shards = self._by_key(sharding, sharding.keys.tolist(), is_together=is_together)
         if sharding.is_random:
-            # A token protects a retry only on the shards that got rows of the first attempt.
-            is_together = sharding.keys is None or (is_armed and not is_split and count <= _FEW_ROWS)
             shards = choices[(np.arange(count) * (not is_together) + faults) % len(choices)]
         elif first := next((each for each in earlier if _has_other_keys(each, attempt, sharding)), None):
             attempt.changed_key = sharding.table
@@ -46,6 +55,14 @@ class Placement:
         if is_armed:
             earlier.append(_Placed(attempt, sharding, shards))
         return shards
+
+    def _by_key(self, sharding: Sharding, keys: list[int], *, is_together: bool) -> np.ndarray:
+        """Values that are new in each run, such as hashes of a UUID, could be on any shard. Each stays on one."""
+        table, shards = sharding.table, sharding.shards.tolist()
+        if is_together and self._usual.isdisjoint(keys) and self.keys.isdisjoint(keys):
+            self._moved.update({(table, key): shards[0] for key in keys})
+        self.keys.update(keys)
+        return np.array([self._moved.get((table, key), shard) for key, shard in zip(keys, shards, strict=True)])
 
 
 def _has_other_keys(first: _Placed, attempt: Attempt, sharding: Sharding) -> bool:

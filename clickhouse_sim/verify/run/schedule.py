@@ -55,7 +55,7 @@ class Conditions:
     """With `next_second`, a fault waits for the clock to advance, so that a timestamp in a retry has changed.
 
     Without `deduplicates`, every block is stored. A daemon gets at least `backoff` seconds for a retry.
-    See `History` for `vocabulary` and `only_created`.
+    See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
     """
 
     schedule: Schedule = ()
@@ -66,6 +66,7 @@ class Conditions:
     backoff: float = 0.0
     vocabulary: Set[str] | None = None
     only_created: Set[str] = frozenset()
+    usual_keys: Set[int] = frozenset()
 
 
 def parse_schedule(text: str) -> Schedule:

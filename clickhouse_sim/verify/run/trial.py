@@ -59,7 +59,7 @@ class Trial:
         self.refreshable_views: list[str] = []
         self.dictionaries: dict[str, list[tuple[str, str]]] = {}  # by server, when the program started
         self.forwarded: dict[int, tuple[Sequence[Attempt], bool]] = {}  # by the id of a block on its way to a shard
-        self._placement = Placement()
+        self.placement = Placement(conditions.usual_keys)
         self._last_points: dict[tuple[Attempt, str], Point] = {}  # on each server
         self._watches: dict[Statement, asyncio.Task[None]] = {}
 
@@ -236,7 +236,7 @@ class Trial:
         fault = self.faults.armed_for(attempts[0])
         is_split = fault is not None and fault.needs_shards
         hits = len(self.faults.hits)
-        return self._placement.shards(attempts[0], sharding, hits, is_armed=fault is not None, is_split=is_split)
+        return self.placement.shards(attempts[0], sharding, hits, is_armed=fault is not None, is_split=is_split)
 
     async def reached(
         self, attempts: Sequence[Attempt], server: str, point: Point, table: str, zookeeper_path: str

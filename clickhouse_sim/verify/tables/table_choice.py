@@ -29,10 +29,11 @@ def resolved_name(option: str, given: str, known: Collection[str]) -> str:
 
 def stored_table(option: str, given: str, tables: Tables) -> str:
     """As `resolved_name`, for the compared tables. A Distributed table stands for its local one."""
-    through = [each for each in tables.distributed if tables.shown(each) in tables.contents]
-    if _matches(given, tables.contents) or not _matches(given, through):
+    if _matches(given, tables.contents) or not _matches(given, tables.distributed):
         return resolved_name(option, given, tables.contents)
-    return tables.shown(resolved_name(option, given, through))
+    if (local := tables.shown(resolved_name(option, given, tables.distributed))) not in tables.contents:
+        raise BadOptions(f"{option} {given}: its local table is missing or stores no rows. Name a table that does")
+    return local
 
 
 def _matches(given: str, known: Collection[str]) -> list[str]:

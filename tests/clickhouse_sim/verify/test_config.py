@@ -22,7 +22,7 @@ FLAGS = """
     --setup 'cp a b' --workdir sub --restart --until-idle 1.5 --until 'SELECT 4' --routing round-robin --replicas 2
     --port 1 --native-port 2 --clickhouse-version 25.8 --timeout 9 --delay 8 --outage-attempts 7 --outage-seconds 6
     --faults lost-request,read-only --position 1 --position 2 --statement 3 --explore 4 --max-positions 5 --seed 6
-    --cluster main --macro site=north -- load 'a b'
+    --cluster main --macro site=north --shards 3 -- load 'a b'
 """
 STORED = """
 command = ["load", "a b"]
@@ -53,6 +53,7 @@ max-positions = 5
 seed = 6
 cluster = "main"
 macro.site = "north"
+shards = 3
 """
 
 
@@ -95,7 +96,19 @@ def store(text, name="chsim.toml"):
 def test_every_option_has_a_flag_with_the_same_default(parse):
     given, default = parse(FLAGS), Options(("load",))
     unset = [each.name for each in fields(Options) if getattr(given, each.name) == getattr(default, each.name)]
-    assert (unset, parse("load")) == (["schedule", "no_config"], default)
+    assert (unset, parse("load")) == (["schedule", "no_config", "clickhouse_config"], default)
+
+
+def test_a_clickhouse_configuration_replaces_stored_numbers_and_the_other_way_round(parse):
+    Path("a.yaml").touch()
+    wanted = Options(("load",), clickhouse_config=(Path("a.yaml"), Path("sub")), no_config=True)
+    store("shards = 2\nreplicas = 1")
+    assert parse("--config a.yaml --clickhouse-config sub load") == wanted
+    assert parse("--config a.yaml --config sub --no-config load") == wanted
+    assert parse(wanted.repeat_command("", 0)) == wanted
+    store('clickhouse-config = ["a.yaml", "sub"]')
+    assert parse("load") == wanted
+    assert parse("--shards 2 load") == Options(("load",), shards=2, no_config=True)
 
 
 @pytest.mark.parametrize("name", ["chsim.toml", "pyproject.toml"])

@@ -56,6 +56,13 @@ def test_a_retry_that_changes_its_sharding_key_is_not_saved_by_a_token(verify):
     assert finding(verify(options, program, schema())) == PASSED
 
 
+def test_a_key_that_is_new_in_each_attempt_does_not_pass_by_luck(verify):
+    tables = schema("n", columns="name String, n UInt64 DEFAULT rand64()")
+    program = "retry([{'id': n} for n in range(20)], insert_deduplication_token='a', async_insert=0)"
+    result = verify(f"{SHARDS} --faults lost-response --key local=id", program, tables)
+    assert finding(result) == ("duplicated", "changed-sharding-key")
+
+
 def test_the_faults_of_a_send_queue_run_by_default_and_lose_nothing(verify):
     faults = {name for name, each in FAULTS.items() if each.is_default and each.needs_shards}
     assert faults == {"shard-failure", "resent-block", "kill-before-distributed-send", "kill-after-distributed-send"}
