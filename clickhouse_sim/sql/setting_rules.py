@@ -58,6 +58,9 @@ _REFUSED = {
         show_table_uuid_in_table_create_query_if_not_nil
     """,
     "system.events": "system_events_show_zero_values",
+    "* from other servers": """
+        asterisk_include_alias_columns asterisk_include_materialized_columns asterisk_include_virtual_columns
+    """,
     # Each server is read without the query's WHERE and GROUP BY.
     "a read from other servers": f"""
         additional_table_filters execute_exists_as_scalar_subquery

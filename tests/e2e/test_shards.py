@@ -21,6 +21,7 @@ def test_rows_and_statements_reach_a_shard_that_returns(tmp_path):
         chsim.sql("INSERT INTO d VALUES (1), (2)")
         chsim.run("sql", "CREATE TABLE late ON CLUSTER default (k UInt8) ENGINE = Memory")
         wait_until(lambda: "send-queue-failing" in chsim.run("check").stdout)
+        assert "Cannot query r2: it is not running, and its send queues" in chsim.run("why").stderr
         for command in (("kill", "r1"), ("start", "r2"), ("start", "r1")):
             assert chsim.run(*command).returncode == 0
         chsim.sql("SYSTEM FLUSH DISTRIBUTED d")

@@ -124,12 +124,13 @@ def _local_tables(address: str) -> dict[str, list[Row]]:
 
 def _local_reports(cluster: Cluster) -> list[ServerReport]:
     living = cluster.living_replicas()
-    reports = [
-        ServerReport(name, is_down=True) for name in cluster.folder.settings().replica_names if name not in living
-    ]
+    settings, reports = cluster.folder.settings(), []
     for name, address in living.items():
         try:
             reports.append(server_report(name, _local_tables(address)))
         except ClickHouseError as error:
             reports.append(ServerReport(name, error=error.message))
-    return reports
+    may_queue = len(settings.topology.shards) > 1 or any(each.rows.get("distribution_queue") for each in reports)
+    unknown = "it is not running, and its send queues may hold acknowledged rows." * may_queue
+    down = [ServerReport(name, error=unknown, is_down=True) for name in settings.replica_names if name not in living]
+    return [*down, *reports]

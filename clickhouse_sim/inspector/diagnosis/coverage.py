@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from clickhouse_sim.inspector.diagnosis.wording import listed
-from clickhouse_sim.inspector.sources.snapshot import Snapshot, Structure
+from clickhouse_sim.inspector.model.shards import send_queues
+from clickhouse_sim.inspector.sources.discovery import TableName
+from clickhouse_sim.inspector.sources.snapshot import Row, Snapshot, Structure
 
 _NAMES = {
     Structure.DDL_QUEUE: "the DDL queue",
@@ -32,12 +34,25 @@ def unchecked(snapshot: Snapshot) -> list[str]:
         phrases += [f"{listed(absent)}, which the file does not record"] * bool(absent)
     if unread := [each.name for each in snapshot.servers if each.rows and "distribution_queue" not in each.rows]:
         phrases.append(f"the send queues of {listed(unread)}")
+    selected = {each.table_name for each in send_queues(snapshot)}
+    waiting = {
+        name for name, row in _rows(snapshot, "distribution_queue") if row["data_files"] + row["broken_data_files"]
+    }
+    if others := sorted(waiting - selected):
+        phrases.append(f"the send queues of {listed('.'.join(each) for each in others)}, which hold rows")
+    replicated = {name for name, _ in _rows(snapshot, "replicas")}
+    if detached := sorted({name for name, _ in _rows(snapshot, "detached_tables")} - replicated):
+        phrases.append(f"any send queues of the detached {listed('.'.join(each) for each in detached)}")
     if snapshot.scope:
         phrases.append(
             f"anything outside {snapshot.scope}"
             + f", such as {listed(absent)}" * (bool(absent) and not snapshot.is_partial)
         )
     return phrases
+
+
+def _rows(snapshot: Snapshot, table: str) -> list[tuple[TableName, Row]]:
+    return [((row["database"], row["table"]), row) for each in snapshot.servers for row in each.rows.get(table, ())]
 
 
 def _uses_zero_copy(snapshot: Snapshot, table: str) -> bool:

@@ -76,12 +76,12 @@ def queue_problems(queue: SendQueue) -> Iterator[ShardProblem]:
     held = f"{server} holds {counted(row['data_files'], 'file')} of acknowledged rows for {queue.destination}."
     if row["is_blocked"]:
         yield problem(Severity.WARNING, "send-queue-stopped", f"{held} Its sends are stopped.")
-    elif row["last_exception"]:
+    if row["last_exception"]:
         severity = Severity.ERROR if row["error_count"] >= _MANY_ERRORS else Severity.WARNING
         reason = abbreviated(" ".join(row["last_exception"].split()), 400)
         failed = f"After {counted(row['error_count'], 'failure')}, the last error is: {reason}"
         yield problem(severity, "send-queue-failing", f"{held} {failed}")
-    else:
+    elif not row["is_blocked"]:
         yield problem(None, "send-queue-pending", f"{held} Its last send did not fail.")
 
 

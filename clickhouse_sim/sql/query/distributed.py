@@ -73,6 +73,8 @@ class DistributedSelect:
         """
         reference, remote, gatherer = self.reference, self.remote, self.gatherer
         refuse_settings("a read from other servers", gatherer.context.settings)
+        if self.whole:
+            refuse_settings("* from other servers", gatherer.context.settings)
         table = reference.table_expression or {}
         hidden = {SHARD_NUM: SHARD_NUMBER} if SHARD_NUM in gatherer.mentioned else {}
         if is_leftmost(reference):

@@ -40,6 +40,13 @@ def test_unread_send_queues_are_named():
     assert "the send queues of old" in Diagnosis(snapshot).unchecked()
 
 
+def test_queues_outside_the_scope_and_of_detached_tables_are_named():
+    snapshot = with_queue(data_files=1).snapshot
+    snapshot.scope, snapshot.servers[0].rows["detached_tables"] = "local", [{"database": "d", "table": "gone"}]
+    phrases = Diagnosis(snapshot).unchecked()
+    assert {"the send queues of d.t, which hold rows", "any send queues of the detached d.gone"} <= set(phrases)
+
+
 async def test_a_stalled_move_and_the_mutation_behind_it(cluster):
     def run(site):
         shards.destination_is_down(site)

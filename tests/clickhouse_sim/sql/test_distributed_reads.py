@@ -104,6 +104,7 @@ async def test_what_would_differ_is_refused(shards):
         "SELECT * FROM d RIGHT JOIN t USING k": "RIGHT JOIN",
         "SELECT * FROM d GLOBAL ANY JOIN t USING k": "ANY INNER JOIN",
         "SELECT tuple(*) FROM d JOIN t USING k": "name the columns",
+        "SELECT * FROM d SETTINGS asterisk_include_alias_columns = 1": "asterisk_include_alias_columns",
         "SELECT rowNumberInAllBlocks() FROM d": "rowNumberInAllBlocks",
         "SELECT k IN (SELECT k FROM t), count() OVER () FROM d": "window",
         "SELECT * FROM d WHERE k IN s": "differs between the servers",

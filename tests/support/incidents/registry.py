@@ -82,7 +82,8 @@ class Incident:
         def is_clean() -> bool:
             diagnosis = site.diagnosis()
             kinds = {each.kind for each in diagnosis.findings()}
-            return kinds == set(self.remains) and not diagnosis.explanations(Question())
+            causes = {each.cause for each in diagnosis.explanations(Question())}
+            return kinds == set(self.remains) and causes <= {"send-queue-broken"} & kinds
 
         site.sleep(site.retry_seconds)  # a part that is missing is reported only when it is overdue
         site.until(is_clean, lambda: _state(site))

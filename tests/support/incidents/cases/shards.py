@@ -44,3 +44,28 @@ def destination_is_down(site):
     site.sql("r1", "SYSTEM STOP MERGES; INSERT INTO t VALUES (1, 'moved'); INSERT INTO t VALUES (1, 'stays')")
     site.stop("r2")
     site.sql("r1", f"ALTER TABLE t MOVE PART 'all_0_0_0' TO SHARD '{OTHER}'")
+
+
+@incident(
+    "send-queue-failing", [1], when="If the file's rows", remains=["send-queue-broken"], not_on_18=NO_QUEUE_TABLE
+)
+def renamed_column(site):
+    two_shards(site)
+    site.sql(
+        "r1", "CREATE TABLE e AS t ENGINE = Distributed(default, default, t, 1); SYSTEM STOP DISTRIBUTED SENDS e"
+    )
+    site.sql("r1", "INSERT INTO t VALUES (1, 'own'); INSERT INTO e VALUES (2, 'does not fit')")
+    for name in ("r1", "r2"):
+        site.sql(name, "ALTER TABLE t RENAME COLUMN v TO w")
+    site.sql(
+        "r1", "ALTER TABLE e RENAME COLUMN v TO w; INSERT INTO e VALUES (1, 'fits'); SYSTEM START DISTRIBUTED SENDS e"
+    )
+    ((path,),) = site.sql("r1", "SELECT data_path FROM system.distribution_queue")
+    folder = site.cluster.folder / "r1" / path.rstrip("/")
+
+    def set_aside():
+        first = min(folder.glob("*.bin"), key=lambda each: each.name)
+        (folder / "broken").mkdir()
+        first.rename(folder / "broken" / first.name)
+
+    site.repairs["send-queue-file"] = set_aside
