@@ -10,6 +10,7 @@ from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.report import Report
 from clickhouse_sim.verify.run.attempts import Attempt
 from clickhouse_sim.verify.run.observation import Observation
+from replica.api.commands import Mutate, OptimizeTable, PartitionCommand
 from replica.protocol.plurals import counted
 from replica.protocol.topology import Topology
 
@@ -98,6 +99,13 @@ def assumptions(options: Options, topology: Topology, version: str, *, fails_ove
         "a restart after an error" if options.restart else "no restart after an error",
         f"ClickHouse {version} defaults",
     ]
+
+
+def assumptions_on_ddl(clean: Observation) -> list[str]:
+    """In ClickHouse, any replica of a shard may execute such a statement, including one that lags."""
+    commands = (command for each in clean.trial.lag.ddl.statements.values() for command in each.commands)
+    is_once_per_shard = any(isinstance(each, Mutate | OptimizeTable | PartitionCommand) for each in commands)
+    return ["that ALTER and OPTIMIZE with ON CLUSTER run on the program's server for its shard"] * is_once_per_shard
 
 
 def untested(

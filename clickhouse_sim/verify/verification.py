@@ -179,6 +179,7 @@ class _Verification:
         report.assumed = notes.assumptions(
             options, self._cluster.topology, report.clickhouse_version, fails_over=not reason
         )
+        report.assumed += notes.assumptions_on_ddl(self._clean)
         report.untested = notes.untested(
             options, self._cluster.topology, planner.faults, is_sampled=is_sampled, unjudged=len(report.unjudged)
         )

@@ -133,7 +133,9 @@ def test_versions_on_two_shards_are_duplicates(verify):
 
 def test_totals_are_added_across_shards(verify):
     tables = schema("n", REPLICATED.replace("Merge", "SummingMerge"), columns="n UInt64")
-    result = verify(f"{SHARDS} --faults lag", "retry([{'id': 1, 'n': 1}, {'id': 1, 'n': 2}])", tables)
+    program = "retry([{'id': 1, 'n': 1}, {'id': 1, 'n': 2}]); sql('OPTIMIZE TABLE local ON CLUSTER default')"
+    result = verify(f"{SHARDS} --faults lag", program, tables)
+    assert "ON CLUSTER run on the program's server" in json.loads(result.stdout)["assumed"][-1]
     assert (finding(result), json.loads(result.stdout)["rows"]) == (PASSED, {"default.local": 1})
 
 
