@@ -75,6 +75,11 @@ def _configured(paths: Sequence[Path], names: ConfiguredNames) -> Topology:
         except RecursionError:
             raise BadArguments("The configuration is nested too deeply: check remote_servers and macros") from None
     layouts = {each.tag: _shards(each) for each in merged.findall("remote_servers/*") if len(each)}
+    for name in layouts:
+        if sum(each.tag == name for each in merged.findall("remote_servers/*")) > 1:
+            raise BadArguments(
+                f"The cluster {name} appears twice. In YAML, put the list of shards under the key shard"
+            )
     if not layouts:
         raise BadArguments(
             f"{', '.join(map(str, paths))} has no cluster in remote_servers: add the file that has one, or use the "

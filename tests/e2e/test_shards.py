@@ -27,5 +27,8 @@ def test_rows_and_statements_reach_a_shard_that_returns(tmp_path):
         chsim.sql("SYSTEM FLUSH DISTRIBUTED d")
         assert chsim.sql("SELECT _shard_num AS s, k FROM d ORDER BY k") == [{"s": 2, "k": 1}, {"s": 1, "k": 2}]
         wait_until(lambda: json.loads(chsim.run("sql", "EXISTS late", "--replica", "r2").stdout)["result"])
+        (tmp_path / "rows.csv").write_text("k\n3\n4\n5\n6\n")
+        chsim.records("insert", "d", str(tmp_path / "rows.csv"), "--token", "load", "--block-rows", "2")
+        assert chsim.sql("SELECT count() AS n FROM d") == [{"n": 6}]
     finally:
         chsim.run("down")

@@ -138,4 +138,7 @@ def _insert_options(token: str, settings: tuple[str, ...]) -> InsertOptions:
         if name in named:
             raise click.UsageError(f"The setting {name} is given twice.")
         named[name] = value
+    if named.get("insert_deduplication_token") and "insert_distributed_sync" not in named:
+        # In the background, a Distributed table gives all blocks one id, and keeps only the first.
+        named.setdefault("distributed_foreground_insert", "1")
     return insert_options(named)

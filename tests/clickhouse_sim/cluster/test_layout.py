@@ -129,6 +129,7 @@ def test_files_merge_and_substitute(tmp_path, monkeypatch):
         (xml(f"<c>{shard('a', more='<weight>-1</weight>')}</c>"), "weight must be"),
         (xml(f"<c>{shard('a', more='<weight>0</weight>')}</c>"), "weight above 0"),
         (xml("<c><node><host>a</host><default_database>d</default_database></node></c>"), "default_database"),
+        (xml(f"<c>{shard('a')}</c><c>{shard('b')}</c>"), "appears twice"),
         (xml("<c><discovery/></c>"), "discovery"),
         (xml('<c><node><host from_env="CHSIM_NOT_SET"/></node></c>'), "CHSIM_NOT_SET"),
         (xml(f"<c>{shard(*range(33))}</c>"), "at most 32"),
