@@ -44,6 +44,17 @@ def _on_shards(clean: Observation, options: Options) -> Iterator[str]:
                 + " Inserts are then acknowledged while rows wait in a send queue."
                 * (not route.settings.is_foreground)
             )
+    elif direct := sorted({each.table for each in clean.attempts if each.statement and not each.routes}):
+        yield (
+            f"The program writes to {', '.join(direct[:_NAMED])} without a Distributed table. If it chooses the "
+            "server of each attempt at random, a retry can reach another shard, which these runs find only by chance."
+        )
+    for table, each in clean.tables.contents.items():
+        if each.scattered_by and each.rows:
+            yield (
+                f"The sharding key of {each.scattered_by} has a column that is not in the ORDER BY of {table}. "
+                "Versions of a row that differ in it reach different shards, where they are never merged."
+            )
     if (queued := sum(each.is_queued for each in clean.attempts)) and _POWER_LOSS not in options.faults:
         yield (
             f"{counted(queued, 'insert')} had rows in a send queue when acknowledged. They survive a killed server, "

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
@@ -53,6 +54,8 @@ def distributed_table(name: TableName, source: Source) -> Remote | None:
     if "target_table" not in clauses or "is_given" in clauses:
         return None
     target = TableName(clauses["target_database"], clauses["target_table"])
+    if "shards" in clauses:  # a source that presents the tables of several servers as one
+        return Remote([Shard(tuple(each)) for each in json.loads(clauses["shards"])], target, storage.schema)
     if "distributed_engine" not in clauses:
         behind = distributed_table(target, source)
         return behind and replace(behind, schema=storage.schema)

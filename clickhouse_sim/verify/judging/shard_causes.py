@@ -37,6 +37,21 @@ def untested_key(clean: Observation, again: Tables) -> Cause | None:
     return None
 
 
+def shared_path(clean: Observation) -> tuple[Cause, list[Difference]] | None:
+    """Find a table whose shards replicate each other. Its rows are stored once, but readers get them from each."""
+    for table, each in clean.tables.contents.items():
+        if each.read_twice_by and (rows := each.rows.total()):
+            why = (
+                f"Servers of different shards are replicas of one {table}, so {each.read_twice_by} returns each of "
+                "its rows once for every such shard."
+            )
+            remedy = (
+                f"Put {{shard}} into the ZooKeeper path of {table}. If every server needs all rows, read it directly."
+            )
+            return Cause("shared-path", why, remedy), [Difference(table, (), each.columns, rows, 2 * rows, 0, rows)]
+    return None
+
+
 def split_versions(clean: Observation) -> tuple[Cause, list[Difference]] | None:
     """Find a Replacing table that has one key on several shards, unless the user has stated its rows."""
     for table, each in clean.tables.contents.items():
@@ -75,6 +90,14 @@ def moved_retry(seen: Observation, original: Attempt, retry: Attempt) -> Cause |
         return Cause("changed-sharding-key", why, f"Compute the value once, in the program. Or: {_STABLE_KEY}")
     if not retry.routes and _is_other_shard(seen, original, retry):
         return _other_shard(f"{reached} {retry.replica}, which is in another shard than {original.replica}.")
+    shard_of, views = seen.trial.topology.shard_of, retry.outcome.views if retry.outcome else ()
+    own = (v for v in views if any(part.status is InsertStatus.STORED and not part.shard for part in v.parts))
+    if retry.routes and shard_of(original.replica) != shard_of(retry.replica) and (view := next(own, None)):
+        why = (
+            f"{reached} {retry.replica}, which is in another shard than {original.replica}. The view "
+            f"{view.views[-1]} runs on the server that receives the insert, and wrote to its {view.table} again."
+        )
+        return Cause("other-shard", why, "Let the view read the local table, so that it runs on each row's shard.")
     return None
 
 

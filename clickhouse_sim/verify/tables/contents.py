@@ -15,7 +15,14 @@ from clickhouse_sim.sql.query.sources import ClusterSource, GivenSource, Source,
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.tables.column_roles import Roles, column_roles, mentions
-from clickhouse_sim.verify.tables.shards import Gathered, Groups, one_of_each, replica_groups
+from clickhouse_sim.verify.tables.shards import (
+    Gathered,
+    Groups,
+    one_of_each,
+    repeating_reader,
+    replica_groups,
+    scattering_writer,
+)
 from replica.api.commands import QUEUE_ENGINES, CreateSpecialTable
 from replica.protocol.quoting import backquote
 from replica.schema import TableSchema
@@ -33,7 +40,8 @@ class Contents:
 
     A merging engine is read with FINAL, and `unmerged` has its rows without FINAL. In a sharded table, a replica
     stands for the whole: its rows and those of the first replica of each other shard. `split` counts the rows that
-    only a merge across shards would replace.
+    only a merge across shards would replace. `read_twice_by` and `scattered_by` are the results of
+    `repeating_reader` and `scattering_writer`.
     """
 
     columns: tuple[str, ...]
@@ -41,6 +49,8 @@ class Contents:
     roles: Roles
     unmerged: Contents | None = None
     split: int = 0
+    read_twice_by: str = ""
+    scattered_by: str = ""
 
     @property
     def rows(self) -> Rows:
@@ -148,6 +158,11 @@ def _whole(cluster: ThrowawayCluster, table: Contents, held: Mapping[str, _Held]
     names = {each.name for each in held.values()}  # the inner table of a view can have a name on each server
     found = [replica_groups(cluster, name, [r for r, each in held.items() if each.name == name]) for name in names]
     groups: Groups = sorted(group for each in found for group in each)
+    if "" not in table.copies:
+        table = replace(table, read_twice_by=repeating_reader(cluster, first.name, groups))
+    if table.unmerged and not table.roles.sums:
+        order_by = first.storage.clauses["order_by"]
+        table = replace(table, scattered_by=scattering_writer(cluster, first.name, table.columns, order_by))
     if len(cluster.topology.shards) == 1 and ("" not in table.copies or len(groups) == len(held)):
         return table
     is_copied = len(groups) < len(held) or "" not in table.copies

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -30,7 +31,7 @@ from clickhouse_sim.verify.tables.shards import Groups, one_of_each, replica_gro
 from clickhouse_sim.verify.tables.table_choice import resolved_name
 from replica.api.commands import ListTables
 from replica.api.errors import BadArguments, ClickHouseError, UnknownDatabase, UnknownTable
-from replica.protocol.quoting import abbreviated, string_literal
+from replica.protocol.quoting import abbreviated
 from replica.schema import Column, TableSchema, parse_type
 from replica.schema.virtual_columns import with_part
 
@@ -127,16 +128,10 @@ class _Settled:
 
     def _as_distributed(self, name: TableName, storage: Storage) -> Storage:
         """FINAL must not combine the rows of different shards, so read them as a Distributed table does."""
-        topology, groups = self.cluster.topology, self._groups(name)
-        layouts = {"default": topology.shards, **topology.clusters}
-        for cluster, layout in layouts.items() if len(groups) > 1 else ():
-            if len(layout) == len(groups) and all(
-                set(s.replicas) == set(g) for s, g in zip(layout, groups, strict=True)
-            ):
-                engine = f"Distributed({', '.join(map(string_literal, (cluster, name.database, name.table)))})"
-                remote = {"target_database": name.database, "target_table": name.table, "distributed_engine": engine}
-                return replace(storage, clauses={**storage.clauses, **remote})
-        return storage
+        if len(self.cluster.topology.shards) == 1 or len(groups := self._groups(name)) == 1:
+            return storage
+        remote = {"target_database": name.database, "target_table": name.table, "shards": json.dumps(groups)}
+        return replace(storage, clauses={**storage.clauses, **remote})
 
     def _groups(self, name: TableName) -> Groups:
         holders = dict(self.holders(name))

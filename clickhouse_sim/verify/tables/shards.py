@@ -12,6 +12,8 @@ from clickhouse_sim.sql.query.sources import ClusterSource, Storage, parts_in
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.servers import Member, Servers
 from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.verify.tables.column_roles import mentions
+from replica.distributed.table import DistributedTable
 from replica.engines.views import Name
 from replica.schema import TableSchema
 from replica.schema.virtual_columns import with_part
@@ -53,6 +55,27 @@ def _copied_among(server: Server, name: Name, holder: str) -> list[object]:
             written += [each for each in targets if each not in written]
         found += shards * (name in written)
     return found
+
+
+def repeating_reader(cluster: ThrowawayCluster, name: TableName, groups: Groups) -> str:
+    """Return a Distributed table of which two shards replicate each other, so that it reads their rows twice."""
+    for table in _readers(cluster, name):
+        for group in groups:
+            if sum(not set(group).isdisjoint(each.replicas) for each in table.layout) > 1:
+                return table.full_name
+    return ""
+
+
+def scattering_writer(cluster: ThrowawayCluster, name: TableName, columns: Sequence[str], order_by: str) -> str:
+    """Return a Distributed table with several shards whose key has a column that `order_by` lacks."""
+    others = [each for each in columns if not mentions(order_by, each)]
+    tables = (each for each in _readers(cluster, name) if len(each.layout) > 1)
+    return next((t.full_name for t in tables if any(mentions(t.engine.sharding_key, each) for each in others)), "")
+
+
+def _readers(cluster: ThrowawayCluster, name: TableName) -> list[DistributedTable]:
+    tables = (each for host in cluster.replicas.running.values() for each in host.server.views.distributed.values())
+    return [each for each in tables if each.target == (name.database, name.table)]
 
 
 def one_of_each(groups: Groups, replica: str) -> list[str]:

@@ -120,7 +120,8 @@ def test_a_load_balancer_takes_a_local_insert_to_another_shard(verify):
 
 
 def test_a_table_with_one_zookeeper_path_is_counted_once(verify):
-    result = verify(f"{SHARDS} --faults lost-response", LOCAL, schema(engine=REPLICATED.replace("{shard}", "all")))
+    only_local = schema(engine=REPLICATED.replace("{shard}", "all")).partition(";")[0]
+    result = verify(f"{SHARDS} --faults lost-response", LOCAL, only_local)
     assert (finding(result), json.loads(result.stdout)["rows"]) == (PASSED, {"default.local": 2})
 
 
@@ -180,3 +181,32 @@ def test_a_random_key_does_not_pass_unless_one_shard_is_stated(verify):
     assert finding(verify(options, LOCAL, tables)) == PASSED
     default = schema("n", columns="name String, n UInt64 DEFAULT rand64()")
     assert finding(verify(options, TOKEN, default)) == ("inconclusive", "random-sharding-key")
+
+
+def test_a_path_without_the_shard_duplicates_rows_for_readers(verify):
+    tables = schema(engine=REPLICATED.replace("{shard}/", ""))
+    assert finding(verify(f"{SHARDS} --faults lost-response", FOREGROUND, tables)) == ("duplicated", "shared-path")
+
+
+def test_a_pass_names_what_the_input_or_chance_may_have_hidden(verify):
+    options = f"{SHARDS} --faults lost-response --routing failover-in-shard"
+    result = verify(options, LOCAL, schema("length(name)", REPLACING))
+    notes = " ".join(json.loads(result.stdout)["notes"])
+    assert finding(result) == PASSED
+    assert "not in the ORDER BY" in notes
+    assert "only by chance" in notes
+
+
+@pytest.mark.parametrize(("source", "expected"), [("events", ("duplicated", "other-shard")), ("local", PASSED)])
+def test_a_view_on_the_distributed_table_runs_on_the_initiator(verify, source, expected):
+    view = (
+        f"CREATE TABLE copy AS local ENGINE = {REPLICATED.replace('/local', '/copy')};"
+        f"CREATE MATERIALIZED VIEW v TO copy AS SELECT * FROM {source}"
+    )
+    assert finding(verify(f"{SHARDS} --faults lost-response", TOKEN, schema() + view)) == expected
+
+
+def test_final_in_an_assertion_stays_within_each_server_of_a_plain_table(verify):
+    program = "retry([{'id': 1, 'name': 'a'}]); retry([{'id': 1, 'name': 'bb'}])"
+    options = "--shards 2 --replicas 2 --faults lag --assert 'SELECT count() = 1 FROM local FINAL'"
+    assert finding(verify(options, program, schema("length(name)", "ReplacingMergeTree ORDER BY id"))) != PASSED
