@@ -20,14 +20,7 @@ def cluster_shards(name: str, servers: Servers) -> list[Shard]:
 def described_shards(row: Mapping[str, Any], servers: Servers) -> list[Shard]:
     """Return the shards in a row of `DescribeCluster`. Without a topology, all servers form one shard."""
     shards = [Shard(**{**each, "replicas": tuple(each["replicas"])}) for each in row.get("shards", ())]
-    if len(shards) > 1 or (shards and _knows(servers, shards[0])):
-        return shards
-    return [Shard(tuple(each.name for each in servers.members()))]
-
-
-def _knows(servers: Servers, shard: Shard) -> bool:
-    """A single connection, as in `OneServer`, does not know the names of the servers."""
-    return servers.local().name in shard.replicas or any(each.name in shard.replicas for each in servers.members())
+    return shards or [Shard(tuple(each.name for each in servers.members()))]
 
 
 def use_cluster(name: str, servers: Servers) -> str:

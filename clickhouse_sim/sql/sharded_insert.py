@@ -16,6 +16,7 @@ from clickhouse_sim.sql.query_settings import amount
 from clickhouse_sim.sql.references import TableName, identifier, references
 from clickhouse_sim.sql.select import query_of
 from clickhouse_sim.sql.servers import Member, Servers
+from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
 from replica.api.commands import InsertOptions, ProbeTable, RowSource
 from replica.api.errors import AllConnectionTriesFailed, UnknownDatabase, UnknownTable, UnsupportedMethod
 from replica.distributed.settings import SendSettings
@@ -67,6 +68,8 @@ def _running(replicas: Sequence[str], servers: Servers) -> Member:
 
 def _sharded(name: TableName, servers: Servers) -> _Sharded | None:
     """Describe a table if it is a Distributed one with several shards."""
+    if name.database == TEMPORARY_DATABASE:
+        return None
     with suppress(UnknownTable, UnknownDatabase, UnsupportedMethod), servers.connect(servers.local()) as replica:
         (row,) = replica.execute(ProbeTable(name.database, name.table))
         if len(row.get("shards", ())) > 1:

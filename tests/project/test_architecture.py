@@ -60,10 +60,10 @@ OUTSIDE = {
 
 # The adapters of replica/ that may reach past the ports, and to what.
 ADAPTERS = {
-    "replica/runtime/randomness.py": {"random"},
+    "replica/runtime/randomness.py": {"random", "uuid"},  # a UUID's bits are drawn through the port
+    "replica/protocol/part_move.py": {"uuid"},  # only parses them
     "replica/runtime/insert_memory.py": {"threading"},  # the threads of the endpoints share it
     "replica/runtime/clock.py": {"time"},
-    "replica/service/identity.py": {"uuid"},  # to write one down; its bits are drawn through the port
     "replica/sql_engine/channel.py": {"socket"},
     "replica/sql_engine/child.py": {"os", "socket", "threading", "time"},
     "replica/sql_engine/connection.py": {"threading"},

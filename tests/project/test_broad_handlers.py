@@ -33,6 +33,12 @@ REVIEWED: dict[str, list[tuple[str, str]]] = {
         ("_outcome_of", "reports everything but ClickHouseError to the loop"),
         ("_heard", "marks the ClickHouseError from _outcome_of"),
     ],
+    "replica/ddl_queue/worker.py": [
+        ("_executed", "_status_of reports everything but known errors to the loop"),
+        ("_outcome", "as in _executed"),
+    ],
+    "clickhouse_sim/daemons/flight_peers.py": [("call", "raised in the task that awaits the request")],
+    "clickhouse_sim/sql/ddl_statements.py": [("run", "raised in the task that awaits the statement")],
     "replica/runtime/thread_pool.py": [("_execute", "raised in the task that awaits the job")],
     "replica/transfer/flight_host.py": [("answer", "returned to the client; not used in the simulator")],
     "clickhouse_sim/cli/output/failures.py": [("invoke", "raises unknown errors")],

@@ -17,6 +17,7 @@ from coordinator.clients.kazoo_client import KazooCoordinator, KazooSession
 from coordinator.clients.local_client import LocalCoordinator
 from coordinator.clients.local_service import LocalService
 from replica.api.errors import NetworkError
+from replica.protocol.topology import Topology
 from replica.runtime.clock import WallClock
 from replica.runtime.environment import Environment, PartFiles, PartRequest, PartSource
 from replica.runtime.randomness import SystemChance
@@ -58,6 +59,7 @@ class RealTimeCluster(Cluster):
     """Has no `world`. The servers' files are below `folder`. Call `close` at the end."""
 
     def __init__(self, folder: Path) -> None:
+        self.topology = Topology()
         self.settings, self.names, self.folder = PATIENT, {}, folder
         self.service = LocalService(time.time)
         self._observer = None

@@ -38,7 +38,7 @@ MOVED = named("a part moved to another shard")
 MOVED_AGAIN = named("a moved part moved back")
 ROLLED_BACK = named("a move was rolled back after its attach")
 KILLED_EARLY = named("a move was killed before its attach")
-KILLED_TOO_LATE = named("a kill came too late for its move")
+KILLED_TOO_LATE = named("a kill was too late for its move")
 RETRIED = named("a step of a move was retried")
 MERGE_REFUSED = named("a pin prevented a merge")
 

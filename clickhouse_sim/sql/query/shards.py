@@ -88,6 +88,8 @@ def chosen_servers(remote: Remote, context: Context, source: Source) -> Chosen:
     if not reads_rows(source):
         return [(1, source.servers.local())]
     members = {each.name: each for each in source.servers.members()}
+    if len(remote.shards) == 1 and members.keys().isdisjoint(remote.shards[0].replicas) and len(members) == 1:
+        return [(1, source.servers.local())]  # a single connection does not know its server's name
     may_skip = context.is_on("skip_unavailable_shards", default=remote.skips_unavailable)
     chosen: Chosen = []
     problem = None

@@ -137,7 +137,7 @@ def test_every_numeric_option_rejects_non_finite_values(text):
 @pytest.mark.parametrize("text", ["nan", "inf", "1e999", "9" * 400])
 def test_every_numeric_setting_rejects_non_finite_values(text):
     for parse, settings in (
-        (insert_options, fields(InsertOptions)),
+        (insert_options, [each for each in fields(InsertOptions) if each.name != "distributed_depth"]),  # no setting
         (ServerSettings.from_text, fields(ServerSettings)),
         (MergeTreeSettings.from_text, SETTINGS.values()),
     ):

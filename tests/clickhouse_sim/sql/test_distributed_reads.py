@@ -82,7 +82,8 @@ async def test_a_server_without_the_local_table_can_read(cluster):
 async def test_dictionaries_and_views_on_a_server_read_all_shards(shards):
     await shards.sql(
         """
-        CREATE DICTIONARY names (k UInt64, v UInt8) PRIMARY KEY k SOURCE(CLICKHOUSE(TABLE d)) LAYOUT(FLAT()) LIFETIME(0);
+        CREATE DICTIONARY names (k UInt64, v UInt8) PRIMARY KEY k
+            SOURCE(CLICKHOUSE(TABLE d)) LAYOUT(FLAT()) LIFETIME(0);
         CREATE TABLE source (k UInt8) ENGINE = Memory;
         CREATE MATERIALIZED VIEW known ENGINE = Memory AS SELECT k FROM source WHERE k IN (SELECT k FROM d);
         INSERT INTO source VALUES (1), (3), (4)
@@ -97,7 +98,8 @@ async def test_dictionaries_and_views_on_a_server_read_all_shards(shards):
 
 async def test_what_would_differ_is_refused(shards):
     await shards.sql(
-        "CREATE TABLE m AS t ENGINE = Merge(default, '^d$'); CREATE TABLE dd AS t ENGINE = Distributed(default, default, d);"
+        "CREATE TABLE m AS t ENGINE = Merge(default, '^d$');"
+        "CREATE TABLE dd AS t ENGINE = Distributed(default, default, d);"
         "CREATE TABLE s (k UInt8) ENGINE = Set; INSERT INTO s VALUES (1)"
     )
     for query, reason in {

@@ -208,5 +208,6 @@ def test_a_view_on_the_distributed_table_runs_on_the_initiator(verify, source, e
 
 def test_final_in_an_assertion_stays_within_each_server_of_a_plain_table(verify):
     program = "retry([{'id': 1, 'name': 'a'}]); retry([{'id': 1, 'name': 'bb'}])"
-    options = "--shards 2 --replicas 2 --faults lag --assert 'SELECT count() = 1 FROM local FINAL'"
-    assert finding(verify(options, program, schema("length(name)", "ReplacingMergeTree ORDER BY id"))) != PASSED
+    options = "--shards 2 --replicas 2 --faults lost-request --assert SELECT(count()=1)FROM`local`FINAL"
+    assert verify(options, program, schema("id", "ReplacingMergeTree ORDER BY id")).exit_code == 0
+    assert verify(options, program, schema("length(name)", "ReplacingMergeTree ORDER BY id")).exit_code == 1

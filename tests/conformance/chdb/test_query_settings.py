@@ -208,7 +208,6 @@ async def test_a_setting_works(cluster, engine, case):
 
 REFUSED = {
     "parts_to_throw_insert = 1": "INSERT INTO t (k) VALUES (4)",
-    "insert_shard_id = 2": "INSERT INTO t (k) VALUES (4)",
     "max_table_size_to_drop = 1": "TRUNCATE TABLE t",
     "ignore_drop_queries_probability = 1": "DROP TABLE t",
     "max_partition_size_to_drop = 1": "ALTER TABLE t DROP PARTITION ID 'all'",

@@ -133,8 +133,8 @@ async def test_a_high_block_number_is_warned_of(table: IdleTable, monkeypatch: p
 async def test_the_highest_number_that_was_taken_is_a_metric(table: IdleTable) -> None:
     for key in (2, 4, 1, 6):
         await table.insert(key)
-    (metric,) = await system_rows(table.replica, "metrics")
-    assert (metric["metric"], metric["value"]) == ("MaxAllocatedEphemeralLockSequentialNumber", 2)
+    metrics = {each["metric"]: each["value"] for each in await system_rows(table.replica, "metrics")}
+    assert metrics["MaxAllocatedEphemeralLockSequentialNumber"] == 2
 
 
 @pytest.mark.parametrize("suffix", ["2147483648", "-2147483648", "-0000000001"])
