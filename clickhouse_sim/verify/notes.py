@@ -134,6 +134,7 @@ def untested(
         f"outages and lag longer than {limit}": True,
         f"the tables after {counted(unjudged, 'run')} that the program did not finish": bool(unjudged),
         "the other tables": bool(options.tables),
+        "a shard that is down during a read, which skip_unavailable_shards omits": len(topology.shards) > 1,
         "shards": len(topology.shards) == 1,
     }
     return [phrase for phrase, applies in phrases.items() if applies]

@@ -12,7 +12,7 @@ from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.run.attempts import Attempt
 from clickhouse_sim.verify.run.history import History, Statement
 from clickhouse_sim.verify.run.schedule import Injection, Schedule, parse_schedule
-from replica.api.commands import Definition, Mutate, PartitionCommand
+from replica.api.commands import Definition, FlushDistributed, Mutate, PartitionCommand
 from replica.api.fault_points import Point
 from replica.protocol.plurals import counted
 
@@ -72,6 +72,18 @@ class Planner:
             schedule.append(each)
         return tuple(schedule)
 
+    def flush_schedules(self) -> list[Schedule]:
+        """Return a failover at SYSTEM FLUSH DISTRIBUTED while rows are queued: its retry flushes another server."""
+        lag, lost, options = FAULTS["lag"], FAULTS["lost-request"], self._options
+        is_wanted = lag in self.faults and lost in self.faults and not (options.positions or options.statements)
+        if options.schedule or not (is_wanted and any(each.is_queued for each in self._clean.attempts)):
+            return []
+        flushes = [
+            s for s in self._clean.statements if any(isinstance(each, FlushDistributed) for each in s.commands)
+        ]
+        found = self._sampled_statements(lost, [self._at_statement(lost, each) for each in flushes])
+        return [(Injection(lag), each) for each in found]
+
     def random_schedules(self) -> Iterator[Schedule]:
         """Yield `--explore` different schedules of several faults each, or fewer if there are few to choose from."""
         return islice(dict.fromkeys(self._drawn_schedules()), self._options.explore)
@@ -125,7 +137,8 @@ class Planner:
     def _has_queues(self) -> bool:
         is_replicated = any(path for each in self._clean.attempts for _, path in each.points)
         commands = (command for each in self._clean.statements for command in each.commands)
-        return is_replicated or any(isinstance(each, Mutate | PartitionCommand) for each in commands)
+        is_queued = any(each.is_queued for each in self._clean.attempts)
+        return is_replicated or is_queued or any(isinstance(each, Mutate | PartitionCommand) for each in commands)
 
     def _check(self, insert: str, positions: Sequence[int], statement: str, statements: Sequence[int]) -> None:
         for option, numbers, count, noun in (

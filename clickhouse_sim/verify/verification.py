@@ -15,7 +15,7 @@ from clickhouse_sim.verify.judging.clean_runs import judge_clean, judge_removals
 from clickhouse_sim.verify.judging.clock_values import Clock, clock_notes
 from clickhouse_sim.verify.judging.judgement import Judgement, inconclusive, judge_stated
 from clickhouse_sim.verify.judging.keys import automatic_keys, with_repeatable_columns
-from clickhouse_sim.verify.judging.shard_causes import untested_key
+from clickhouse_sim.verify.judging.shard_causes import skipping_read, untested_key
 from clickhouse_sim.verify.judging.statement_causes import has_removals
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan import Planner, smaller_schedules
@@ -146,7 +146,7 @@ class _Verification:
         is_sampled = self._note_plan(planner, single)
         plan: list[Schedule] = [planner.given()] if options.schedule else []
         plan += [(each,) for injections in single.values() for each in injections]
-        random = list(planner.random_schedules())
+        random = [*([] if only_explore else planner.flush_schedules()), *planner.random_schedules()]
         before_faults, total = len(report.runs), len(plan) + len(random)
         finished: set[Fault] = set()
         for done, schedule in enumerate(plan):
@@ -171,6 +171,8 @@ class _Verification:
             and not (options.shards or options.clickhouse_config)
             and (cause := untested_key(self._clean, self._raw[1]))
         ):
+            report.runs.append(self._run((), Judgement(Verdict.INCONCLUSIVE, cause)))
+        if report.passed and (cause := skipping_read(self._clean)):
             report.runs.append(self._run((), Judgement(Verdict.INCONCLUSIVE, cause)))
         report.notes += notes.notes_on_unjudged(report, options)
         report.notes += [notes.scratch_note(list(self._scratch))] if self._scratch else []

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from clickhouse_sim.verify.judging.causes import dropped_inserts, unconfirmed_loss
 from clickhouse_sim.verify.judging.judgement import PASSED, Judgement, inconclusive, judge_stated, unfinished
-from clickhouse_sim.verify.judging.shard_causes import shared_path, split_versions
+from clickhouse_sim.verify.judging.shard_causes import shared_path, split_versions, unreplicated_shard
 from clickhouse_sim.verify.judging.statement_causes import deleted_before_retry
 from clickhouse_sim.verify.report import Cause, Difference, Verdict
 from clickhouse_sim.verify.run.observation import Observation
@@ -73,6 +73,8 @@ def judge_rows(seen: Observation, *, is_limited: bool) -> Judgement:
         return Judgement(
             Verdict.LOST, dropped[0][0], [_total(name, [each for _, each in dropped], seen) for name in tables]
         )
+    if cause := unreplicated_shard(seen):
+        return Judgement(Verdict.LOST, cause)
     if shared := shared_path(seen):
         return Judgement(Verdict.DUPLICATED, *shared)
     if (stated := judge_stated(seen)) is not PASSED:

@@ -37,6 +37,16 @@ def untested_key(clean: Observation, again: Tables) -> Cause | None:
     return None
 
 
+def skipping_read(clean: Observation) -> Cause | None:
+    """Object to a read that omits a shard that is down, if an insert follows. No fault tries that."""
+    last = max((each.statement for each in clean.attempts), default=0)
+    for each in clean.history.statements[:last] if len(clean.trial.topology.shards) > 1 else ():
+        if each.skips_shards and each.reads and len(each.servers) > 1:
+            why = f"With skip_unavailable_shards, {each.label} silently lacks the rows of a shard that is down."
+            return Cause("skipped-shard", why, "Set skip_unavailable_shards = 0, and retry the read if it fails.")
+    return None
+
+
 def shared_path(clean: Observation) -> tuple[Cause, list[Difference]] | None:
     """Find a table whose shards replicate each other. Its rows are stored once, but readers get them from each."""
     for table, each in clean.tables.contents.items():
@@ -49,6 +59,19 @@ def shared_path(clean: Observation) -> tuple[Cause, list[Difference]] | None:
                 f"Put {{shard}} into the ZooKeeper path of {table}. If every server needs all rows, read it directly."
             )
             return Cause("shared-path", why, remedy), [Difference(table, (), each.columns, rows, 2 * rows, 0, rows)]
+    return None
+
+
+def unreplicated_shard(clean: Observation) -> Cause | None:
+    """Find a table without replication in a shard of several servers. Readers get the rows of only one."""
+    for table, each in clean.tables.contents.items():
+        if each.read_in_part_by and each.rows:
+            why = (
+                f"{table} is not replicated, so each row is on one server of its shard. {each.read_in_part_by} reads "
+                "any one of them, and misses the rows of the others."
+            )
+            remedy = "Use a replicated engine. If production has one server in each shard, use --replicas 1."
+            return Cause("unreplicated-shard", why, remedy)
     return None
 
 

@@ -17,8 +17,9 @@ from clickhouse_sim.endpoints.servers import LocalReplica, OnLoop
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.ddl_statements import DispatchedStatements
 from clickhouse_sim.sql.dispatch import is_read_only
-from clickhouse_sim.sql.insert import InsertStatement
+from clickhouse_sim.sql.insert import InsertSelect, InsertStatement
 from clickhouse_sim.sql.request import StatementObserver
+from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.servers import Member, Replica, Servers
 from clickhouse_sim.sql.session import ContextChange
 from clickhouse_sim.sql.statements import Parsed
@@ -126,6 +127,9 @@ class _Observer(StatementObserver):
         self._parsed = statement
         self.statement.is_read = is_read_only(statement)
         self.statement.is_insert = any(isinstance(step, InsertStatement) for step in statement.steps)
+        queries = (step.query if isinstance(step, InsertSelect) else step for step in statement.steps)
+        contexts = (each.context for each in queries if isinstance(each, Query))
+        self.statement.skips_shards = any(each.is_on("skip_unavailable_shards") for each in contexts)
         self.statement.changes_session = _changes_session(statement)
         self._host.on_loop(load_dictionaries(self._trial, self._replicas), _HOOK_SECONDS)
         self._host.on_loop(self._trial.starting(self.statement, statement), _HOOK_SECONDS)

@@ -19,6 +19,7 @@ from clickhouse_sim.verify.tables.shards import (
     Gathered,
     Groups,
     one_of_each,
+    partial_reader,
     repeating_reader,
     replica_groups,
     scattering_writer,
@@ -40,8 +41,8 @@ class Contents:
 
     A merging engine is read with FINAL, and `unmerged` has its rows without FINAL. In a sharded table, a replica
     stands for the whole: its rows and those of the first replica of each other shard. `split` counts the rows that
-    only a merge across shards would replace. `read_twice_by` and `scattered_by` are the results of
-    `repeating_reader` and `scattering_writer`.
+    only a merge across shards would replace. The last fields are the results of `repeating_reader`,
+    `partial_reader` and `scattering_writer`.
     """
 
     columns: tuple[str, ...]
@@ -50,6 +51,7 @@ class Contents:
     unmerged: Contents | None = None
     split: int = 0
     read_twice_by: str = ""
+    read_in_part_by: str = ""
     scattered_by: str = ""
 
     @property
@@ -160,6 +162,8 @@ def _whole(cluster: ThrowawayCluster, table: Contents, held: Mapping[str, _Held]
     groups: Groups = sorted(group for each in found for group in each)
     if "" not in table.copies:
         table = replace(table, read_twice_by=repeating_reader(cluster, first.name, groups))
+    else:
+        table = replace(table, read_in_part_by=partial_reader(cluster, first.name, groups))
     if table.unmerged and not table.roles.sums:
         order_by = first.storage.clauses["order_by"]
         table = replace(table, scattered_by=scattering_writer(cluster, first.name, table.columns, order_by))

@@ -66,6 +66,15 @@ def repeating_reader(cluster: ThrowawayCluster, name: TableName, groups: Groups)
     return ""
 
 
+def partial_reader(cluster: ThrowawayCluster, name: TableName, groups: Groups) -> str:
+    """Return a Distributed table with a shard whose servers have different rows. It reads only one of them."""
+    for table in _readers(cluster, name) if len(cluster.topology.shards) > 1 else ():
+        for shard in table.layout:
+            if sum(not set(each).isdisjoint(shard.replicas) for each in groups) > 1:
+                return table.full_name
+    return ""
+
+
 def scattering_writer(cluster: ThrowawayCluster, name: TableName, columns: Sequence[str], order_by: str) -> str:
     """Return a Distributed table with several shards whose key has a column that `order_by` lacks."""
     others = [each for each in columns if not mentions(order_by, each)]

@@ -7,7 +7,7 @@ import pytest
 
 from clickhouse_sim import testing
 from clickhouse_sim.faults.catalog import FAULTS
-from tests.clickhouse_sim.verify.programs import EXAMPLES, PASSED, failures, finding
+from tests.clickhouse_sim.verify.programs import EXAMPLES, PASSED, PIPELINE, failures, finding
 
 pytestmark = pytest.mark.usefixtures("no_clock_tick")
 
@@ -206,8 +206,30 @@ def test_a_view_on_the_distributed_table_runs_on_the_initiator(verify, source, e
     assert finding(verify(f"{SHARDS} --faults lost-response", TOKEN, schema() + view)) == expected
 
 
-def test_final_in_an_assertion_stays_within_each_server_of_a_plain_table(verify):
+def test_final_in_an_assertion_stays_within_each_shard(verify):
     program = "retry([{'id': 1, 'name': 'a'}]); retry([{'id': 1, 'name': 'bb'}])"
-    options = "--shards 2 --replicas 2 --faults lost-request --assert SELECT(count()=1)FROM`local`FINAL"
+    options = f"{SHARDS} --faults lost-request --assert SELECT(count()=1)FROM`local`FINAL"
     assert verify(options, program, schema("id", "ReplacingMergeTree ORDER BY id")).exit_code == 0
     assert verify(options, program, schema("length(name)", "ReplacingMergeTree ORDER BY id")).exit_code == 1
+
+
+def test_a_shard_of_several_servers_needs_a_replicated_table(verify):
+    result = verify("--shards 2 --replicas 2", FOREGROUND, schema(engine="MergeTree ORDER BY id"))
+    assert (result.exit_code, finding(result)[1]) == (1, "unreplicated-shard")
+
+
+@pytest.mark.parametrize(("clause", "exit_code"), [("", 1), ("ON CLUSTER default", 0)])
+def test_a_flush_that_fails_over_leaves_the_rows_queued(verify, clause, exit_code):
+    copy = "CREATE TABLE copy AS local ENGINE = ReplicatedMergeTree('/copy', '{replica}') ORDER BY id"
+    program = (
+        f"{PIPELINE}\nrun('INSERT INTO events (id) VALUES (1), (2)')\n"
+        f"run('SYSTEM FLUSH DISTRIBUTED {clause} events')\n"
+        "run('INSERT INTO copy SELECT * FROM events ORDER BY ALL')"
+    )
+    assert verify(f"{SHARDS} --faults lag,lost-request", program, schema() + copy).exit_code == exit_code
+
+
+@pytest.mark.parametrize(("skips", "exit_code"), [(1, 3), (0, 0)])
+def test_a_read_that_may_skip_a_shard_gets_no_pass(verify, skips, exit_code):
+    program = f"{PIPELINE}\nrun('SELECT id FROM events SETTINGS skip_unavailable_shards = {skips}')\n{FOREGROUND}"
+    assert verify(f"{SHARDS} --faults lost-response", program, schema()).exit_code == exit_code
