@@ -14,11 +14,11 @@ from dataclasses import replace
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.mirror.objects import ABSENT, DATABASE, Mirrored
 from clickhouse_sim.sql.query import definitions, system_views
-from clickhouse_sim.sql.query.distributed import SHARD_NUM, DistributedSelect, is_leftmost, needs_shards
-from clickhouse_sim.sql.query.gathering import Gatherer, Stage
+from clickhouse_sim.sql.query.distributed import SHARD_NUM, is_leftmost, needs_shards
+from clickhouse_sim.sql.query.gathering import Stage
 from clickhouse_sim.sql.query.inner_settings import restrict_settings, settings_at
 from clickhouse_sim.sql.query.merge_tables import exact_merge, matched_tables
-from clickhouse_sim.sql.query.scopes import Scopes
+from clickhouse_sim.sql.query.remote_reads import RemoteReads
 from clickhouse_sim.sql.query.server_functions import (
     is_shard_call,
     keep_column_names,
@@ -26,7 +26,7 @@ from clickhouse_sim.sql.query.server_functions import (
     replace_call,
     replace_server_calls,
 )
-from clickhouse_sim.sql.query.shards import Remote, chosen_servers, distributed_table, remote_of
+from clickhouse_sim.sql.query.shards import distributed_table
 from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, GivenSource, Source, Storage, reads_rows
 from clickhouse_sim.sql.query.usage import mentioned_names, only_counts, takes_all_columns
 from clickhouse_sim.sql.references import (
@@ -119,7 +119,7 @@ class Plan:
         self._needs_shards |= self._settings.get("final", "0") != "0" or "_table" in mentioned
         found, unsure = list(references(tree, database)), list(possible_tables(tree, database))
         paths = self._paths([each for each in found if each.name == ZOOKEEPER])
-        places = self._gather(tree, found, paths, mentioned, whole=whole)
+        places = self._remote.gather(tree, found, paths, mentioned, whole=whole)
         if places:
             found = [each for each in references(tree, database) if PRIVATE_MARK not in each.name.database]
         for each in found if has_shard_calls else ():
@@ -157,54 +157,10 @@ class Plan:
         requalify(tree, places)
         return tree
 
-    def _gather(
-        self, tree: Node, found: list[Reference], paths: list[str], mentioned: frozenset[str], *, whole: bool
-    ) -> dict[TableName, TableName]:
-        """Replace the references that read other servers with gathered tables. Return where they have moved."""
-        remotes = [(each, remote) for each in found if (remote := remote_of(each, self._source, self._constant))]
-        scopes, places = Scopes(tree) if remotes else None, {}
-        for each, remote in sorted(remotes, key=lambda pair: not is_leftmost(pair[0])):
-            if scopes is None or not any(node is each.node for node in walk(tree)):
-                continue  # it was in a subquery that the shards have run
-            gatherer = self._gatherer(remote, settings_at(each, tree, self._settings), mentioned)
-            if (
-                not self._is_local(remote, gatherer)
-                or each.all_replicas
-                or (each.is_remote and SHARD_NUM in mentioned)
-            ):
-                select = DistributedSelect(each, remote, gatherer, scopes, self._add_private, whole)
-                places[each.name] = select.rewrite(paths)
-        return places
-
-    def _gatherer(self, remote: Remote, settings: dict[str, str], mentioned: frozenset[str]) -> Gatherer:
-        context = replace(self._context, settings=settings)
-        return Gatherer(
-            chosen_servers(remote, context, self._source),
-            len(remote.shards),
-            context,
-            self._source,
-            self._stage,
-            mentioned,
-        )
-
-    def _is_local(self, remote: Remote, gatherer: Gatherer) -> bool:
-        if not reads_rows(self._source):
-            return True
-        if len(remote.shards) > 1 or gatherer.chosen[0][1].name != self._source.servers.local().name:
-            return False
-        behind = distributed_table(remote.target, self._source)
-        return behind is None or len(behind.shards) == 1
-
-    def _behind_another(self, name: TableName, storage: Storage) -> Mirrored | None:
-        """Return the rows of a Distributed table that a Merge table reads, unless the local table has them all."""
-        if (remote := distributed_table(name, self._source)) is None:
-            return None
-        gatherer = self._gatherer(remote, self._settings, frozenset(storage.schema.names))
-        if self._is_local(remote, gatherer):
-            return None
-        self._require_plain(name)
-        visible, hidden = gatherer.columns(remote.target, remote.schema, whole=True)
-        return gatherer.table(visible, hidden, f"FROM {definitions.quoted(remote.target)}", declared=remote.schema)
+    @property
+    def _remote(self) -> RemoteReads:
+        context = replace(self._context, settings=self._settings)
+        return RemoteReads(context, self._source, self._stage, self._add_private, self._constant)
 
     def _require_plain(self, name: TableName) -> None:
         if self._needs_shards:
@@ -292,7 +248,8 @@ class Plan:
         if engine == "View":
             columns = "" if "is_parameterized" in clauses else definitions.column_list(schema.columns)
             return Mirrored("VIEW", f"{columns} AS {to_sql(self._select(parse(clauses['select'])))}")
-        if "target_table" in clauses and (gathered := self._behind_another(name, storage)):
+        if "target_table" in clauses and (gathered := self._remote.whole_table(name, storage.schema)):
+            self._require_plain(name)
             return gathered
         if clauses.get("engine") == engine == "Distributed" and not reads_rows(self._source):
             extra = [_SHARD_NUM] * (_SHARD_NUM.name not in schema)  # only other servers may have its target

@@ -119,7 +119,7 @@ def untested() -> list[str]:
     missing = []
     for kind, keys in KINDS.items():
         tested = [each.when for each in incidents().values() if each.kind == kind]
-        # The model has no DDL queue; conformance/clickhouse_18/test_ddl_queue.py executes these two.
+        # conformance/clickhouse_18/test_ddl_queue.py executes these two.
         if "steps" in keys and "" not in tested and kind not in ("ddl-task-running", "ddl-host-absent"):
             missing.append(kind)
         missing += [
