@@ -19,7 +19,10 @@ async def remove_old_tasks(
 
     So does one of another cluster that shares the queue, since that has its own limits.
     """
-    for task, found in zip(tasks, await session.get_many([each.root for each in tasks]), strict=True):
+    nodes = await session.get_many([each.root for each in tasks])
+    # The coordinator's clock must agree. In ClickHouse, a host whose clock is ahead removes tasks that others need.
+    now = min(now, max((each[1].ctime / 1000 for each in nodes if each), default=0))
+    for task, found in zip(tasks, nodes, strict=True):
         if found is None or not _is_own(found[0], settings.distributed_ddl_port):
             continue
         is_expired = found[1].ctime / 1000 + settings.task_max_lifetime < now

@@ -359,6 +359,16 @@ async def test_cleanup_keeps_recent_active_and_foreign_tasks(cluster):
     assert (await numbers_after(1))[:-1] == [1]
 
 
+async def test_a_clock_that_is_ahead_removes_no_task(cluster):
+    await cluster.start_shards(1, 1)
+    cluster.world.clocks["r1"].skew_seconds = 30 * 86400
+    for _ in range(2):
+        await let_run(100)
+        await client(cluster)("SYSTEM FLUSH LOGS ON CLUSTER default")
+    await let_run()
+    assert len(await (await cluster.observer()).children(QUEUE)) == 2
+
+
 async def test_the_cli_reaches_a_stopped_server_only_with_on_cluster(cluster):
     await cluster.start_shards(1, 2)
     await cluster.sql(TABLE)
