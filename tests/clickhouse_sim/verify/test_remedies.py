@@ -464,8 +464,14 @@ def test_the_remedy_cures_the_cause(verify, tmp_path, case):
     assert finding(verify(options, fixed, case.fixed_schema or case.schema)) == PASSED
 
 
+def kinds_in(paths):
+    nodes = (node for path in paths for node in ast.walk(ast.parse(path.read_text())))
+    texts = (node.value for node in nodes if isinstance(node, ast.Constant))
+    return {text for text in texts if isinstance(text, str) and re.fullmatch(r"[a-z]+(-[a-z]+)+", text)}
+
+
 def test_every_cause_of_wrong_rows_has_a_case():
-    sources = [path.read_text() for path in (ROOT / "clickhouse_sim/verify/judging").glob("*causes.py")]
-    texts = (node.value for each in sources for node in ast.walk(ast.parse(each)) if isinstance(node, ast.Constant))
-    kinds = {text for text in texts if isinstance(text, str) and re.fullmatch(r"[a-z]+(-[a-z]+)+", text)}
-    assert kinds == {each.kind for each in CASES}
+    """Those that need shards have their case and remedy in test_shards.py."""
+    kinds = kinds_in((ROOT / "clickhouse_sim/verify/judging").glob("*causes.py"))
+    with_shards = kinds & kinds_in([ROOT / "tests/clickhouse_sim/verify/test_shards.py"])
+    assert kinds == {each.kind for each in CASES} | with_shards

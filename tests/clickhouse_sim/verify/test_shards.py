@@ -111,6 +111,7 @@ def test_a_read_overtakes_queued_rows(verify):
 def test_rows_that_stay_in_a_queue_are_lost(verify):
     program = f"sql('SYSTEM STOP DISTRIBUTED SENDS events')\n{QUEUED}"
     assert finding(verify(SHARDS, program, schema())) == ("lost", "unsent-rows")
+    assert finding(verify(f"{SHARDS} --faults lost-request", program.replace(QUEUED, FOREGROUND), schema())) == PASSED
 
 
 def test_a_load_balancer_takes_a_local_insert_to_another_shard(verify):
@@ -186,6 +187,7 @@ def test_a_random_key_does_not_pass_unless_one_shard_is_stated(verify):
 def test_a_path_without_the_shard_duplicates_rows_for_readers(verify):
     tables = schema(engine=REPLICATED.replace("{shard}/", ""))
     assert finding(verify(f"{SHARDS} --faults lost-response", FOREGROUND, tables)) == ("duplicated", "shared-path")
+    assert finding(verify(f"{SHARDS} --faults lost-request", FOREGROUND, schema())) == PASSED
 
 
 def test_a_pass_names_what_the_input_or_chance_may_have_hidden(verify):
@@ -216,6 +218,7 @@ def test_final_in_an_assertion_stays_within_each_shard(verify):
 def test_a_shard_of_several_servers_needs_a_replicated_table(verify):
     result = verify("--shards 2 --replicas 2", FOREGROUND, schema(engine="MergeTree ORDER BY id"))
     assert (result.exit_code, finding(result)[1]) == (1, "unreplicated-shard")
+    assert finding(verify("--shards 2 --replicas 2 --faults lost-request", FOREGROUND, schema())) == PASSED
 
 
 @pytest.mark.parametrize(("clause", "exit_code"), [("", 1), ("ON CLUSTER default", 0)])
@@ -229,7 +232,7 @@ def test_a_flush_that_fails_over_leaves_the_rows_queued(verify, clause, exit_cod
     assert verify(f"{SHARDS} --faults lag,lost-request", program, schema() + copy).exit_code == exit_code
 
 
-@pytest.mark.parametrize(("skips", "exit_code"), [(1, 3), (0, 0)])
-def test_a_read_that_may_skip_a_shard_gets_no_pass(verify, skips, exit_code):
+@pytest.mark.parametrize(("skips", "expected"), [(1, ("inconclusive", "skipped-shard")), (0, PASSED)])
+def test_a_read_that_may_skip_a_shard_gets_no_pass(verify, skips, expected):
     program = f"{PIPELINE}\nrun('SELECT id FROM events SETTINGS skip_unavailable_shards = {skips}')\n{FOREGROUND}"
-    assert verify(f"{SHARDS} --faults lost-response", program, schema()).exit_code == exit_code
+    assert finding(verify(f"{SHARDS} --faults lost-response", program, schema())) == expected
