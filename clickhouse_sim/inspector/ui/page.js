@@ -61,7 +61,7 @@ async function load(isCurrent) {
   if (!isCurrent()) return;
   interval = overview.refresh;
   // While a new cluster is empty, the choice is left for its first table.
-  if (!location.hash && overview.tables.length + overview.ddl.length) history.replaceState(null, "", `#${query(firstRoute(overview))}`);
+  if (!location.hash && (overview.tables.length || overview.ddl.some(log => log.tasks))) history.replaceState(null, "", `#${query(firstRoute(overview))}`);
   const route = currentRoute(), view = viewOf(route);
   const data = view.document ? await fetchDocument(view.document, view.parameters) : overview;
   if (!isCurrent()) return;

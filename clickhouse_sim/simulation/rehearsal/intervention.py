@@ -44,6 +44,8 @@ class Intervention:
                 raise NotRehearsed("it changes a znode outside the table")
             case Action.SQL:
                 await self._run_sql(name, step.value)
+            case Action.START if name not in self._world.images:
+                raise NotRehearsed(f"{name} is not a replica of this table")
             case Action.START if not is_running:
                 self.assumptions.append(f"{name} is stopped, and has not detached or dropped the table.")
                 self._restarted(name)
