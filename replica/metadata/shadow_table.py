@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import lru_cache
 from typing import TypeVar, cast
 
 from replica.api.commands import CreateMemoryTable, CreateSpecialTable, CreateTable, Engine, TableDefinition
@@ -59,13 +60,21 @@ def run_on_shadow(definition: _T, statement: str, settings: Mapping[str, str]) -
         # ClickHouse does not check the key of an existing table, or an invalid one could not be removed.
         local = replace(local, settings={**local.settings, _SAMPLE_CHECK: "0"})
         statements.insert(0, f"ALTER TABLE {SHADOW} RESET SETTING {_SAMPLE_CHECK}")
-    trees = [
-        parse(
-            f"CREATE TEMPORARY TABLE {SHADOW} {elements_text(local)} ENGINE = {engine_full(local)} "
-            + comment_clause(local.comment)
-        ),
-        *map(parse, statements),
-    ]
+    create = f"CREATE TEMPORARY TABLE {SHADOW} {elements_text(local)} ENGINE = {engine_full(local)} "
+    # An inferred type or the command of a mutation may depend on the time, so those are not cached.
+    run = _executed if statement or not all(each.type for each in local.columns) else _cached
+    result, commands = run((create + comment_clause(local.comment), *statements), tuple(settings.items()))
+    kept = ["database", "table", "uuid", "if_not_exists", "or_replace", "must_exist"]
+    if isinstance(definition, CreateTable):
+        kept += ["engine", "zookeeper_path", "replica_name", "settings"]
+    return cast("_T", replace(result, **{name: getattr(definition, name) for name in kept})), commands
+
+
+def _executed(
+    statements: tuple[str, ...], changed: tuple[tuple[str, str], ...]
+) -> tuple[TableDefinition, tuple[str, ...]]:
+    """The session is fresh and sees no tables, so the arguments are all that the engine has."""
+    trees, settings = list(map(parse, statements)), dict(changed)
     _refuse_lookups([node for tree in trees for node in walk(tree)])
     with connect() as connection:
         for tree in trees:
@@ -76,13 +85,12 @@ def run_on_shadow(definition: _T, statement: str, settings: Mapping[str, str]) -
             _mark_moves(tree)
             connection.query(to_sql(tree))
         shown = parse(connection.query(f"SHOW CREATE TEMPORARY TABLE {SHADOW}", "RawBLOB").text)
-        commands = json.loads(connection.query(_MUTATION, "JSONCompactEachRow").text)[0] if statement else []
+        commands = json.loads(connection.query(_MUTATION, "JSONCompactEachRow").text)[0] if trees[1:] else []
     _unmark_moves(shown)
-    kept = ["uuid", "if_not_exists", "or_replace", "must_exist"]
-    if isinstance(definition, CreateTable):
-        kept += ["engine", "zookeeper_path", "replica_name", "settings"]
-    result = table_definition(shown, definition.database, definition.table)
-    return cast("_T", replace(result, **{name: getattr(definition, name) for name in kept})), tuple(commands)
+    return table_definition(shown, "", SHADOW), tuple(commands)
+
+
+_cached = lru_cache(maxsize=1024)(_executed)
 
 
 def _local(definition: TableDefinition) -> TableDefinition:
