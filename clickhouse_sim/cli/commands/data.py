@@ -34,7 +34,8 @@ class _SqlCommand(click.Command):
 @click.argument("text", required=False)
 @click.option("-f", "--file", type=click.File("rb"), help="Read the statements from a file; - is stdin.")
 @replica_option(
-    "Replica to run on. Default: all running replicas for CREATE, DROP and setting changes, otherwise the first."
+    "Replica to run on. Default: all running replicas for CREATE, DROP and setting changes; one of each shard for "
+    "ALTER, OPTIMIZE and TRUNCATE of a replicated table; otherwise the first."
 )
 @cluster_folder
 @output_format

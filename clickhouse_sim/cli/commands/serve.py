@@ -191,7 +191,7 @@ def replica() -> None:
     metavar="NAME=HOST:PORT",
     multiple=True,
     callback=_peers,
-    help="A server for ON CLUSTER and clusterAllReplicas, with its --listen address. Repeatable.",
+    help="A server for ON CLUSTER and Distributed tables, with its --listen address. Repeatable.",
 )
 @click.option(
     "--cluster-dir",
