@@ -38,11 +38,6 @@ def create_table_query(definition: TableDefinition) -> str:
     return words(head, f"ENGINE = {engine_full(definition)}", comment_clause(definition.comment))
 
 
-def create_statement(definition: CreateTable, structure: TableStructure) -> str:
-    """Return the statement as SHOW CREATE TABLE does. Blocks."""
-    return laid_out(create_table_query(canonical(definition, structure)))
-
-
 def laid_out(query: str) -> str:
     """Break a CREATE statement into lines with the SQL engine. Blocks."""
     try:

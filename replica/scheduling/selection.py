@@ -148,12 +148,6 @@ def postponement(queue: ReplicationQueue, queued: QueuedEntry, now: float, limit
     )
 
 
-def why_postponed(queue: ReplicationQueue, queued: QueuedEntry, now: float, limits: Limits) -> str | None:
-    """Return the text of `postponement`."""
-    postponed = postponement(queue, queued, now, limits)
-    return postponed.text if postponed else None
-
-
 def backoff_ms(queued: QueuedEntry, now: float, limits: Limits) -> int:
     """How much longer the entry has to wait because of its last failure: 2^tries ms, up to the cap of its type."""
     cap = limits.max_postpone_time_ms(queued.entry.type)

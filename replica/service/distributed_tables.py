@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -24,8 +23,6 @@ from replica.engines.views import Name
 from replica.metadata.distributed import distributed_engine
 from replica.service.registry import TableRegistry
 from replica.system_tables.replicas import absolute_delay
-
-log = logging.getLogger(__name__)
 
 _STOP_SECONDS = 5.0
 

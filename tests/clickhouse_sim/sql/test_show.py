@@ -14,7 +14,7 @@ from clickhouse_sim.sql.statements import parse_statements
 from replica.api.commands import ColumnDefinition, Command, CreateTable, ShowCreateTable, from_json, to_json
 from replica.api.errors import SqlSyntaxError
 from replica.metadata.clauses import engine_full
-from replica.metadata.create_statement import canonical, create_statement, create_table_query
+from replica.metadata.create_statement import canonical, create_table_query, laid_out
 from replica.metadata.table_structure import TableStructure
 
 CREATE = "CREATE TABLE t (a UInt64) ENGINE = ReplicatedMergeTree('/t', '{replica}') ORDER BY a"
@@ -80,6 +80,10 @@ PARTITION BY k % 2
 PRIMARY KEY k
 ORDER BY (k, `select`)
 SETTINGS old_parts_lifetime = 7, always_fetch_merged_part = 'true', index_granularity = 8192"""
+
+
+def create_statement(definition: CreateTable, structure: TableStructure) -> str:
+    return laid_out(create_table_query(canonical(definition, structure)))
 
 
 def test_it_is_what_clickhouse_shows() -> None:

@@ -14,7 +14,7 @@ from replica.protocol.log_entry import EntryType, LogEntry
 from replica.protocol.part_name import PartName
 from replica.scheduling.merge_limits import max_bytes_to_merge
 from replica.scheduling.queue import ReplicationQueue
-from replica.scheduling.selection import Limits, select, why_postponed
+from replica.scheduling.selection import Limits, postponement, select
 from tests.conformance.clickhouse_18.histories import (
     ExpectedParts,
     History,
@@ -288,7 +288,8 @@ def test_every_entry_waits_for_what_the_server_said(state: ReplicaState) -> None
         assert str(queued.entry.type) == row["type"]
         if queued.currently_executing:
             continue
-        ours = why_postponed(queue, queued, NOW, limits)
+        postponed = postponement(queue, queued, NOW, limits)
+        ours = postponed.text if postponed else None
         if is_waiting(row):
             assert is_same_reason(row, ours), (row, ours)
         elif row["num_tries"] or not limits.fetches_blocked:
@@ -309,6 +310,6 @@ def test_a_bigger_part_that_is_being_fetched_is_not_made_by_another_entry() -> N
     fetching = queue[fetch["node_name"]]
     queue.start(fetching, NOW)
     assert queue.take_actual_part(fetching, PartName.parse(mutation["new_part_name"])) is None
-    ours = why_postponed(queue, queue[mutation["node_name"]], NOW, Limits())
+    ours = postponement(queue, queue[mutation["node_name"]], NOW, Limits()).text
     assert is_same_reason(mutation, ours), ours
     assert not is_same_reason(mutation, None)

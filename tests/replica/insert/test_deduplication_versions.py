@@ -39,9 +39,7 @@ async def ids(cluster: Cluster) -> dict[str, int]:
 
 @pytest.mark.parametrize("token", ["", "t"])
 @pytest.mark.parametrize("is_async", [False, True])
-@pytest.mark.parametrize(
-    ("first", "second"), [(OLD, OLD), (OLD, BOTH), (BOTH, OLD), (BOTH, NEW), (NEW, BOTH), (NEW, NEW)]
-)
+@pytest.mark.parametrize(("first", "second"), NEIGHBOURS)
 async def test_neighbours_recognise_each_others_inserts(
     cluster: Cluster, first: str, second: str, is_async: bool, token: str
 ) -> None:

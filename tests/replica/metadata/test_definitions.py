@@ -7,7 +7,7 @@ import pytest
 from clickhouse_sim.sql.statements import parse_statements
 from replica.api.commands import ColumnDefinition
 from replica.api.errors import ClickHouseError, IncompatibleColumns, MetadataMismatch
-from replica.metadata.create_statement import create_statement
+from replica.metadata.create_statement import canonical, create_table_query, laid_out
 from replica.metadata.shadow_table import SHADOW, normalised
 from replica.metadata.table_structure import TableStructure
 from replica.service.catalog_format import decode_definition, encode_definition
@@ -24,7 +24,7 @@ def metadata_lines(definition):
     """Also check that the definition survives storage and SHOW CREATE."""
     structure = TableStructure.from_definition(definition)
     assert decode_definition(encode_definition(definition), "t.json") == definition
-    (shown,) = parse_statements(create_statement(definition, structure))
+    (shown,) = parse_statements(laid_out(create_table_query(canonical(definition, structure))))
     assert replace(shown, settings=definition.settings) == definition
     return structure.metadata_text.splitlines()
 

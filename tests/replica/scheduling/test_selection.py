@@ -5,7 +5,7 @@ import pytest
 from replica.protocol.log_entry import EntryType, LogEntry, ReplacedPart, ReplaceRange
 from replica.protocol.part_name import PartName
 from replica.scheduling.queue import QueuedEntry, ReplicationQueue
-from replica.scheduling.selection import Limits, backoff_ms, select, why_postponed
+from replica.scheduling.selection import Limits, backoff_ms, postponement, select
 
 NOW = 1_000_000.0
 FREE = Limits()
@@ -54,7 +54,8 @@ def queue_of(*entries: LogEntry, parts: str = "", running: tuple[int, ...] = ())
 
 
 def reason(queue: ReplicationQueue, number: int, limits: Limits = FREE, now: float = NOW) -> str | None:
-    return why_postponed(queue, queue[f"queue-{number}"], now, limits)
+    postponed = postponement(queue, queue[f"queue-{number}"], now, limits)
+    return postponed.text if postponed else None
 
 
 RANGE = "all_0_5_999999999_999999999"
@@ -218,7 +219,7 @@ def test_a_range_may_be_dropped_while_parts_inside_are_being_made() -> None:
     queue.add_drop_replace_intent(name("b_0_9_999999999"))
     # One that reaches out of the range is waited for.
     ranged = QueuedEntry("queue-9", drop(RANGE))
-    assert why_postponed(queue, ranged, NOW, FREE) == (
+    assert postponement(queue, ranged, NOW, FREE).text == (
         f"Not executing log entry queue-9 for part {RANGE} "
         "because it is not disjoint with part all_5_6_1 that is currently executing."
     )
