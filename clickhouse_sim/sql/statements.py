@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.sql.alter import parse_alter, parse_index_statement, parse_truncate
@@ -80,13 +80,18 @@ def first_words(text: str) -> list[str]:
     return [each.beginning for each in split_script(text)]
 
 
-def parse_script(text: str, context: Context) -> list[Parsed]:
-    """Parse all statements, each in the context that the earlier ones will leave. Raises ClickHouseError."""
+def parse_script(text: str, context: Context, omitted: Container[int] = ()) -> list[Parsed]:
+    """Parse all statements, each in the context that the earlier ones will leave. Raises ClickHouseError.
+
+    `omitted` are the positions, from 0, of statements to leave out.
+    """
     texts = split_script(text)
     if not texts:
         raise SqlSyntaxError("there is no statement")
     script = []
     for number, each in enumerate(texts, start=1):
+        if number - 1 in omitted:
+            continue
         try:
             script.append(parse_statement(each, context))
         except ClickHouseError as error:

@@ -8,7 +8,7 @@ import io
 import os
 import socket
 import threading
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Container, Coroutine, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, nullcontext
 from dataclasses import replace
 from functools import partial
@@ -25,7 +25,8 @@ from clickhouse_sim.endpoints.http.application import serve
 from clickhouse_sim.endpoints.native.server import serve as serve_native
 from clickhouse_sim.endpoints.running_queries import RunningQueries
 from clickhouse_sim.endpoints.service import Service
-from clickhouse_sim.sql.context import CLI, network_profile
+from clickhouse_sim.formats.sql_text import read_sql
+from clickhouse_sim.sql.context import CLI, Context, network_profile
 from clickhouse_sim.sql.ddl.functions import stored_functions
 from clickhouse_sim.sql.dispatch import Dispatcher
 from clickhouse_sim.sql.progress import Progress, Summary, reported
@@ -34,12 +35,13 @@ from clickhouse_sim.sql.request import StatementObserver
 from clickhouse_sim.sql.results import ExecutedOnCluster, PendingInsert
 from clickhouse_sim.sql.servers import BlockSink, Servers
 from clickhouse_sim.sql.session import Session
-from clickhouse_sim.sql.statements import parse_script
+from clickhouse_sim.sql.statements import Parsed, parse_script
 from clickhouse_sim.sql.table_name import parse_table_name
 from clickhouse_sim.testing.replica_host import ReplicaHost, ServerFactory, owned_task
 from clickhouse_sim.testing.replica_set import HostServers, ReplicaSet
+from clickhouse_sim.testing.stored_schema import StoredSchema, StoredState, changes_context, storable
 from replica.api.commands import ArmFault, ListFaults
-from replica.api.errors import ClickHouseError, TimeoutExceeded
+from replica.api.errors import BadArguments, ClickHouseError, TimeoutExceeded
 from replica.api.fault_points import ConnectionDropped
 from replica.metadata.settings import ServerSettings
 from replica.protocol.macros import ConfiguredNames
@@ -50,6 +52,11 @@ T = TypeVar("T")
 
 _DDL_SECONDS = 10.0  # a task may wait for a replica that is still down
 _STOP_SECONDS = 120.0
+_MOST_STORED = 16
+_STORED: dict[tuple[str, str], StoredSchema] = {}  # the least recently used first
+_STORING = threading.Lock()
+
+SchemaPaths = str | os.PathLike[str] | Sequence[str | os.PathLike[str]]
 
 
 class ThrowawayCluster:
@@ -58,7 +65,8 @@ class ThrowawayCluster:
     Each of the `shards` has `replicas` servers: with two of each, r1 and r2 are shard 01, and r3 and r4 shard 02.
     `url`, `host`, `port` and `native_port` are those of a load balancer that uses one replica until it goes down.
     `urls` and `native_ports` have those of each replica. `clusters`, `macros` and `config` are `--cluster`,
-    `--macro` and `--config` of `chsim up`.
+    `--macro` and `--config` of `chsim up`. `schema` names one or more files of SQL for the cluster to start with; a
+    process executes their leading definitions only once.
     Methods block, and raise `replica.api.errors.ClickHouseError`.
     """
 
@@ -75,7 +83,9 @@ class ThrowawayCluster:
         clickhouse_version: str = "current",
         clusters: str | Sequence[str] = (),
         macros: Mapping[str, str] | None = None,
+        schema: SchemaPaths = (),
     ) -> None:
+        self._schema = _read_schema(schema)
         self._settings = ServerSettings.from_text({"clickhouse_version": clickhouse_version})
         self._names = ConfiguredNames(
             (clusters,) if isinstance(clusters, str) else tuple(clusters), {**(macros or {})}
@@ -107,9 +117,9 @@ class ThrowawayCluster:
             stack.callback(thread.join)
             stack.callback(self._loop.call_soon_threadsafe, self._loop.stop)
             self._listeners: list[asyncio.Task[None]] = []
-            self.replicas = self._new_replicas(Server)
+            self.replicas = self._new_replicas(Server, None)
             stack.callback(self._stop_tasks)
-            self.call(self.replicas.heal())
+            self.reset()
             self._listeners += self.call(self._listen([(None, balancer), *sockets.items()]))
             self._listeners += self.call(self._listen_native([(None, native_balancer), *native_sockets.items()]))
             self._resources = stack.pop_all()
@@ -166,13 +176,44 @@ class ThrowawayCluster:
             raise ConnectionDropped("No replica is running. Start one before waiting for replication")
         self.call(self.replicas.drain(), timeout)
 
-    def reset(self, make_server: ServerFactory = Server) -> None:
-        """Discard all tables, znodes and faults, and start all replicas. The ports stay the same."""
+    def reset(self, make_server: ServerFactory = Server, *, schema: str | None = None) -> None:
+        """Discard all tables, znodes and faults, start all replicas, and apply the schema. The ports stay the same.
+
+        `schema` is SQL text to apply in place of the cluster's own files.
+        """
+        schema = self._schema if schema is None else schema
+        stored = StoredSchema(is_whole=True) if schema is None else self._stored(schema)
+        self._restart(make_server, stored.state)
+        if schema is not None and not stored.is_whole:
+            run_script(schema, self.servers, pinned=False, omitted=stored.positions)
+            if self._schema is not None:
+                self.wait_until_synced()
+
+    def _restart(self, make_server: ServerFactory, stored: StoredState | None) -> None:
         self.call(self.replicas.close())
         self._services, self.failed_inserts, self.has_abandoned_insert = {}, [], False
         self.observer = _no_observer
-        self.replicas = self._new_replicas(make_server)
+        self.replicas = self._new_replicas(make_server, stored)
         self.call(self.replicas.heal())
+
+    def _stored(self, schema: str) -> StoredSchema:
+        key = (schema, repr((self._settings, self._names, self.topology)))
+        with _STORING:
+            stored = _STORED.pop(key, None) or self._store(schema)
+            _STORED[key] = stored
+            if len(_STORED) > _MOST_STORED:
+                del _STORED[next(iter(_STORED))]
+        return stored
+
+    def _store(self, schema: str) -> StoredSchema:
+        self._restart(Server, None)
+        script = parse_script(schema, _context(Session(CLI), self.servers))
+        leading = storable(script)
+        _execute(leading, Session(CLI), self.servers, pinned=False)
+        if (state := self.call(self.replicas.store())) is None:
+            return StoredSchema()
+        positions = {position for position, each in enumerate(leading) if not changes_context(each)}
+        return StoredSchema(state, positions, len(leading) == len(script))
 
     def servers(self, replica: str | None = None) -> HostServers:
         """Return the cluster as the dispatcher sees it from a replica. `chsim verify` reads tables through it.
@@ -206,10 +247,10 @@ class ThrowawayCluster:
 
         return self.call(run())
 
-    def _new_replicas(self, make_server: ServerFactory) -> ReplicaSet:
+    def _new_replicas(self, make_server: ServerFactory, stored: StoredState | None) -> ReplicaSet:
         return self._run(
             lambda: ReplicaSet(
-                list(self.urls), self._settings, self._workers, make_server, self._names, self.topology
+                list(self.urls), self._settings, self._workers, make_server, self._names, self.topology, stored
             )
         )
 
@@ -278,19 +319,44 @@ def _no_observer(host: ReplicaHost) -> AbstractContextManager[StatementObserver]
     return nullcontext(StatementObserver())
 
 
+def _read_schema(paths: SchemaPaths) -> str | None:
+    texts = []
+    for path in [paths] if isinstance(paths, str | os.PathLike) else paths:
+        try:
+            with open(path, "rb") as file:
+                texts.append(read_sql(file))
+        except (OSError, UnicodeDecodeError) as problem:
+            reason = problem.strerror if isinstance(problem, OSError) else "it is not UTF-8"
+            raise BadArguments(f"Cannot read the schema {str(path)[:200]!r}: {reason}. Name a file of SQL") from None
+    return "\n;\n".join(texts) if texts else None
+
+
 def _url(listener: socket.socket) -> str:
     return f"http://{LOOPBACK}:{listener.getsockname()[1]}"
 
 
 def run_script(
-    text: str, servers: Callable[[], Servers], *, pinned: bool, is_logged: bool = False
+    text: str, servers: Callable[[], Servers], *, pinned: bool, is_logged: bool = False, omitted: Container[int] = ()
 ) -> list[tuple[Any, ...]]:
     """Run statements in one session and return the rows of the last query. `servers` routes each statement.
 
-    `is_logged` adds the statements to system.processes and system.query_log, which takes a thread.
+    `is_logged` adds the statements to system.processes and system.query_log, which takes a thread. See
+    `parse_script` for `omitted`.
     """
-    session, rows = Session(CLI), []
-    for parsed in parse_script(text, replace(session.context, functions=lambda: stored_functions(servers()))):
+    session = Session(CLI)
+    script = parse_script(text, _context(session, servers), omitted)
+    return _execute(script, session, servers, pinned=pinned, is_logged=is_logged)
+
+
+def _context(session: Session, servers: Callable[[], Servers]) -> Context:
+    return replace(session.context, functions=lambda: stored_functions(servers()))
+
+
+def _execute(
+    script: Sequence[Parsed], session: Session, servers: Callable[[], Servers], *, pinned: bool, is_logged: bool = False
+) -> list[tuple[Any, ...]]:
+    rows = []
+    for parsed in script:
         routed = servers()
         with reported(parsed, routed) if is_logged else nullcontext((parsed, Progress())) as (statement, progress):
             dispatcher = Dispatcher(routed, session, io.BytesIO(), progress.cancellation, pinned=pinned)

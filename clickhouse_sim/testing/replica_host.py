@@ -28,7 +28,7 @@ from replica.api.commands import BlockOutcome, Command, InsertOptions
 from replica.api.errors import NetworkError
 from replica.api.fault_points import ConnectionDropped
 from replica.runtime.clock import WallClock
-from replica.runtime.environment import Environment, PartFiles, PartRequest, PartSource, Peer, Peers, Workers
+from replica.runtime.environment import Environment, PartFiles, PartRequest, PartSource, Peer, Peers, Startup, Workers
 from replica.runtime.randomness import SystemChance
 from replica.service.server import Server, ServerConfig
 from replica.storage.part_codec import ArrowCodec
@@ -59,6 +59,7 @@ class Shared:
     service: LocalService
     workers: Workers
     make_server: ServerFactory
+    startup: Startup
     running: dict[str, ReplicaHost] = field(default_factory=dict)
 
 
@@ -95,6 +96,7 @@ class ReplicaHost:
             query_engine=ViewEngine(),
             fault_points=self.injector,
             peers=ports,
+            startup=shared.startup,
         )
         self.server = shared.make_server(environment, config)
         self.running = self._loop.create_task(self.server.run(), context=self._context.copy())

@@ -19,6 +19,7 @@ from clickhouse_sim.sql.context import network_profile
 from clickhouse_sim.sql.ddl_statements import DispatchedStatements
 from clickhouse_sim.sql.servers import Member, Replica
 from clickhouse_sim.testing.replica_host import NO_TIMEOUT_SECONDS, ReplicaHost, ServerFactory, Shared
+from clickhouse_sim.testing.stored_schema import StartupOnUse, StoredState
 from coordinator.api import SessionLost
 from coordinator.clients.local_service import LocalService
 from replica.api.commands import Action, FlushAsyncInserts, ListTables, SyncMode, SyncReplica
@@ -39,7 +40,10 @@ _SEND_ATTEMPTS = 5  # more than the faults of one run
 
 
 class ReplicaSet:
-    """`primary` names the replica that the load balancer uses. With `restarts`, it first starts any that crashed."""
+    """`primary` names the replica that the load balancer uses. With `restarts`, it first starts any that crashed.
+
+    The replicas start on a copy of `stored`, or else on empty disks.
+    """
 
     def __init__(
         self,
@@ -49,6 +53,7 @@ class ReplicaSet:
         make_server: ServerFactory,
         configured: ConfiguredNames | None = None,
         topology: Topology | None = None,
+        stored: StoredState | None = None,
     ) -> None:
         self.names = names
         self.topology = topology or Topology.one_shard(names)
@@ -57,8 +62,12 @@ class ReplicaSet:
         self.hosts: list[ReplicaHost] = []  # including those that have ended
         self._settings = settings
         self._configured = configured or ConfiguredNames()
-        self._images = {name: DiskImage() for name in names}
-        self._shared = Shared(LocalService(time.time, tick_seconds=NO_TIMEOUT_SECONDS / 4), workers, make_server)
+        self._images = {name: stored.disks[name].copy() if stored else DiskImage() for name in names}
+        service = LocalService(time.time, tick_seconds=NO_TIMEOUT_SECONDS / 4)
+        if stored:
+            service.processor.tree, service.processor.zxid = stored.znodes.copy(), stored.zxid
+        startup = StartupOnUse(stored.tables if stored else set(), self._wait_until_started)
+        self._shared = Shared(service, workers, make_server, startup)
         self.running = self._shared.running
 
     def host(self, name: str | None = None) -> ReplicaHost:
@@ -105,6 +114,23 @@ class ReplicaSet:
     async def heal(self) -> None:
         await asyncio.gather(*map(self.start, self.names))
 
+    async def _wait_until_started(self) -> None:
+        for host in list(self.running.values()):
+            with suppress(ConnectionDropped):
+                await host.call(host.server.wait_for_stored_tables())
+
+    async def store(self) -> StoredState | None:
+        """Stop all replicas and return their state, or None if a dictionary has loaded rows, which it would lose."""
+        await self.drain()
+        hosts = list(self.running.values())
+        tables = {each.state.znodes.table.root for host in hosts for each in host.server.started_replicas()}
+        dictionaries = [await host.call(host.server.scan("system", "dictionaries", ["status"])) for host in hosts]
+        await self.close()
+        if any(status != "NOT_LOADED" for each in dictionaries for status in each["status"].to_pylist()):
+            return None
+        processor = self._shared.service.processor
+        return StoredState(self._images, processor.tree, processor.zxid, tables)
+
     async def flush(self) -> None:
         """Flush the asynchronous inserts, and the send queues that are not stopped and can reach their shard.
 
@@ -148,9 +174,11 @@ class ReplicaSet:
         """Wait until every running replica has the parts in the log, after the send queues. Raises Unfinished."""
         await self._finish_sends()
         for host in list(self.running.values()):
-            for table in await self.tables(host):
-                command = SyncReplica(table["database"], table["name"], SyncMode.LIGHTWEIGHT)
-                while table["engine"].startswith("Replicated"):
+            while any(each.znodes for each in host.server.views.failed.values()):  # loading is retried
+                await host.call(asyncio.sleep(_POLL_SECONDS))
+            for table in host.server.started_replicas():
+                command = SyncReplica(table.state.database, table.state.name, SyncMode.LIGHTWEIGHT)
+                while True:
                     with suppress(TableIsReadOnly, SessionLost, KeeperException):
                         await host.call(host.server.execute(command))
                         break
@@ -162,23 +190,14 @@ class ReplicaSet:
         await self.sync()
         await self._finish_mutations()  # first, because a failing mutation never leaves the queue
         for host in list(self.running.values()):
-            for table in await self.tables(host):
-                if table["engine"].startswith("Replicated"):
-                    state = host.server.replicated_table(table["database"], table["name"]).state
-                    await host.call(_finish_queue(state))
+            for table in host.server.started_replicas():
+                state = host.server.replicated_table(table.state.database, table.state.name).state
+                await host.call(_finish_queue(state))
 
     async def _finish_mutations(self) -> None:
         """Wait until the running replicas have applied all mutations. Call after `sync`. Raises Unfinished."""
         for host in list(self.running.values()):
-            while True:
-                rows = (await host.call(host.server.scan("system", "mutations"))).to_pylist()
-                if not (pending := [row for row in rows if not row["is_done"]]):
-                    break
-                for row in pending:
-                    if reason := row["latest_fail_reason"]:
-                        text = reason.decode(errors="replace") if isinstance(reason, bytes) else reason
-                        raise Unfinished(f"A mutation fails on {host.name}: {text}")
-                await asyncio.sleep(_POLL_SECONDS)
+            await host.call(_finish_mutations(host))
 
     async def tables(self, host: ReplicaHost) -> list[dict[str, Any]]:
         """Return `database`, `name` and `engine` of each table and view."""
@@ -216,6 +235,14 @@ class HostServers:
     def connect(self, member: Member) -> AbstractContextManager[Replica]:
         host = self.host if member.name == self.host.name else self.replicas.host(member.name)
         return nullcontext(LocalReplica(host.server, host.on_loop))
+
+
+async def _finish_mutations(host: ReplicaHost) -> None:
+    while pending := [(table, each) for table in host.server.stored_tables() for each in table.mutations.unfinished()]:
+        for table, mutation in pending:
+            if failure := table.failure_of(mutation):
+                raise Unfinished(f"A mutation fails on {host.name}: {failure.reason}")
+        await asyncio.sleep(_POLL_SECONDS)
 
 
 async def _finish_queue(state: TableState) -> None:

@@ -230,6 +230,13 @@ class Tree:
         """All nodes as they are now; later changes to the tree do not show in it."""
         return dict(self._nodes)
 
+    def copy(self) -> Tree:
+        tree = Tree()
+        tree._nodes = dict(self._nodes)
+        tree._children = {path: dict(names) for path, names in self._children.items()}
+        tree._ephemerals = {owner: dict(paths) for owner, paths in self._ephemerals.items()}
+        return tree
+
     @classmethod
     def from_nodes(cls, nodes: Mapping[str, Node]) -> Tree:
         """Rebuild a tree from `nodes()`. The `/keeper` nodes always come from this release."""

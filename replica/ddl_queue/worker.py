@@ -148,6 +148,9 @@ class Worker:
             layout = self._host.layout(prepared.cluster)
         except Exception as problem:
             return Outcome(_status_of(problem))
+        for name in filter(None, (prepared.replicated_table, prepared.altered_table)):
+            if found := self._host.replicated_table(*name):
+                await self._share.environment.startup.need([found.znodes.table.root])
         if prepared.replicated_table is None:
             if prepared.altered_table is not None:
                 await self._wait_until_writable(*prepared.altered_table)

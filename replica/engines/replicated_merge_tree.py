@@ -65,6 +65,11 @@ class ReplicatedTable(TableWithParts[TableState]):
     def creator_info(self) -> str:
         return f"{self.definition.uuid}|{self.state.server.server_uuid}"
 
+    @property
+    def is_deferred(self) -> bool:
+        """True until a request needs a table that does not start by itself. See `Startup`."""
+        return self.state.environment.startup.defers(self.state.znodes.table.root)
+
     async def register(self) -> None:
         """Make or join the table in the coordination service. Raises as `create_or_join`; may be repeated."""
         session = self.state.server.sessions.current
@@ -113,6 +118,7 @@ class ReplicatedTable(TableWithParts[TableState]):
 
     async def run(self, host: Host, identifier: str, *, forced: bool = False) -> None:
         """Be a replica under every session, until cancelled."""
+        await self.state.environment.startup.wait_until_needed(self.state.znodes.table.root)
         await self._attach(forced)
         await keep_active(self.state, host, identifier)
 

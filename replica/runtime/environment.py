@@ -7,7 +7,7 @@ simulated ones in `clickhouse_sim/simulation/`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, runtime_checkable
 
@@ -146,6 +146,27 @@ class Peers:
         raise NetworkError(f"Cannot connect to {name}: this server knows no others")
 
 
+class Startup:
+    """Decides when a replicated table joins the coordinator. By default, each does as soon as it is loaded.
+
+    A request waits for the tables that it needs, as with `async_load_databases` in ClickHouse.
+    """
+
+    @property
+    def is_over(self) -> bool:
+        """True if no request has to wait any more."""
+        return True
+
+    def defers(self, zookeeper_path: str) -> bool:
+        return False
+
+    async def wait_until_needed(self, zookeeper_path: str) -> None:
+        """A table calls this before it starts."""
+
+    async def need(self, zookeeper_paths: Collection[str] | None) -> None:
+        """Return when these tables, or all, have started on every running server."""
+
+
 class PartCodec(Protocol):
     """The file format of a part's rows. Equal tables give equal bytes."""
 
@@ -255,6 +276,7 @@ class Environment:
     query_engine: QueryEngine | None = None
     fault_points: FaultPoints = field(default_factory=FaultPoints)
     peers: Peers = field(default_factory=Peers)
+    startup: Startup = field(default_factory=Startup)
 
 
 def shuffled(chance: Chance, label: str, items: Sequence[T]) -> list[T]:

@@ -6,7 +6,7 @@ All I/O goes through an `Environment`, so real processes and the simulator run t
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -114,6 +114,7 @@ from replica.service.identity import (
     load_server_uuid,
 )
 from replica.service.lifecycle import TableLifecycle
+from replica.service.needed_tables import needed_by_command, needed_by_scan, needed_by_write
 from replica.service.refreshes import Refreshes
 from replica.service.registry import DEFAULT_DATABASE, SYSTEM_DATABASE, TableRegistry
 from replica.service.rename_journal import complete_renames
@@ -163,7 +164,16 @@ class Server:
             return False
         if self.views.failed:
             return False
-        return not any(isinstance(each, ReplicatedTable) and each.state.is_readonly for each in self._tables.values())
+        return not any(each.state.is_readonly for each in self.started_replicas())
+
+    def started_replicas(self) -> list[ReplicatedTable]:
+        """Return the replicated tables, except those whose start is deferred."""
+        return [each for each in self._tables.values() if isinstance(each, ReplicatedTable) and not each.is_deferred]
+
+    async def _need(self, paths: Callable[[], set[str] | None]) -> None:
+        if not (startup := self._environment.startup).is_over:
+            await self.started.wait()
+            await startup.need(paths())
 
     async def run(self) -> None:
         """Load the tables, serve parts, keep a session; until cancelled."""
@@ -224,7 +234,7 @@ class Server:
         """
         await self.started.wait()
         assert self._share is not None
-        for table in [each for each in self._tables.values() if isinstance(each, ReplicatedTable)]:
+        for table in self.started_replicas():
             await self._share.sessions.connection_attempted.wait()
             await table.wait_started()
 
@@ -235,6 +245,7 @@ class Server:
 
         A command that creates, drops, alters or restarts a table completes even if it is cancelled.
         """
+        await self._need(lambda: needed_by_command(command, self.views, self._config.macros))
         try:
             with reporting_full_disk():
                 rows = await self._execute_in_turn(command)
@@ -459,6 +470,7 @@ class Server:
     async def _insert(
         self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
     ) -> BlockOutcome:
+        await self._need(lambda: needed_by_write([(database, table)], self.views, self._config.macros))
         await self._registry.names_are_stable.wait()
         is_first_chunk = source_number == 0 and not chunk_number(block)
         if options.async_insert and options.row_source is RowSource.DATA and is_first_chunk and block.num_rows:
@@ -496,8 +508,10 @@ class Server:
         `sequential_consistency` is the setting select_sequential_consistency. Rows after the first `enough_rows` may
         be left out.
         """
+        system = table if database == SYSTEM_DATABASE else ""
+        await self._need(lambda: needed_by_scan(system, sequential_consistency=sequential_consistency))
         await self._registry.names_are_stable.wait()
-        if database == SYSTEM_DATABASE:
+        if system:
             await self.started.wait()
             if "partition" in (columns or [each.name for each in system_table(table).columns.columns]):
                 for _, each in sorted(self._tables.items()):

@@ -61,6 +61,12 @@ class DiskImage:
         self._root = _Folder()
         self._journal: list[_Step] = []
 
+    def copy(self) -> DiskImage:
+        """Return a disk on which all the current files and folders are durable."""
+        image = DiskImage()
+        image._root = _durable_copy(self._root)
+        return image
+
     # --- reading ---------------------------------------------------------------------------------------------
 
     def exists(self, path: str) -> bool:
@@ -258,6 +264,14 @@ class DiskImage:
     def _need_space(self, path: str) -> None:
         if self.full:
             raise _error(OSError, errno.ENOSPC, path)
+
+
+def _durable_copy(folder: _Folder) -> _Folder:
+    names: dict[str, _Node] = {
+        name: _File(node.content, node.content) if isinstance(node, _File) else _durable_copy(node)
+        for name, node in folder.names.items()
+    }
+    return _Folder(names, dict(names))
 
 
 def _is_settled(node: _Node) -> bool:

@@ -83,10 +83,8 @@ def observe(
         ),
         folder=options.workdir,
     )
-    cluster.reset(partial(RecordingServer, trial))
     try:
-        if options.schema is not None:
-            cluster.sql(schema)
+        cluster.reset(partial(RecordingServer, trial), schema=None if options.schema is None else schema)
     except ClickHouseError as error:
         raise BadOptions(f"Cannot apply {options.schema}: {error.message} ({error.name})") from None
     exit = program.run(partial(_start, cluster, trial, has_data=bool(options.schema or options.setup)))

@@ -1,0 +1,111 @@
+"""Execute a schema's definitions once per process, and start later clusters from a copy of what they stored.
+
+Only the statements before the first one with another effect, such as INSERT or SYSTEM STOP MERGES, are stored. All
+stored tables are therefore empty, and a restart loses nothing of them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence, Set
+from dataclasses import dataclass
+from itertools import takewhile
+
+from clickhouse_sim.simulation.world.disk_image import DiskImage
+from clickhouse_sim.sql.ddl.create import DerivedCreate
+from clickhouse_sim.sql.session import ContextChange
+from clickhouse_sim.sql.statements import Parsed, Statement
+from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
+from clickhouse_sim.sql.temporary.routing import is_temporary
+from coordinator.core.tree import Tree
+from replica.api.commands import (
+    AlterSettings,
+    AlterTable,
+    CreateRefreshableView,
+    DatabaseCommand,
+    Definition,
+    DropTable,
+    ModifyQuery,
+    Mutate,
+    RenameTable,
+)
+from replica.api.commands.entities import EntityCommand
+from replica.runtime.environment import Startup
+
+_Durable = (
+    AlterSettings
+    | AlterTable
+    | DatabaseCommand
+    | Definition
+    | DropTable
+    | EntityCommand
+    | ModifyQuery
+    | Mutate
+    | RenameTable
+)
+
+
+@dataclass(frozen=True, slots=True)
+class StoredState:
+    """The disks and znodes of a stopped cluster. `tables` are the ZooKeeper paths of its replicated tables."""
+
+    disks: Mapping[str, DiskImage]
+    znodes: Tree
+    zxid: int
+    tables: Set[str]
+
+
+@dataclass(frozen=True, slots=True)
+class StoredSchema:
+    """`state` has the effects of the statements at `positions`. With `is_whole`, no others need to run."""
+
+    state: StoredState | None = None
+    positions: Set[int] = frozenset()
+    is_whole: bool = False
+
+
+def storable(script: Sequence[Parsed]) -> Sequence[Parsed]:
+    """Return the leading statements that only change the catalog, or the session as SET and USE do."""
+    return list(takewhile(lambda each: all(map(_is_storable, each.steps)), script))
+
+
+def changes_context(statement: Parsed) -> bool:
+    return any(isinstance(step, ContextChange) for step in statement.steps)
+
+
+def _is_storable(step: Statement) -> bool:
+    if isinstance(step, DerivedCreate):
+        is_lasting = step.context.table_of(step.tree)[0] != TEMPORARY_DATABASE
+        return is_lasting and not (step.fill_select or "refresh_strategy" in step.tree)
+    is_durable = isinstance(step, _Durable) and not isinstance(step, CreateRefreshableView)
+    return isinstance(step, ContextChange) or (is_durable and not is_temporary(step))
+
+
+class StartupOnUse(Startup):
+    """Starts all replicas of a stored table when a request first needs one, so that unused tables cost little.
+
+    `wait_until_started` waits on every running server for the tables that are no longer deferred.
+    """
+
+    def __init__(self, paths: Set[str], wait_until_started: Callable[[], Awaitable[None]]) -> None:
+        self._released = {path: asyncio.Event() for path in paths}
+        self._unstarted = set(paths)
+        self._wait_until_started = wait_until_started
+
+    @property
+    def is_over(self) -> bool:
+        return not self._unstarted
+
+    def defers(self, zookeeper_path: str) -> bool:
+        return zookeeper_path in self._unstarted and not self._released[zookeeper_path].is_set()
+
+    async def wait_until_needed(self, zookeeper_path: str) -> None:
+        if self.defers(zookeeper_path):
+            await self._released[zookeeper_path].wait()
+
+    async def need(self, zookeeper_paths: Collection[str] | None) -> None:
+        if paths := self._unstarted.intersection(self._unstarted if zookeeper_paths is None else zookeeper_paths):
+            for path in paths:
+                self._released[path].set()
+            await self._wait_until_started()
+            self._unstarted -= paths
