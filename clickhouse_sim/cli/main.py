@@ -11,6 +11,7 @@ from clickhouse_sim.cli.output.failures import PoliteGroup
 
 _MODULE_OF = {
     "verify": "verify",
+    "merge-reports": "verify",
     "up": "cluster",
     "down": "cluster",
     "status": "cluster",

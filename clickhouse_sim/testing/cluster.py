@@ -353,7 +353,12 @@ def _context(session: Session, servers: Callable[[], Servers]) -> Context:
 
 
 def _execute(
-    script: Sequence[Parsed], session: Session, servers: Callable[[], Servers], *, pinned: bool, is_logged: bool = False
+    script: Sequence[Parsed],
+    session: Session,
+    servers: Callable[[], Servers],
+    *,
+    pinned: bool,
+    is_logged: bool = False,
 ) -> list[tuple[Any, ...]]:
     rows = []
     for parsed in script:

@@ -164,6 +164,8 @@ class _GatedPorts(Delivery, Peers):
 
     async def run(self, label: str, job: Callable[[], T]) -> T:
         self.gate.check()
+        if not self.shared.running[self.name].server.started.is_set():
+            return job()  # it serves no request yet, and a thread would cost more than a cached definition
         return await self.shared.workers.run(label, job)
 
     async def serve(self, source: PartSource) -> str:

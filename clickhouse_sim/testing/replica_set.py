@@ -238,7 +238,9 @@ class HostServers:
 
 
 async def _finish_mutations(host: ReplicaHost) -> None:
-    while pending := [(table, each) for table in host.server.stored_tables() for each in table.mutations.unfinished()]:
+    while pending := [
+        (table, each) for table in host.server.stored_tables() for each in table.mutations.unfinished()
+    ]:
         for table, mutation in pending:
             if failure := table.failure_of(mutation):
                 raise Unfinished(f"A mutation fails on {host.name}: {failure.reason}")

@@ -21,13 +21,21 @@ Outcome = tuple[Observation, Judgement]
 _CHANGED_RETRY = ("changed-token", "changed-value", "changed-order", "changed-columns", "random-sharding-key")
 
 
+@dataclass(frozen=True, slots=True)
+class Patience:
+    """What earlier runs have shown about the backoff of a daemon.
+
+    A daemon that was stopped before a retry gets more time in a second run. If it uses that time, `backoff` gives it
+    to all later runs. If not, this is tried only once among the runs that pass and once among the others.
+    """
+
+    backoff: float = 0.0
+    waited_in_vain: frozenset[bool] = frozenset()
+
+
 @dataclass(slots=True)
 class Experiment:
-    """`given` are the keys of `--key`, and `keys` all columns to compare.
-
-    A daemon that was stopped before a retry gets `longest_backoff` seconds in a second run. If it uses them, so do
-    all later runs. If not, this is tried only once among the runs that pass and once among the others.
-    """
+    """`given` are the keys of `--key`, and `keys` all columns to compare. `outcome` updates the last three fields."""
 
     observe: Callable[[Conditions], Observation]
     conditions: Conditions
@@ -36,9 +44,9 @@ class Experiment:
     keys: Keys
     routing: str
     longest_backoff: float
-    note: Callable[[str], None]
+    patience: Patience
+    notes: list[str] = field(default_factory=list)
     no_failover: str = ""
-    _waited_in_vain: set[bool] = field(default_factory=set)
 
     def outcome(self, schedule: Schedule) -> Outcome:
         """Try each degree of lag that can change the result. Lag can cause a failure, but it can also hide one."""
@@ -54,18 +62,22 @@ class Experiment:
         return seen, _due_to_lag(seen, judgement)
 
     def _run(self, schedule: Schedule, staleness: Staleness) -> Outcome:
-        seen = self.observe(replace(self.conditions, schedule=schedule, staleness=staleness, routing=self.routing))
+        usual = self.patience
+        seen = self.observe(
+            replace(
+                self.conditions, schedule=schedule, staleness=staleness, routing=self.routing, backoff=usual.backoff
+            )
+        )
         self.no_failover = self.no_failover or seen.trial.faults.no_failover
         judgement = judge_fault(seen, self.clean, self._compared_columns(seen))
-        usual, passed = self.conditions, judgement.passed
-        if usual.backoff or passed in self._waited_in_vain or not _may_be_backing_off(seen):
+        passed = judgement.passed
+        if usual.backoff or passed in usual.waited_in_vain or not _may_be_backing_off(seen):
             return seen, judgement
-        self.conditions = replace(usual, backoff=self.longest_backoff)
+        self.patience = replace(usual, backoff=self.longest_backoff)
         seen, judgement = self._run(schedule, staleness)
         if _may_be_backing_off(seen) and judgement.passed == passed:
-            self.note(f"The daemon did not repeat a failed statement within {self.longest_backoff:.0f} s.")
-            self.conditions = usual
-            self._waited_in_vain.add(passed)
+            self.notes.append(f"The daemon did not repeat a failed statement within {self.longest_backoff:.0f} s.")
+            self.patience = replace(usual, waited_in_vain=usual.waited_in_vain | {passed})
         return seen, judgement
 
     def _compared_columns(self, seen: Observation) -> Keys:
@@ -74,7 +86,7 @@ class Experiment:
         if self.given:
             for table, column in attempt_columns(self.given, self.keys, self.clean, seen, self._may_be_wrong(seen)):
                 compared[table] = tuple(name for name in compared[table] if name != column)
-                self.note(
+                self.notes.append(
                     f"`{column}` of {table} got new values after a fault and was not compared in those runs. "
                     "If it must not change, add it to --key."
                 )

@@ -14,7 +14,11 @@ from replica.api.commands import Mutate, OptimizeTable, PartitionCommand
 from replica.protocol.plurals import counted
 from replica.protocol.topology import Topology
 
+OTHER_PARTS = "the faults of the other parts (--split)"
+ONE_SERVER = "that the program stays on one server (see the note)"
+
 _NAMED = 3
+_LONG_SECONDS = 10.0
 _POWER_LOSS = "power-loss-before-distributed-send"
 
 
@@ -81,11 +85,11 @@ def _repeated_batches(attempts: Sequence[Attempt]) -> Iterator[str]:
     yield from notes.values()
 
 
-def notes_on_unjudged(report: Report, options: Options) -> Iterator[str]:
+def notes_on_unjudged(report: Report, *, restart: bool) -> Iterator[str]:
     stopped = [run for run in report.unjudged if run.cause and run.cause.kind == "gave-up"]
     others = [run for run in report.unjudged if run not in stopped]
     if stopped:
-        advice = "Restarts did not help." if options.restart else "Use --restart to judge what a second start leaves."
+        advice = "Restarts did not help." if restart else "Use --restart to judge what a second start leaves."
         yield (
             f"The program stopped with an error in {counted(len(stopped), 'run')}, such as {stopped[0].name}, so "
             f"those tables were not judged. {advice}"
@@ -97,6 +101,22 @@ def notes_on_unjudged(report: Report, options: Options) -> Iterator[str]:
         yield f"Not judged: {first.name}{rest}. {first.cause.explanation}"
 
 
+def interference_note(event: str) -> str:
+    return (
+        f"With other jobs running, {event}. All faults were therefore run again, one at a time. Copies of the "
+        "program may share a file, a port or a source, or it has a race that shows under load. Omit --jobs until "
+        "you know which."
+    )
+
+
+def jobs_hint(options: Options, runs: int, seconds: float, cpu_seconds: float) -> str:
+    """`cpu_seconds` are those of this process, whose jobs share one core."""
+    can_help = options.jobs == 1 and runs > 1 and not (options.port or options.native_port)
+    if not can_help or seconds < max(_LONG_SECONDS, 2 * cpu_seconds):
+        return ""
+    return "Most of the time was spent waiting. If copies of the program can run at once, --jobs 4 finishes sooner."
+
+
 def scratch_note(tables: Sequence[str]) -> str:
     names = ", ".join(tables[:_NAMED]) + f" and {len(tables) - _NAMED} more" * (len(tables) > _NAMED)
     return f"Scratch tables were left behind and not compared: {names}. They do not exist after runs without faults."
@@ -106,7 +126,7 @@ def assumptions(options: Options, topology: Topology, version: str, *, fails_ove
     shards, servers = len(topology.shards), sum(len(each.replicas) for each in topology.shards)
     routing = f"{options.routing} routing over {counted(servers, 'replica')}" + f" in {shards} shards" * (shards > 1)
     return [
-        routing if fails_over else "that the program stays on one server (see the note)",
+        routing if fails_over else ONE_SERVER,
         "a restart after an error" if options.restart else "no restart after an error",
         f"ClickHouse {version} defaults",
     ]
@@ -119,12 +139,17 @@ def assumptions_on_ddl(clean: Observation) -> list[str]:
     return ["that ALTER and OPTIMIZE with ON CLUSTER run on the program's server for its shard"] * is_once_per_shard
 
 
+def unfinished_phrase(unjudged: int) -> str:
+    return f"the tables after {counted(unjudged, 'run')} that the program did not finish"
+
+
 def untested(
     options: Options, topology: Topology, faults: Sequence[Fault], *, is_sampled: bool, unjudged: int
 ) -> list[str]:
     omitted = [name for name, each in FAULTS.items() if each not in faults]
     limit = f"{counted(options.outage_attempts, 'attempt')} or {options.outage_seconds:g} s"
     phrases = {
+        OTHER_PARTS: bool(options.split and options.split[1] > 1),
         "other schedules": bool(options.schedule),
         "the other faults": bool(options.faults),
         "late retries, lost disks and a killed program (--faults)": bool(omitted and not options.faults),
@@ -132,7 +157,7 @@ def untested(
         "statements outside the sample (--max-positions)": is_sampled,
         "other combinations of faults" if options.explore else "several faults in one run (--explore)": True,
         f"outages and lag longer than {limit}": True,
-        f"the tables after {counted(unjudged, 'run')} that the program did not finish": bool(unjudged),
+        unfinished_phrase(unjudged): bool(unjudged),
         "the other tables": bool(options.tables),
         "a shard that is down during a read, which skip_unavailable_shards omits": len(topology.shards) > 1,
         "shards": len(topology.shards) == 1,

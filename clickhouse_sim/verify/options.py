@@ -10,7 +10,7 @@ from pathlib import Path
 
 from clickhouse_sim.access.redaction import redacted, redacted_command
 
-_SELECTS_RUNS = ("faults", "positions", "max_positions", "seed", "statements", "schedule", "explore")
+_SELECTS_RUNS = ("faults", "positions", "max_positions", "seed", "statements", "schedule", "explore", "jobs", "split")
 _REPEATABLE = ("keys", "expect", "assertions", "tables", "clusters", "macros", "clickhouse_config")
 _FREE_TEXT = ("--setup", "--until", "--assert")
 
@@ -55,6 +55,8 @@ class Options:
     macros: Mapping[str, str] = field(default_factory=dict)
     shards: int | None = None  # one, although the user has not said so
     clickhouse_config: tuple[Path, ...] = ()
+    jobs: int = 1
+    split: tuple[int, int] | None = None  # a part, from 1, and the number of parts
 
     def repeat_command(self, fault: str, position: int, statement: int = 0, schedule: str = "") -> str:
         """Return the command line for one run, without credentials."""

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator, Sequence
-from itertools import combinations, islice
+from itertools import combinations
+from typing import TypeVar
 
 from clickhouse_sim.faults.catalog import FAULTS, Effect, Fault
 from clickhouse_sim.faults.injector import can_fire
@@ -15,6 +16,8 @@ from clickhouse_sim.verify.run.schedule import Injection, Schedule, parse_schedu
 from replica.api.commands import Definition, FlushDistributed, Mutate, PartitionCommand
 from replica.api.fault_points import Point
 from replica.protocol.plurals import counted
+
+T = TypeVar("T")
 
 _MOST_FAULTS = 4
 _DRAWS = 4  # for each schedule, since some are equal
@@ -29,7 +32,16 @@ class Planner:
         self._clean = clean
         self._occurrences = dict(clean.occurrences())
         self.faults = [FAULTS[name] for name in options.faults] or [f for f in FAULTS.values() if f.is_default]
+        self.own_faults = self._share(self.faults)
         self._check("--position", options.positions, "--statement", options.statements)
+
+    def _share(self, items: Sequence[T]) -> Sequence[T]:
+        """Return the items of this part of `--split`.
+
+        Faults are divided as a whole, and not by place: a program's history may differ between machines.
+        """
+        part, parts = self._options.split or (1, 1)
+        return items[part - 1 :: parts]
 
     def single_faults(self, fault: Fault) -> list[Injection]:
         """Return the injections to run: those that the options name, or a sample."""
@@ -75,7 +87,7 @@ class Planner:
     def flush_schedules(self) -> list[Schedule]:
         """Return a failover at SYSTEM FLUSH DISTRIBUTED while rows are queued: its retry flushes another server."""
         lag, lost, options = FAULTS["lag"], FAULTS["lost-request"], self._options
-        is_wanted = lag in self.faults and lost in self.faults and not (options.positions or options.statements)
+        is_wanted = lag in self.faults and lost in self.own_faults and not (options.positions or options.statements)
         if options.schedule or not (is_wanted and any(each.is_queued for each in self._clean.attempts)):
             return []
         flushes = [
@@ -84,9 +96,9 @@ class Planner:
         found = self._sampled_statements(lost, [self._at_statement(lost, each) for each in flushes])
         return [(Injection(lag), each) for each in found]
 
-    def random_schedules(self) -> Iterator[Schedule]:
-        """Yield `--explore` different schedules of several faults each, or fewer if there are few to choose from."""
-        return islice(dict.fromkeys(self._drawn_schedules()), self._options.explore)
+    def random_schedules(self) -> Sequence[Schedule]:
+        """Return `--explore` different schedules of several faults each, or fewer if there are few to choose from."""
+        return self._share(list(dict.fromkeys(self._drawn_schedules()))[: self._options.explore])
 
     def _drawn_schedules(self) -> Iterator[Schedule]:
         """A slow response is included only on request."""

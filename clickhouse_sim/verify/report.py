@@ -136,12 +136,27 @@ class Run:
         return (self.fault or "no fault") + place * bool(self.position or self.statement)
 
 
+@dataclass(frozen=True, slots=True)
+class Split:
+    """One part of `--split`. The parts of a verification have the same `digest` of their options and schema.
+
+    The last `promoted` runs are judged only because this part has no other run with a fault.
+    """
+
+    part: int
+    parts: int
+    digest: str
+    restart: bool
+    promoted: int = 0
+
+
 @dataclass(slots=True)
 class Report:
     """`inserts`, `rows`, `statements` and `refused` describe the run without faults.
 
     `assumed` and `untested` are short phrases that limit a pass, and `notes` are sentences. `unjudged` has the runs
     in which the program did not finish under a fault that only gives a note; they do not affect the verdict.
+    `hint` says how to finish sooner, if the verification mostly waited.
     """
 
     command: str
@@ -157,6 +172,8 @@ class Report:
     assumed: list[str] = field(default_factory=list)
     untested: list[str] = field(default_factory=list)
     shards: list[list[str]] = field(default_factory=list)  # the servers of each
+    split: Split | None = None
+    hint: str = ""
 
     @property
     def verdict(self) -> Verdict:
@@ -169,6 +186,12 @@ class Report:
     def __bool__(self) -> bool:
         """So that `assert verify(...)` cannot pass by mistake."""
         return self.passed
+
+    def require_a_judged_fault(self) -> None:
+        """A pass needs one survived failure. Without any, the unfinished runs count."""
+        if not any(run.position or run.statement or run.schedule for run in self.runs):
+            self.split = self.split and replace(self.split, promoted=len(self.unjudged))
+            self.runs, self.unjudged = self.runs + self.unjudged, []
 
     def findings(self) -> list[list[Run]]:
         """Return the runs that did not pass, grouped by verdict and cause, the worst first."""

@@ -2,34 +2,41 @@
 
 from __future__ import annotations
 
+import threading
 import time
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Sequence
+from contextlib import closing
 from dataclasses import replace
+from functools import partial
+from hashlib import sha256
+from itertools import pairwise
 
+from clickhouse_sim import __version__
 from clickhouse_sim.access.redaction import redacted, redacted_command
-from clickhouse_sim.faults.catalog import Fault
+from clickhouse_sim.faults.catalog import Effect, Fault
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify import notes
-from clickhouse_sim.verify.experiment import Experiment
+from clickhouse_sim.verify.experiment import Experiment, Patience
+from clickhouse_sim.verify.jobs import Jobs
 from clickhouse_sim.verify.judging.clean_runs import judge_clean, judge_removals, judge_repetition, judge_rows
 from clickhouse_sim.verify.judging.clock_values import Clock, clock_notes
 from clickhouse_sim.verify.judging.judgement import Judgement, inconclusive, judge_stated
 from clickhouse_sim.verify.judging.keys import automatic_keys, with_repeatable_columns
 from clickhouse_sim.verify.judging.shard_causes import skipping_read, untested_key
 from clickhouse_sim.verify.judging.statement_causes import has_removals
-from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.plan import Planner, smaller_schedules
-from clickhouse_sim.verify.report import Report, Run, Verdict
+from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.plan import Planner
+from clickhouse_sim.verify.report import Report, Split, Verdict
+from clickhouse_sim.verify.results import Result, Task, judged, result_of, run_entry
 from clickhouse_sim.verify.run.observation import Observation, observe
-from clickhouse_sim.verify.run.schedule import Conditions, Injection, Schedule, parse_schedule
+from clickhouse_sim.verify.run.schedule import Conditions, Injection, parse_schedule
 from clickhouse_sim.verify.tables.comparison import differences, resolved_keys
+from clickhouse_sim.verify.tables.contents import Unused
 from clickhouse_sim.verify.tables.expectations import check_options
 from replica.metadata.releases import CURRENT
 
 Progress = Callable[[str, int, int], None]
 """Takes the name of the next run, the number of finished runs and their total, which is 0 while it is unknown."""
-
-SEVERAL = "several faults"
 
 _CLOCK_TICK_SECONDS = 1.0
 _BACKOFF_SHARE = 2 / 3  # of the timeout, which the daemon's other work must fit into as well
@@ -52,7 +59,21 @@ def runs(
     check_options(options)
     if options.schedule:
         parse_schedule(options.schedule)
-    with ThrowawayCluster(
+    if options.jobs > 1 and (options.port or options.native_port):
+        raise BadOptions("Each of the --jobs needs ports of its own: omit --port and --native-port, or --jobs")
+    if options.split and options.schedule:
+        raise BadOptions("--schedule is a single run, which cannot be divided: omit --split")
+    with _new_cluster(options) as cluster:
+        verification = _Verification(cluster, options, schema, progress)
+        if verification.run_without_faults():
+            with closing(verification.run_faults(only_explore=only_explore)) as steps:
+                for _ in steps:
+                    yield verification.report
+    yield verification.report
+
+
+def _new_cluster(options: Options) -> ThrowawayCluster:
+    return ThrowawayCluster(
         options.replicas,
         shards=options.shards or 1,
         config=options.clickhouse_config,
@@ -61,12 +82,7 @@ def runs(
         clickhouse_version=options.clickhouse_version,
         clusters=options.clusters,
         macros=options.macros,
-    ) as cluster:
-        verification = _Verification(cluster, options, schema, progress)
-        if verification.run_without_faults():
-            for _ in verification.run_faults(only_explore=only_explore):
-                yield verification.report
-    yield verification.report
+    )
 
 
 class _Verification:
@@ -79,7 +95,11 @@ class _Verification:
         if version == CURRENT:
             version = ".".join(cluster.sql("SELECT version()")[0][0].split(".")[:2])
         self.report = Report(redacted_command(options.command), version, options.seed)
+        if options.split:
+            self.report.split = Split(*options.split, _digest(options, schema), options.restart)
         self._scratch: dict[str, None] = {}
+        self._no_failover = ""
+        self._unused: Unused = {}
 
     # --- without faults ------------------------------------------------------------------------------------------
 
@@ -88,14 +108,14 @@ class _Verification:
         options, report = self._options, self.report
         self._progress("no fault", 0, 0)
         started = time.time()
-        first = observe(self._cluster, options, self._schema, Conditions(), None)
+        first = observe(self._cluster, options, self._schema, Conditions(), None, self._unused)
         self._describe(first)
         if not (judgement := judge_clean(first)).passed:
-            return self._add(first, judgement)
+            return self._add_clean(first, judgement)
         time.sleep(_CLOCK_TICK_SECONDS - time.time() % _CLOCK_TICK_SECONDS)  # so that timestamps in rows differ
-        second = observe(self._cluster, options, self._schema, Conditions(), first.stated)
+        second = observe(self._cluster, options, self._schema, Conditions(), first.stated, self._unused)
         if not (judgement := judge_clean(second)).passed:
-            return self._add(first, judge_rows(first, is_limited=False)) and self._add(second, judgement)
+            return self._add_clean(first, judge_rows(first, is_limited=False)) and self._add_clean(second, judgement)
         self._raw = (first.tables, second.tables)
         first.history.keep_common_words(second.history)
         self._clean = clean = first.compared(*self._raw, options.tables, strict=True)
@@ -107,13 +127,15 @@ class _Verification:
         keys = {**automatic, **with_repeatable_columns(given, clean.tables, again.tables)}
         conditions = Conditions(
             next_second=_depends_on_time(clean, again),
+            flushes_at_once=not (options.until or options.until_idle) and all(map(_is_sequential, (clean, again))),
             vocabulary=first.history.vocabulary,
             only_created=first.history.only_created(),
             usual_keys=first.trial.placement.keys & second.trial.placement.keys,
         )
         backoff = options.timeout * _BACKOFF_SHARE
-        self._experiment = Experiment(
-            self._observe, conditions, clean, given, keys, options.routing, backoff, self._note
+        self._keys = keys
+        self._experiment: Callable[[Callable[[Conditions], Observation], Patience], Experiment] = (
+            lambda run, patience: Experiment(run, conditions, clean, given, keys, options.routing, backoff, patience)
         )
         is_old = options.clickhouse_version != CURRENT
         report.notes += [*clock_notes(clean, again, Clock(started, time.time()), hashes_defaults=is_old), *key_notes]
@@ -123,7 +145,8 @@ class _Verification:
             removals = judge_removals(clean, self._observe(Conditions(deduplicates=False)), keys)
             judgement = judgement if removals.passed else removals
         if not (
-            self._add(clean, judgement) and self._add(again, judge_stated(again) if repetition.passed else repetition)
+            self._add_clean(clean, judgement)
+            and self._add_clean(again, judge_stated(again) if repetition.passed else repetition)
         ):
             return False
         report.notes += notes.notes_on_clean_run(clean, options)
@@ -138,45 +161,44 @@ class _Verification:
 
     # --- with faults ---------------------------------------------------------------------------------------------
 
-    def run_faults(self, *, only_explore: bool) -> Iterator[None]:
+    def run_faults(self, *, only_explore: bool) -> Generator[None]:
         """Yield after each run."""
         options, report = self._options, self.report
         planner = Planner(options, self._clean.history)
-        single = {} if only_explore or options.schedule else {f: planner.single_faults(f) for f in planner.faults}
+        is_planned = not (only_explore or options.schedule)
+        single = {fault: planner.single_faults(fault) for fault in planner.faults if is_planned}
         is_sampled = self._note_plan(planner, single)
-        plan: list[Schedule] = [planner.given()] if options.schedule else []
-        plan += [(each,) for injections in single.values() for each in injections]
+        tasks = [Task(planner.given())] if options.schedule else []
+        tasks += [Task((each,)) for fault in planner.own_faults for each in single.get(fault, ())]
         random = [*([] if only_explore else planner.flush_schedules()), *planner.random_schedules()]
-        before_faults, total = len(report.runs), len(plan) + len(random)
-        finished: set[Fault] = set()
-        for done, schedule in enumerate(plan):
-            if not (schedule[0].position and schedule[0].fault in finished):
-                self._progress(self._run(schedule, inconclusive("", "", "")).name, done, total)
-                self._run_planned(schedule, finished)
-                yield
-        for done, schedule in enumerate(random, start=len(plan)):
-            self._progress(f"schedule {done - len(plan) + 1}", done, total)
-            self._explore(schedule)
-            yield
-        if not any(run.position or run.statement or run.schedule for run in report.runs):
-            report.runs, report.unjudged = report.runs + report.unjudged, []  # a pass needs one survived failure
+        tasks += [Task(each, is_random=True) for each in random]
+        before_faults, before_notes, scratch = len(report.runs), len(report.notes), dict(self._scratch)
+        started, cpu = time.monotonic(), time.process_time()
+        if note := (yield from self._run_tasks(tasks, options.jobs)):
+            del report.runs[before_faults:], report.notes[before_notes:], report.unjudged[:]
+            self._scratch, self._no_failover = scratch, ""
+            self._note(note)
+            yield from self._run_tasks(tasks, 1)
+        report.hint = notes.jobs_hint(options, len(tasks), time.monotonic() - started, time.process_time() - cpu)
+        report.require_a_judged_fault()
         if any(run.differences for run in report.runs):
             # A value such as the minute or the date may have changed since the first run.
             last = self._observe(Conditions())
-            if not (judgement := judge_repetition(self._clean, last, self._experiment.keys)).passed:
+            if not (judgement := judge_repetition(self._clean, last, self._keys)).passed:
                 del report.runs[before_faults:]
-                self._add(last, judgement)
+                report.split = report.split and replace(report.split, promoted=0)
+                self._add_clean(last, judgement)
         if (
             report.passed
             and not (options.shards or options.clickhouse_config)
             and (cause := untested_key(self._clean, self._raw[1]))
         ):
-            report.runs.append(self._run((), Judgement(Verdict.INCONCLUSIVE, cause)))
+            report.runs.append(run_entry(options, (), Judgement(Verdict.INCONCLUSIVE, cause)))
         if report.passed and (cause := skipping_read(self._clean)):
-            report.runs.append(self._run((), Judgement(Verdict.INCONCLUSIVE, cause)))
-        report.notes += notes.notes_on_unjudged(report, options)
+            report.runs.append(run_entry(options, (), Judgement(Verdict.INCONCLUSIVE, cause)))
+        report.notes += notes.notes_on_unjudged(report, restart=options.restart)
         report.notes += [notes.scratch_note(list(self._scratch))] if self._scratch else []
-        if reason := self._experiment.no_failover:
+        if reason := self._no_failover:
             self._note(f"In some runs the program was kept on one server after a fault, because {reason}.")
         report.assumed = notes.assumptions(
             options, self._cluster.topology, report.clickhouse_version, fails_over=not reason
@@ -201,60 +223,65 @@ class _Verification:
             if names := [each.name for each in unreached if each.point and not each.is_advisory]:
                 report.notes.append(f"No insert reaches {', '.join(names)}.")
             return is_sampled
-        for fault in unreached:
+        for fault in (each for each in unreached if each in planner.own_faults):
             where = (
                 f"no insert reaches the point {fault.point}" if fault.point else "no statement can be affected by it"
             )
             why = f"The fault did not fire: {where}{' of a replicated table' * fault.needs_replication}."
             found = inconclusive("not-fired", why, "Omit it from --faults, or use input and settings that reach it.")
-            report.runs.append(self._run((Injection(fault),), found))
+            report.runs.append(run_entry(options, (Injection(fault),), found))
         return is_sampled
 
-    def _run_planned(self, schedule: Schedule, finished: set[Fault]) -> None:
-        """`finished` collects the faults that need not run at further inserts."""
-        seen, judgement = self._experiment.outcome(schedule)
-        is_advisory = self._is_advisory(schedule[0])
-        if judgement.kind == "not-fired" and schedule[0].fault.needs_shards and not self._is_exact:
-            is_advisory = True  # a key that is new in every run has sent these rows to other shards
-        self._add(seen, judgement, schedule, is_advisory=is_advisory)
-        if seen.exit.status is None and not (is_advisory or judgement.is_due_to_lag):  # the verdict is no pass
-            finished.add(schedule[0].fault)
-        elif judgement.passed and seen.trial.faults.outwaited:
-            finished.add(schedule[0].fault)
-            self._note(
-                f"The program waited {self._options.delay:g} s for the slow response, so that fault did not run at "
-                "later inserts. To test its timeout, raise --delay above it."
-            )
+    def _run_tasks(self, tasks: Sequence[Task], jobs: int) -> Generator[None, None, str]:
+        """Add the results in the order of the tasks, whichever job ends first. Yield after each.
 
-    @property
-    def _is_exact(self) -> bool:
-        """True if the user chose the runs so precisely that every unfinished one counts."""
-        return bool(self._options.schedule or (self._options.faults and self._options.statements))
+        Each kind of finding is confirmed without other jobs. If that fails, stop and return a note about it.
+        """
+        options, waiting, patience = self._options, list(tasks), Patience()
+        confirmed: set[tuple[Verdict, str, bool]] = set()
+        expected = None
+        with closing(Jobs(jobs, self._cluster, partial(_new_cluster, options), self._work)) as pool:
+            while waiting:
+                known = frozenset(run.cause.kind for run in self.report.runs if run.schedule and run.cause)
+                if expected != (patience, known):
+                    expected = patience, known
+                    waiting = [replace(each, patience=patience, known=known) for each in waiting]
+                    pool.expect(sorted(waiting, key=lambda each: each.schedule[0].fault.effect is not Effect.DELAY))
+                task = waiting.pop(0)
+                name = run_entry(options, task.schedule, inconclusive("", "", ""), is_random=task.is_random).name
+                self._progress(name, len(tasks) - len(waiting) - 1, len(tasks))
+                try:
+                    result = pool.result(task)
+                except BadOptions:
+                    if jobs == 1:
+                        raise
+                    return notes.interference_note(f"{name} could not start")
+                if jobs > 1 and result.run.cause and result.finding not in confirmed:
+                    crowded, result, expected = result, pool.alone(task), None
+                    if result.finding != crowded.finding:
+                        return notes.interference_note(f"{name} ended as {crowded}, but alone as {result}")
+                    confirmed.add(result.finding)
+                self._add(result)
+                patience = result.patience
+                if result.ends_fault:
+                    waiting = [each for each in waiting if not _is_at_insert(each, task.schedule[0].fault)]
+                    expected = None
+                yield
+        return ""
 
-    def _is_advisory(self, injection: Injection) -> bool:
-        """A program need not finish under a fault that the user did not ask for, unless it is one of an insert."""
-        options, fault = self._options, injection.fault
-        if self._is_exact:
-            return False
-        return fault.name not in options.faults if fault.is_advisory else not injection.position
+    def _work(self, cluster: ThrowawayCluster, cancelled: threading.Event, task: Task) -> Result:
+        experiment = self._experiment(partial(self._observe, cluster=cluster, cancelled=cancelled), task.patience)
+        return result_of(self._options, experiment, task)
 
-    def _explore(self, schedule: Schedule) -> None:
-        """Run a random schedule. Reduce the first failure of each kind to the fewest faults that still fail."""
-        seen, judgement = self._experiment.outcome(schedule)
-        fired = [hit.injection for hit in seen.trial.faults.hits]
-        schedule = tuple(each for each in schedule if each.is_lag or each in fired) or schedule
-        is_known = any(run.schedule and run.cause and run.cause.kind == judgement.kind for run in self.report.runs)
-        if not (judgement.passed or judgement.is_unfinished or is_known):
-            for smaller in smaller_schedules(schedule):
-                run, result = self._experiment.outcome(smaller)
-                if result.verdict.exit_code == judgement.verdict.exit_code and not result.is_unfinished:
-                    schedule, seen, judgement = smaller, run, result
-                    break
-        self._add(seen, judgement, schedule, is_advisory=True, is_random=True)
-
-    def _observe(self, conditions: Conditions) -> Observation:
-        seen = observe(self._cluster, self._options, self._schema, conditions, self._clean.stated)
-        return seen.compared(*self._raw, self._options.tables)
+    def _observe(
+        self,
+        conditions: Conditions,
+        cluster: ThrowawayCluster | None = None,
+        cancelled: threading.Event | None = None,
+    ) -> Observation:
+        options, stated = self._options, self._clean.stated
+        seen = observe(cluster or self._cluster, options, self._schema, conditions, stated, self._unused, cancelled)
+        return seen.compared(*self._raw, options.tables)
 
     # --- the report ----------------------------------------------------------------------------------------------
 
@@ -262,48 +289,36 @@ class _Verification:
         if note not in self.report.notes:
             self.report.notes.append(note)
 
-    def _add(
-        self,
-        seen: Observation,
-        judgement: Judgement,
-        schedule: Schedule = (),
-        *,
-        is_advisory: bool = False,
-        is_random: bool = False,
-    ) -> bool:
-        """Add a run to the report, and return True if it passed."""
-        run = self._run(schedule, judgement, is_random=is_random)
-        run = replace(
-            run,
-            exit_status=seen.exit.status,
-            program_seconds=round(seen.exit.seconds, 3),
-            restarts=seen.exit.restarts,
-        )
-        if not judgement.passed:
-            statements = tuple(each.summary() for each in seen.history.statements)
-            run = replace(
-                run, output=redacted(seen.exit.output), steps=tuple(seen.history.steps), statements=statements
-            )
-        is_noted = judgement.is_unfinished and (
-            is_advisory or (judgement.is_due_to_lag and not (self._is_exact or schedule[0].is_lag))
-        )
-        (self.report.unjudged if is_noted else self.report.runs).append(run)
-        for table in judgement.error_logs:
-            self._note(f"{table} gets rows only after a fault, as an error log does, and was not compared.")
-        kept = {*judgement.error_logs, *(each.table for each in judgement.differences)}
-        self._scratch.update(dict.fromkeys(name for name in seen.leftovers.contents if name not in kept))
+    def _add(self, result: Result) -> None:
+        (self.report.unjudged if result.is_noted else self.report.runs).append(result.run)
+        for note in result.notes:
+            self._note(note)
+        self._scratch.update(dict.fromkeys(result.scratch))
+        self._no_failover = self._no_failover or result.no_failover
+
+    def _add_clean(self, seen: Observation, judgement: Judgement) -> bool:
+        """Add a run without faults to the report, and return True if it passed."""
+        self._add(judged(self._options, seen, judgement))
         return judgement.passed
 
-    def _run(self, schedule: Schedule, judgement: Judgement, *, is_random: bool = False) -> Run:
-        text = ",".join(map(str, schedule)) if is_random or self._options.schedule else ""
-        fault, position, statement = SEVERAL if text else "", 0, 0
-        if len(schedule) == 1:
-            fault, position, statement = schedule[0].fault.name, schedule[0].position, schedule[0].statement
-        repeat = self._options.repeat_command(fault, position, statement, text)
-        found = tuple(judgement.differences)
-        return Run(
-            fault, position, judgement.verdict, repeat, judgement.cause, found, statement=statement, schedule=text
-        )
+
+def _is_at_insert(task: Task, fault: Fault) -> bool:
+    return not task.is_random and bool(task.schedule[0].position) and task.schedule[0].fault == fault
+
+
+def _digest(options: Options, schema: str) -> str:
+    """Identify a verification, without what may differ between its machines and without credentials."""
+    common = replace(options, port=0, native_port=0, no_config=False)
+    choice = (options.faults, options.positions, options.statements, options.max_positions, options.schedule)
+    parts = (__version__, common.repeat_command("", 0), choice, options.explore, options.seed)
+    return sha256(repr((*parts, redacted(schema))).encode()).hexdigest()[:16]
+
+
+def _is_sequential(clean: Observation) -> bool:
+    """Return True if the program waits for each statement and its rows, so that no two can share a flush."""
+    pairs = pairwise(clean.history.statements)
+    is_queued = any(each.is_unconfirmed or each.is_queued for each in clean.attempts)
+    return not is_queued and all(one.ended is not None and one.ended <= other.started for one, other in pairs)
 
 
 def _depends_on_time(clean: Observation, again: Observation) -> bool:

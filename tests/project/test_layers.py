@@ -19,9 +19,10 @@ PACKAGES = {
         access client formats sql ingest cluster inspector faults endpoints daemons
         simulation.__init__ simulation.world simulation.model simulation.harness simulation.faults
         simulation.properties simulation.workloads simulation.ingest simulation.scenarios simulation.runners
-        simulation.rehearsal simulation.reports testing.replica_host testing.replica_set testing.cluster
+        simulation.rehearsal simulation.reports
+        testing.stored_schema testing.replica_host testing.replica_set testing.cluster
         verify.__init__ verify.options verify.report verify.reports verify.tables verify.run verify.judging
-        verify.plan verify.notes verify.experiment verify.verification
+        verify.plan verify.notes verify.experiment verify.results verify.jobs verify.verification verify.merging
         cli.__init__ cli.output cli.actions cli.commands cli.main cli.entry testing __main__
     """,
 }

@@ -1,10 +1,10 @@
-"""Implementation of `chsim verify`."""
+"""Implementation of `chsim verify` and `chsim merge-reports`."""
 
 from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -17,6 +17,7 @@ from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.formats.sql_text import read_sql
 from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.terminal.interrupts import interrupted_once
+from clickhouse_sim.verify.merging import merged, parse_part
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.report import Report
 from clickhouse_sim.verify.reports.html_report import html_page
@@ -30,9 +31,20 @@ _NO_OUTPUT = logging.NullHandler()
 
 def run_verify(options: Options, junit: Path | None, html: Path | None, *, as_json: bool) -> int:
     """Print the report and return the exit code. Raises UsageError, since exit code 1 means wrong rows."""
+    with _usage_errors(), interrupted_once(), progress_bar("starting") as progress:
+        report = report_of(options, junit, html, progress)
+    return _publish(report, junit, html, as_json=as_json)
+
+
+def run_merge(files: Sequence[Path], junit: Path | None, html: Path | None, *, as_json: bool) -> int:
+    """As `run_verify`, for the reports of all parts of `--split`."""
     with _usage_errors():
-        with interrupted_once(), progress_bar("starting") as progress:
-            report = report_of(options, junit, html, progress)
+        report = merged({str(path): parse_part(str(path), path.read_bytes()) for path in files})
+    return _publish(report, junit, html, as_json=as_json)
+
+
+def _publish(report: Report, junit: Path | None, html: Path | None, *, as_json: bool) -> int:
+    with _usage_errors():
         write(f"{json.dumps(report.record())}\n" if as_json else report_text(report))
     write_reports(report, junit, html)
     return report.verdict.exit_code

@@ -1,7 +1,8 @@
-"""The `verify` and `fault` commands."""
+"""The `verify`, `merge-reports` and `fault` commands."""
 
 from __future__ import annotations
 
+import re
 import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -28,6 +29,16 @@ _TOML_FILE = "verify.toml"
 _delay = click.option(
     "--delay", type=FiniteRange(0, 3000), default=5.0, show_default=True, help="Seconds that slow-response waits."
 )
+_format = click.option(
+    "--format",
+    "output",
+    type=click.Choice(["pretty", "json"]),
+    default="pretty",
+    show_default=True,
+    help="Format of stdout.",
+)
+_junit = click.option("--junit", type=_OUTPUT_FILE, help="Also write a JUnit XML report.")
+_html = click.option("--html", type=_OUTPUT_FILE, help="Also write an HTML report.")
 
 
 def _fault_names(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
@@ -69,6 +80,15 @@ def _table_names(context: click.Context, option: click.Parameter, values: tuple[
     if "" in names:
         raise click.BadParameter("a table name is empty.")
     return names
+
+
+def _part(context: click.Context, option: click.Parameter, value: str | None) -> tuple[int, int] | None:
+    if value is None:
+        return None
+    found = re.fullmatch(r"([0-9]{1,4})/([0-9]{1,4})", value.strip())
+    if not (found and 1 <= int(found[1]) <= int(found[2])):
+        raise click.BadParameter(f"{value!r} is not I/N with I from 1 to N, such as 2/3.")
+    return int(found[1]), int(found[2])
 
 
 def _load_config(context: click.Context, option: click.Parameter, value: Any) -> Any:
@@ -237,6 +257,19 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     help="Sample this many inserts or statements for each fault.",
 )
 @click.option("--seed", type=int, default=0, show_default=True, help="Seed of that sample and of --explore.")
+@click.option(
+    "--jobs",
+    type=click.IntRange(1, 32),
+    default=1,
+    show_default=True,
+    help="Run this many copies of the program at once, each on its own cluster. They must share no files.",
+)
+@click.option(
+    "--split",
+    callback=_part,
+    metavar="I/N",
+    help="Run only part I of N of the faults. chsim merge-reports joins the JSON reports of all parts.",
+)
 @click.option("--replicas", type=click.IntRange(1, 32), default=3, show_default=True, help="Replicas in each shard.")
 @click.option("--shards", type=click.IntRange(1, 32), help="Number of shards. Default: 1.")
 @click.option(
@@ -276,16 +309,9 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     show_default=True,
     help="An outage ends after this many seconds at the latest.",
 )
-@click.option(
-    "--format",
-    "output",
-    type=click.Choice(["pretty", "json"]),
-    default="pretty",
-    show_default=True,
-    help="Format of stdout.",
-)
-@click.option("--junit", type=_OUTPUT_FILE, help="Also write a JUnit XML report.")
-@click.option("--html", type=_OUTPUT_FILE, help="Also write an HTML report.")
+@_format
+@_junit
+@_html
 @click.option(
     "--no-config", is_flag=True, is_eager=True, callback=_load_config, help="Do not read options from a file."
 )
@@ -324,6 +350,26 @@ def verify(context: click.Context, /, output: str, junit: Path | None, html: Pat
     from clickhouse_sim.cli.actions.verify import run_verify
 
     raise click.exceptions.Exit(run_verify(options_of(context), junit, html, as_json=output == "json"))
+
+
+@click.command("merge-reports")
+@click.argument("files", nargs=-1, required=True, type=_INPUT_FILE, metavar="FILE...")
+@_format
+@_junit
+@_html
+def merge_reports(files: tuple[Path, ...], output: str, junit: Path | None, html: Path | None) -> None:
+    """Join the reports of verify --split into one verdict.
+
+    \b
+    chsim verify --split 1/2 --format json -- python loader.py > part1.json
+    chsim verify --split 2/2 --format json -- python loader.py > part2.json
+    chsim merge-reports part1.json part2.json
+
+    The exit codes are those of verify. A missing part, or one with other options, is a usage error.
+    """
+    from clickhouse_sim.cli.actions.verify import run_merge
+
+    raise click.exceptions.Exit(run_merge(files, junit, html, as_json=output == "json"))
 
 
 @click.command()

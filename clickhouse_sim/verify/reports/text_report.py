@@ -31,6 +31,7 @@ def report_lines(report: Report) -> Iterator[str]:
     yield ""
     yield from refusals(report)
     yield from (f"Note: {note}" for note in report.notes)
+    yield from [f"Hint: {report.hint}"] if report.hint else ()
     yield from limits(report)
     yield conclusion(report)
 
@@ -75,9 +76,10 @@ def headline(report: Report) -> str:
 
 
 def conclusion(report: Report) -> str:
+    part = f" in part {report.split.part} of {report.split.parts}" if report.split else ""
     if report.verdict is Verdict.EXACTLY_ONCE:
-        return f"PASSED: every row was stored exactly once in all {len(report.runs)} runs."
-    return f"{'FAILED' if report.verdict.exit_code == 1 else 'NOT VERIFIED'}: {tally(report.runs)}."
+        return f"PASSED{part}: every row was stored exactly once in all {len(report.runs)} runs."
+    return f"{'FAILED' if report.verdict.exit_code == 1 else 'NOT VERIFIED'}{part}: {tally(report.runs)}."
 
 
 def run_lines(run: Run) -> Iterator[str]:

@@ -177,7 +177,9 @@ class Faults:
         self._mark(statement, fault, attempt, server)
         self._lag.begin()
         is_sent_later = attempt and attempt.is_queued and statement.ended is not None
-        if self._conditions.next_second and not (is_sent_later or (attempt and fault.point in _BEFORE_STORING)):
+        has_written = not all(each.is_read for each in self._history.statements)
+        is_early = is_sent_later or (attempt and fault.point in _BEFORE_STORING)
+        if self._conditions.next_second and has_written and not is_early:
             await asyncio.sleep(1 - time.time() % 1)
         if fault.effect is Effect.DELAY:
             return await self._delay(statement)

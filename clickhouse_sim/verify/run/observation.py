@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import threading
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -17,7 +18,7 @@ from clickhouse_sim.verify.run.program import Exit, Program
 from clickhouse_sim.verify.run.recording import RecordingServer, load_dictionaries, observed
 from clickhouse_sim.verify.run.schedule import Conditions
 from clickhouse_sim.verify.run.trial import Trial
-from clickhouse_sim.verify.tables.contents import Tables, read_tables
+from clickhouse_sim.verify.tables.contents import Tables, Unused, read_tables
 from clickhouse_sim.verify.tables.expectations import Stated, check_stated
 from clickhouse_sim.verify.tables.table_choice import selected, without_scratch
 from replica.api.errors import ClickHouseError
@@ -67,9 +68,18 @@ class Observation:
 
 
 def observe(
-    cluster: ThrowawayCluster, options: Options, schema: str, conditions: Conditions, first: Stated | None
+    cluster: ThrowawayCluster,
+    options: Options,
+    schema: str,
+    conditions: Conditions,
+    first: Stated | None,
+    unused: Unused | None = None,
+    cancelled: threading.Event | None = None,
 ) -> Observation:
-    """`first` is as for `check_stated`. Raises BadOptions if the schema, the setup or the command cannot run."""
+    """Raises BadOptions if the schema, the setup or the command cannot run.
+
+    See `check_stated` for `first`, `read_tables` for `unused`, and `Program` for `cancelled`.
+    """
     trial = Trial(options, conditions, lambda: program.kill_and_restart())
     program: Program = Program(
         options.command,
@@ -82,6 +92,7 @@ def observe(
             options, cluster, trial.history.statements, lambda: cluster.call(trial.catch_up()), conditions.backoff
         ),
         folder=options.workdir,
+        cancelled=cancelled,
     )
     try:
         cluster.reset(partial(RecordingServer, trial), schema=None if options.schema is None else schema)
@@ -91,7 +102,7 @@ def observe(
     tables, stated, problem, is_late = Tables({}, {}), Stated(), "", False
     try:
         writes = cluster.call(_settle(cluster, trial), _SETTLE_SECONDS)
-        tables = read_tables(cluster)
+        tables = read_tables(cluster, unused)
         if first or exit.status == 0:
             stated = check_stated(cluster, options, tables, first)
         is_late = _writes(trial) > writes

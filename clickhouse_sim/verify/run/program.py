@@ -8,6 +8,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -24,6 +25,7 @@ from clickhouse_sim.verify.run.watchdog import Watchdog, watchdog
 _OUTPUT_BYTES = 16_000  # a Java exception's message precedes a long stack trace
 _SETUP_LINES = 20
 _POLL_SECONDS = 0.02
+_EXIT_POLL_SECONDS = 0.005
 _TERMINATED = (0, -signal.SIGTERM, 128 + signal.SIGTERM)
 
 
@@ -57,7 +59,8 @@ class Program:
     """One run of a command, which may include restarts. On success, it waits for its background processes.
 
     `timeout` applies separately to the setup, each start, and a daemon's shutdown. With `restart`, up to
-    `max_restarts` exits with an error are followed by another start. `folder` is the working directory.
+    `max_restarts` exits with an error are followed by another start. `folder` is the working directory. Once
+    `cancelled` is set, `run` kills the program and raises CancelledError.
     """
 
     def __init__(
@@ -71,6 +74,7 @@ class Program:
         setup: str = "",
         should_stop: StopCondition | None = None,
         folder: Path | None = None,
+        cancelled: threading.Event | None = None,
     ) -> None:
         self._command = command
         self._environment = environment
@@ -79,6 +83,7 @@ class Program:
         self._setup = setup
         self._should_stop = should_stop
         self._folder = folder
+        self._cancelled = cancelled or threading.Event()
         self._current: _Start | None = None
         self._was_killed = False
         self._killing = threading.Lock()  # a restarted program must not be found by the search for the killed one
@@ -128,7 +133,7 @@ class Program:
                 )
             except OSError as problem:
                 raise BadOptions(f"Cannot run {command[0]}: {problem.strerror}. Check the command after --") from None
-            start = self._current = _Start(process, finder, self._timeout)
+            start = self._current = _Start(process, finder, self._timeout, self._cancelled)
             self._was_killed = False
         try:
             watcher.follow(process.pid)
@@ -159,19 +164,20 @@ class _Start:
     process: subprocess.Popen[bytes]
     finder: ProcessFinder
     timeout: float
+    cancelled: threading.Event
 
     def wait(self, successes: Collection[int] = (0,)) -> Exit:
         deadline = time.monotonic() + self.timeout
-        try:
-            status = self.process.wait(self.timeout)
-        except subprocess.TimeoutExpired:
-            return Exit(None)
+        while (status := self.process.poll()) is None:
+            if time.monotonic() > deadline:
+                return Exit(None)
+            self._sleep(_EXIT_POLL_SECONDS)
         if status not in successes:
             return Exit(status)
         while running := self.finder.running(self.process.pid):
             if time.monotonic() > deadline:
                 return Exit(None, left_running=_names(running))
-            time.sleep(_POLL_SECONDS)
+            self._sleep(_POLL_SECONDS)
         return Exit(0)
 
     def stop_when(self, should_stop: StopCondition) -> Exit:
@@ -184,8 +190,12 @@ class _Start:
                 now = time.monotonic()
                 self.finder.terminate(self.process.pid)
                 return replace(self.wait(_TERMINATED), stopped_at=now, never_reached=not is_met)
-            time.sleep(_POLL_SECONDS)
+            self._sleep(_POLL_SECONDS)
         return Exit(status)
+
+    def _sleep(self, seconds: float) -> None:
+        if self.cancelled.wait(seconds):
+            raise CancelledError
 
     def kill(self) -> None:
         self.finder.kill(self.process.pid)

@@ -55,6 +55,7 @@ class Conditions:
     """With `next_second`, a fault waits for the clock to advance, so that a timestamp in a retry has changed.
 
     Without `deduplicates`, every block is stored. A daemon gets at least `backoff` seconds for a retry.
+    With `flushes_at_once`, an asynchronous insert that the program waits for does not wait for others to join it.
     See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
     """
 
@@ -62,6 +63,7 @@ class Conditions:
     staleness: Staleness = Staleness.NONE
     routing: str = "sticky"
     next_second: bool = False
+    flushes_at_once: bool = False
     deduplicates: bool = True
     backoff: float = 0.0
     vocabulary: Set[str] | None = None

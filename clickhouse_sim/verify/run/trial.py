@@ -218,6 +218,12 @@ class Trial:
                 deduplicate_insert=DeduplicateInsert.DISABLE,
                 deduplicate_insert_select=DeduplicateInsertSelect.DISABLE,
             )
+        if self.conditions.flushes_at_once and options.async_insert and options.wait_for_async_insert:
+            attempt.options = replace(
+                attempt.options,
+                async_insert_busy_timeout_min_ms=min(1, options.async_insert_busy_timeout_min_ms),
+                async_insert_busy_timeout_max_ms=min(1, options.async_insert_busy_timeout_max_ms),
+            )
         attempt.statement, attempt.number = statement.number, len(self.history.attempts) + 1
         self.history.attempts.append(attempt)
         statement.attempts.append(attempt)

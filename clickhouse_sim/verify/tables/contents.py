@@ -28,6 +28,7 @@ from replica.api.commands import QUEUE_ENGINES, CreateSpecialTable
 from replica.protocol.quoting import backquote
 from replica.schema import TableSchema
 from replica.schema.virtual_columns import with_part
+from replica.state.replicated import TableState
 
 Rows = Counter[tuple[str, ...]]
 
@@ -93,7 +94,15 @@ class Tables:
         return self.views.get(table, table)
 
 
-def read_tables(cluster: ThrowawayCluster) -> Tables:
+Unused = dict[tuple[str, ...], tuple[Contents, tuple[str, ...]]]
+"""The contents and partition columns of tables that no request has needed, by their UUIDs on all servers."""
+
+
+def read_tables(cluster: ThrowawayCluster, unused: Unused | None = None) -> Tables:
+    """A table that is still as the stored schema left it is read only once for each `unused`."""
+    unused, deferred = {} if unused is None else unused, _deferred(cluster)
+    known = {name: unused[uuids] for name, uuids in deferred.items() if uuids in unused}
+    names: dict[TableName, str] = {}
     contents: dict[str, Contents] = {}
     views: dict[str, str] = {}
     distributed: set[str] = set()
@@ -116,7 +125,10 @@ def read_tables(cluster: ThrowawayCluster) -> Tables:
                 if found := cluster.replicas.host(replica).server.views.distributed.get((name.database, name.table)):
                     targets[shown] = ".".join(found.target)
                 continue
-            views[str(name)] = shown
+            views[str(name)] = names[name] = shown
+            if name in known:
+                contents[shown], partition_columns[shown] = known[name]
+                continue
             storage = source.describe(name)
             schema, roles, unmerged = storage.schema.stored, Roles(), None
             if final := engine.removeprefix("Replicated") not in ("MergeTree", "Memory", "Join", "Set"):
@@ -136,12 +148,24 @@ def read_tables(cluster: ThrowawayCluster) -> Tables:
                 held[shown][replica] = _Held(name, storage, rows, before_merges)
     for shown, copies in held.items():
         contents[shown] = _whole(cluster, contents[shown], copies)
+    for name in deferred.keys() & names.keys():
+        unused[deferred[name]] = contents[names[name]], partition_columns[names[name]]
     for shown, target in targets.items():
         for _ in targets:  # it may name another Distributed table
             target = targets.get(target, target)
         views[shown] = views.get(target, target)
     others = (tuple(sorted(each)) for each in (without_effect, keeper_maps))
     return Tables(contents, views, tuple(sorted(distributed)), partition_columns, *others)
+
+
+def _deferred(cluster: ThrowawayCluster) -> dict[TableName, tuple[str, ...]]:
+    """Return the UUIDs of each table that all servers have and none has started."""
+    uuids: dict[TableName, list[str]] = defaultdict(list)
+    for replica in cluster.urls:
+        for table in cluster.replicas.host(replica).server.stored_tables():
+            if isinstance(table, TableState) and table.environment.startup.defers(table.znodes.table.root):
+                uuids[TableName(table.database, table.name)].append(table.uuid)
+    return {name: tuple(each) for name, each in uuids.items() if len(each) == len(cluster.urls)}
 
 
 @dataclass(frozen=True, slots=True)

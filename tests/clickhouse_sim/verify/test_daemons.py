@@ -82,8 +82,8 @@ def test_another_process_is_neither_awaited_nor_killed(monkeypatch):
 def test_an_insert_during_the_comparison_is_inconclusive(verify, monkeypatch):
     read_tables = observation.read_tables
 
-    def read_before_an_insert(cluster):
-        tables = read_tables(cluster)
+    def read_before_an_insert(cluster, unused):
+        tables = read_tables(cluster, unused)
         urlopen(cluster.url, b"INSERT INTO events (id) VALUES (7)").close()
         return tables
 
