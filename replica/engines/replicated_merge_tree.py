@@ -60,6 +60,7 @@ class ReplicatedTable(TableWithParts[TableState]):
     def __init__(self, server: ServerShare, definition: CreateTable, macros: dict[str, str]) -> None:
         """Raises the ClickHouseError of whatever is wrong in the definition."""
         super().__init__(TableState(server, definition, replica_znodes(definition, macros)))
+        self._is_loaded = False
 
     @property
     def creator_info(self) -> str:
@@ -83,8 +84,10 @@ class ReplicatedTable(TableWithParts[TableState]):
         state.definition = replace(state.definition, metadata_version=schema.version, column_ids=schema.ids)
 
     async def load(self) -> None:
-        """Find the parts on the disk: they can be read from then on."""
-        await self.state.store.load(self.state.now())
+        """Find the parts on the disk: they can be read from then on. A deferred table has none."""
+        if not self.is_deferred:
+            await self.state.store.load(self.state.now())
+            self._is_loaded = True
 
     def begin(self, tasks: asyncio.TaskGroup, host: Host, identifier: str, *, forced: bool = False) -> None:
         """Run in the task group until `shut_down`, or until that is cancelled; `forced` as for `check_up_parts`."""
@@ -119,6 +122,8 @@ class ReplicatedTable(TableWithParts[TableState]):
     async def run(self, host: Host, identifier: str, *, forced: bool = False) -> None:
         """Be a replica under every session, until cancelled."""
         await self.state.environment.startup.wait_until_needed(self.state.znodes.table.root)
+        if not self._is_loaded:
+            await self.load()
         await self._attach(forced)
         await keep_active(self.state, host, identifier)
 

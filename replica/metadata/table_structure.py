@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 
 from replica.api.commands import CreateTable, TableDefinition
 from replica.api.errors import IncompatibleColumns, MetadataMismatch, ThereIsNoColumn
@@ -35,6 +36,20 @@ def compile_schema(definition: TableDefinition) -> TableSchema:
 
 
 @dataclass(frozen=True, slots=True)
+class _ByText:
+    """Makes a definition hashable."""
+
+    text: str
+    definition: CreateTable = field(compare=False)
+
+
+@lru_cache(maxsize=4096)
+def _compiled(key: _ByText) -> TableStructure:
+    """The servers of a throwaway cluster load the same definitions at every start."""
+    return TableStructure._compile(key.definition)
+
+
+@dataclass(frozen=True, slots=True)
 class TableStructure:
     """Columns, keys and settings, compiled. The fields after `ttl_rules` are text for the `metadata` znode."""
 
@@ -55,6 +70,10 @@ class TableStructure:
     @staticmethod
     def from_definition(definition: CreateTable) -> TableStructure:
         """Raises ClickHouseError for an invalid definition. May call the SQL engine, which blocks."""
+        return _compiled(_ByText(repr(definition), definition))
+
+    @staticmethod
+    def _compile(definition: CreateTable) -> TableStructure:
         schema = compile_schema(definition)
         settings = MergeTreeSettings.from_text(definition.settings)
         nullable, floats = bool(settings.allow_nullable_key), bool(settings.allow_floating_point_partition_key)

@@ -158,6 +158,7 @@ class Startup:
         return True
 
     def defers(self, zookeeper_path: str) -> bool:
+        """Return True for a table that is waiting to be needed. Only one without parts may wait."""
         return False
 
     async def wait_until_needed(self, zookeeper_path: str) -> None:

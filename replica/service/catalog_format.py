@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import asdict
+from functools import lru_cache
 
 from replica.api.commands import (
     CreateAlias,
@@ -77,6 +78,7 @@ def decode_entities(data: bytes, path: str) -> list[Entity]:
         return [from_record(Entity, each) for each in versioned_json.decode(data, FORMAT_VERSION)["entities"]]
 
 
+@lru_cache(maxsize=4096)  # a throwaway cluster reads the same files at every start
 def decode_definition(data: bytes, path: str) -> Entry:
     """Parse the file at `path`. Raises UnknownFormatVersion and CorruptedData."""
     with _reading(path):

@@ -1,6 +1,6 @@
 """What an operator holds on one table with SYSTEM STOP, until SYSTEM START or the end of the process.
 
-ClickHouse: ActionBlocker.h. A stopped action does not begin any more; what is running is refused at its commit.
+ClickHouse: ActionBlocker.h. A stopped action does not begin; what is running is refused at its commit.
 """
 
 from __future__ import annotations
@@ -21,24 +21,24 @@ _REFUSALS = {
 
 
 class Blockers:
-    """The switches of one table; everything goes until it is stopped."""
+    """The switches of one table; every action runs until it is stopped."""
 
     def __init__(self) -> None:
-        self._going = {action: asyncio.Event() for action in Action}
-        for going in self._going.values():
-            going.set()
+        self._stopped: dict[Action, asyncio.Event] = {}  # each is set when its action starts again
 
     def is_stopped(self, action: Action) -> bool:
-        return not self._going[action].is_set()
+        return action in self._stopped
 
     def stop(self, action: Action) -> None:
-        self._going[action].clear()
+        self._stopped.setdefault(action, asyncio.Event())
 
     def start(self, action: Action) -> None:
-        self._going[action].set()
+        if started := self._stopped.pop(action, None):
+            started.set()
 
     async def wait_until_going(self, action: Action) -> None:
-        await self._going[action].wait()
+        if started := self._stopped.get(action):
+            await started.wait()
 
     def check(self, action: Action) -> None:
         """Raises Aborted while the action is stopped."""
