@@ -89,10 +89,13 @@ class Lane:
             self._broken = True
         if self._broken or delay is None:
             return
+        self._waiting.append(arrive)
+        if not (delay or self._last_arrival):  # a network without latency needs no timers
+            self._loop.call_soon(self._arrive, context=self._context)
+            return
         arrival = self._loop.time() + delay
         if arrival > self._last_arrival:
             self._last_arrival = arrival
-        self._waiting.append(arrive)
         self._loop.call_at(self._last_arrival, self._arrive, context=self._context)
 
     def send_out_of_order(self, message: Message, arrive: Callable[[], None]) -> None:

@@ -8,10 +8,9 @@ untouched znodes adopts them.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from dataclasses import replace
 
-from coordinator.api import BadVersion, MultiFailed, NodeExists, NoNode, Operation, Set
+from coordinator.api import BadVersion, Create, MultiFailed, NodeExists, NoNode, Operation, Set
 from replica.api.errors import AllReplicasLost, ReplicaAlreadyExists
 from replica.keeper.column_ids import read_column_ids, record_column_ids
 from replica.keeper.session import ServerSession, ensure_path
@@ -42,7 +41,6 @@ async def create_or_join(
     ReplicaAlreadyExists when another server holds this replica's name, and CoordinationError.
     """
     table = znodes.table
-    await ensure_path(session, table.root.rsplit("/", 1)[0])
     for _ in range(_TRIES):
         if await session.exists(table.replicas) is not None:
             return await _join(session, znodes, structure, creator_info)
@@ -51,6 +49,7 @@ async def create_or_join(
             if await session.exists(table.dropped) is not None:
                 await asyncio.sleep(_SECONDS_BETWEEN_LOOKS)  # another server is removing it
             continue
+        await ensure_path(session, table.root.rsplit("/", 1)[0])
         contents = _contents(
             structure, metadata_version=structure.schema.version, is_lost=False, creator_info=creator_info
         )
@@ -152,11 +151,16 @@ def _contents(
 
 async def add_later_znodes(session: ServerSession, znodes: ReplicaZnodes, table_uuid: str) -> None:
     """Make the znodes of newer releases that the table lacks; at creation and at every start."""
-    for path, value in [*later_additions(znodes.table), (znodes.table.table_shared_id, table_uuid)]:
-        with contextlib.suppress(NodeExists):
-            await session.create(path, value.encode())
-    try:
-        await session.multi(leaders(znodes.table))
-    except MultiFailed as failure:
-        if not isinstance(failure.error, NodeExists):
-            raise failure.error from failure
+    table = znodes.table
+    values = [*later_additions(table), (table.table_shared_id, table_uuid)]
+    groups: list[list[Operation]] = [*([Create(path, value.encode())] for path, value in values), leaders(table)]
+    while True:
+        found = await session.get_many([group[0].path for group in groups])
+        missing = [each for group, node in zip(groups, found, strict=True) if node is None for each in group]
+        try:
+            if missing:
+                await session.multi(missing)
+            return
+        except MultiFailed as failure:
+            if not isinstance(failure.error, NodeExists):  # otherwise another replica was faster
+                raise failure.error from failure

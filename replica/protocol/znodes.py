@@ -314,7 +314,7 @@ def _replica_creates(replica: ReplicaZnodes, contents: ReplicaContents) -> list[
 
 
 def later_additions(table: TableZnodes) -> list[tuple[str, str]]:
-    """Znodes that newer releases added: every replica makes the missing ones, one by one, whenever it starts."""
+    """Znodes that newer releases added: every replica makes the missing ones whenever it starts."""
     root = table.root
     return [
         (f"{root}/quorum", ""),
