@@ -12,6 +12,7 @@ import logging
 from collections.abc import Sequence
 from dataclasses import replace
 from enum import Enum
+from itertools import islice
 
 from coordinator.api import (
     BadVersion,
@@ -29,9 +30,11 @@ from replica.api.fault_points import Point
 from replica.keeper.entry_znode import entry_bytes
 from replica.keeper.session import ServerSession
 from replica.merges.candidates import Choice, choices, pace_selection, parts_to_mutate
-from replica.merges.predicate import KeeperMergePredicate, LocalMergePredicate, parse_block_number_locks
+from replica.merges.predicate import ByPartition, KeeperMergePredicate, LocalMergePredicate, parse_block_number_locks
+from replica.merges.search import MergeSearch
 from replica.merges.ttl_selector import background_choices, record_assignment
 from replica.mutations.loading import load_mutations, loading_mutations
+from replica.mutations.rewrite import next_version
 from replica.protocol.log_entry import MERGE_TYPES, EntryType, LogEntry, MergeType
 from replica.protocol.part_name import PartName
 from replica.protocol.znodes import sequence_number
@@ -46,6 +49,7 @@ log = logging.getLogger(__name__)
 
 _FACTOR = 1.2
 _OPTIMIZE_TRIES = 10
+_FIRST_CANDIDATES = 8
 
 
 class Assignment(Enum):
@@ -65,6 +69,7 @@ class MergeAssigner:
         self._session = session
         self._puller = puller
         self._one_at_a_time = asyncio.Lock()
+        self._search = MergeSearch(state, lambda: state.queue.virtual_parts)
 
     # --- by itself -------------------------------------------------------------------------------------------
 
@@ -107,15 +112,15 @@ class MergeAssigner:
         if self._state.blockers.is_stopped(Action.MERGES) or not settings.replicated_can_become_leader:
             return Assignment.NOTHING
         async with self._one_at_a_time:
-            queued = sum(each.entry.type in MERGE_TYPES for each in self._state.queue)
+            queued = self._state.queue.count(*MERGE_TYPES)
             if queued >= settings.max_replicated_merges_in_queue:
                 return Assignment.LIMITED
             max_bytes = max_bytes_to_merge(queued, settings.max_replicated_merges_in_queue, None, settings)
-            with_ttl = sum(each.entry.merge_type is not MergeType.REGULAR for each in self._state.queue)
+            with_ttl = len(self._state.queue) - self._state.queue.count(MergeType.REGULAR)
             most = min(
                 settings.max_replicated_merges_with_ttl_in_queue, settings.max_number_of_merges_with_ttl_in_pool
             )
-            for merge_type, choose in background_choices(self._state, max_bytes, most - with_ttl):
+            for merge_type, choose in background_choices(self._state, self._search, max_bytes, most - with_ttl):
                 assignment, result = await self._assign(choose, Optimize(merge_type=merge_type))
                 if isinstance(result, Assigned) and result.new_part:
                     record_assignment(self._state, merge_type, result.new_part)
@@ -123,38 +128,38 @@ class MergeAssigner:
                     return assignment
             return await self._assign_mutation()
 
-    async def _assign_mutation(self) -> Assignment:
+    async def _assign_mutation(self, most: int = _FIRST_CANDIDATES) -> Assignment:
+        """Assign the first part that needs a mutation. Look beyond the first `most` only if none of them is free."""
         state = self._state
-        queued = sum(each.entry.type is EntryType.MUTATE_PART for each in state.queue)
+        queued = state.queue.count(EntryType.MUTATE_PART)
         if queued >= state.structure.settings.max_replicated_mutations_in_queue:
             return Assignment.LIMITED
         # No part gets ahead of an unfinished ALTER (`getDesiredMutationVersion`): entries that wait for it would fill
         # the queue, and its remaining parts would never be assigned.
         alters = [each for each in state.mutations.unfinished() if each.entry.alter_version >= 0]
-        candidates = {
-            source.name
-            for source, _, _ in parts_to_mutate(state, self._local_predicate())
-            if not any(0 < each.number_in(source.name.partition_id) <= source.name.data_version for each in alters)
-        }
+        candidates = list(islice(parts_to_mutate(state, self._local_predicate(), alters), most))
         if not candidates:
             return Assignment.NOTHING
         waiting = await sequential_quorum_part(self._session, state.znodes.table)
         log_version = await self._puller.pull()
         await load_mutations(state, self._session)
         pinned = await state.pinned_parts(self._session)
-        for source, result, alter_version in parts_to_mutate(state, self._local_predicate()):
-            if source.name in candidates and source.name != waiting and source.name not in pinned:
+        predicate = replace(self._local_predicate(), pinned=pinned)
+        for source in candidates:
+            is_free = source != waiting and source in state.store.active and predicate.why_not_part(source) is None
+            if is_free and (version := next_version(state, source)):
+                result, alter_version = version
                 entry = LogEntry(
                     type=EntryType.MUTATE_PART,
                     create_time=int(state.now()),
                     source_replica=state.znodes.name,
-                    source_parts=(source.name,),
+                    source_parts=(source,),
                     new_part=result,
                     new_part_uuid=state.new_part_uuid(),
                     alter_version=alter_version,
                 )
                 return (await self._append(entry, log_version))[0]
-        return Assignment.NOTHING
+        return await self._assign_mutation(most * most) if len(candidates) == most else Assignment.NOTHING
 
     # --- because somebody asks -------------------------------------------------------------------------------
 
@@ -195,13 +200,12 @@ class MergeAssigner:
         return await self._write_entry([part.name for part in chosen], asked, log_version)
 
     def _local_predicate(self) -> LocalMergePredicate:
-        parts = self._state.queue.virtual_parts
-        return LocalMergePredicate(parts, self._state.mutations.numbers(parts))
+        return LocalMergePredicate(self._state.queue.virtual_parts, ByPartition(self._state.mutations.numbers))
 
     async def _keeper_predicate(self, partitions: list[str]) -> tuple[KeeperMergePredicate, int]:
         """The order of these steps is the proof that no block can be missed: see KeeperMergePredicate."""
         table = self._state.znodes.table
-        previous = self._state.queue.virtual_parts.copy()
+        previous = self._state.queue.virtual_parts.copy(partitions)
         waiting = await sequential_quorum_part(self._session, table)
         committing: dict[str, Sequence[int]] = {}
         for partition in partitions:

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 
-from replica.merges.predicate import MergePredicate, ranges, whole_partition
+from replica.merges.predicate import KeeperMergePredicate, MergePredicate, ranges, whole_partition
 from replica.merges.selector import PartToMerge, select_merge
-from replica.mutations.rewrite import next_version
 from replica.protocol.part_name import PartName
+from replica.state.mutations import Mutation
 from replica.state.optimize import Optimize
 from replica.state.stored_table import StoredTable
-from replica.storage.part_store import StoredPart
 
 Choice = Callable[[MergePredicate], "Sequence[PartToMerge] | str"]
 """Parts that may become one by the predicate, in order, or the reason why there are none."""
@@ -31,20 +30,33 @@ async def pace_selection(table: StoredTable, queue_length: int = 0) -> None:
         await asyncio.sleep(examined * _PAUSE_SECONDS_PER_PART)
 
 
-def parts_to_merge(table: StoredTable) -> list[PartToMerge]:
-    """The parts that are active now."""
-    now = table.now()
-    return [
-        PartToMerge(part.name, part.bytes_on_disk, now - part.modification_time)
-        for part in table.store.active_parts()
-    ]
+def parts_to_merge(table: StoredTable, names: Iterable[PartName]) -> list[PartToMerge]:
+    """Describe these active parts for the selector."""
+    now, parts = table.now(), map(table.store.__getitem__, names)
+    return [PartToMerge(part.name, part.bytes_on_disk, now - part.modification_time) for part in parts]
 
 
-def parts_to_mutate(table: StoredTable, predicate: MergePredicate) -> Iterator[tuple[StoredPart, PartName, int]]:
-    """Yield each unassigned active part that needs a mutation, with the values of `next_version`."""
-    for part in table.store.active_parts() if table.mutations else ():
-        if (version := next_version(table, part.name)) and predicate.why_not_part(part.name) is None:
-            yield part, *version
+def mergeable_ranges(
+    table: StoredTable, predicate: MergePredicate, partition_ids: Iterable[str] | None = None
+) -> list[list[PartToMerge]]:
+    """Return the ranges of active parts in these partitions, by default in all that the predicate can allow."""
+    if partition_ids is None and isinstance(predicate, KeeperMergePredicate):
+        partition_ids = predicate.committing_blocks
+    return ranges(parts_to_merge(table, table.store.active.copy(partition_ids)), predicate)
+
+
+def parts_to_mutate(
+    table: StoredTable, predicate: MergePredicate, alters: Sequence[Mutation] = ()
+) -> Iterator[PartName]:
+    """Yield each unassigned active part that needs a mutation, unless it has passed one of `alters`."""
+
+    def is_due(part: PartName) -> bool:
+        has_passed = any(0 < each.number_in(part.partition_id) <= part.data_version for each in alters)
+        return bool(table.mutations.pending_for(part)) and not has_passed
+
+    if table.mutations:
+        due = table.unmutated_filter.apply(table.store.active, is_due, (table.mutations.fingerprint(), alters))
+        yield from (part for part in due if predicate.why_not_part(part) is None)
 
 
 def choices(table: StoredTable, asked: Optimize) -> list[tuple[str, Choice]]:
@@ -55,27 +67,20 @@ def choices(table: StoredTable, asked: Optimize) -> list[tuple[str, Choice]]:
     if asked.partition_id is not None:
         return [(asked.partition_id, partial(_whole, table, asked.partition_id, asked.final))]
     if asked.final:
-        partitions = sorted({part.name.partition_id for part in table.store.active_parts()})
+        partitions = table.store.active.partition_ids()
         return [(partition, partial(_whole, table, partition, asked.final)) for partition in partitions]
     return [("", partial(_best, table))]
-
-
-def by_itself(table: StoredTable, max_bytes: int) -> Choice:
-    """Return the selector of background merges."""
-    return lambda predicate: (
-        select_merge(ranges(parts_to_merge(table), predicate), max_bytes, table.structure.settings)
-        or "no merge is worthwhile"
-    )
 
 
 def _whole(
     table: StoredTable, partition_id: str, final: bool, predicate: MergePredicate
 ) -> Sequence[PartToMerge] | str:
-    return whole_partition(partition_id, parts_to_merge(table), predicate, final=final)
+    parts = parts_to_merge(table, table.store.active.in_partition(partition_id))
+    return whole_partition(partition_id, parts, predicate, final=final)
 
 
 def _best(table: StoredTable, predicate: MergePredicate) -> Sequence[PartToMerge] | str:
     settings = table.structure.settings
     max_bytes = settings.max_bytes_to_merge_at_max_space_in_pool
-    found = select_merge(ranges(parts_to_merge(table), predicate), max_bytes, settings, aggressive=True)
+    found = select_merge(mergeable_ranges(table, predicate), max_bytes, settings, aggressive=True)
     return found or "no adjacent parts can be merged now"

@@ -8,19 +8,21 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Sequence
+from dataclasses import dataclass
 from functools import partial
 
 from replica.api.commands import Action
 from replica.api.errors import Aborted, ClickHouseError
 from replica.api.fault_points import Point
 from replica.merges.candidates import Choice, choices, pace_selection, parts_to_mutate
-from replica.merges.predicate import LocalMergePredicate
+from replica.merges.predicate import ByPartition, LocalMergePredicate
+from replica.merges.search import MergeSearch
 from replica.merges.ttl_selector import background_choices, record_assignment
 from replica.mutations.non_replicated import MutationBackoff, finish_local_mutations
-from replica.mutations.rewrite import mutated_image
+from replica.mutations.rewrite import mutated_image, next_version
 from replica.protocol.log_entry import MergeType
 from replica.protocol.part_name import PartName
-from replica.protocol.part_set import PartSet
+from replica.protocol.part_set import PartSet, ReadablePartSet
 from replica.runtime.cancellation import to_the_end
 from replica.scheduling.merge_limits import max_bytes_to_merge, max_bytes_to_mutate
 from replica.scheduling.pools import Pool
@@ -33,12 +35,28 @@ from replica.storage.part_store import PartState, StoredPart, TemporaryPart
 log = logging.getLogger(__name__)
 
 
+@dataclass(frozen=True, slots=True)
+class _VirtualParts:
+    """The active parts, with the results of running merges and mutations in place of their sources."""
+
+    active: ReadablePartSet
+    results: ReadablePartSet
+
+    def containing(self, part: PartName) -> PartName | None:
+        active = self.active.containing(part)
+        return self.results.containing(active or part) or active
+
+    def covered_by(self, part: PartName) -> list[PartName]:
+        return list(PartSet([*self.active.covered_by(part), *self.results.covered_by(part)]))
+
+
 class PlainMerges:
     """The merges of one table; no part is in two of them at once."""
 
     def __init__(self, state: PlainState) -> None:
         self._state = state
-        self._results: list[PartName] = []
+        self._results = PartSet()
+        self._search = MergeSearch(state, lambda: self._results)
         self._with_ttl: set[PartName] = set()
         self._ended = asyncio.Event()
         self._failed = False
@@ -68,7 +86,7 @@ class PlainMerges:
             return None
         max_bytes = max_bytes_to_merge(pool.running, pool.capacity, None, state.structure.settings)
         left = state.structure.settings.max_number_of_merges_with_ttl_in_pool - len(self._with_ttl)
-        for merge_type, choose in background_choices(state, max_bytes, left):
+        for merge_type, choose in background_choices(state, self._search, max_bytes, left):
             if not isinstance(found := self._chosen(choose), str):
                 return found, merge_type
         return None
@@ -114,11 +132,14 @@ class PlainMerges:
             self._release(result)
             pool.finish()
 
-        for source, result, _ in parts_to_mutate(state, self._predicate()):
-            has_room = max_bytes_to_mutate(pool.running, pool.capacity, None, state.structure.settings) != 0
-            if has_room and self._mutation_backoff.is_over(source.name, result) and pool.try_start():
-                self._results.append(result)
-                tasks.create_task(self._mutate(source, result)).add_done_callback(partial(end, result))
+        for name in parts_to_mutate(state, self._predicate()):
+            if max_bytes_to_mutate(pool.running, pool.capacity, None, state.structure.settings) == 0:
+                return
+            if (version := next_version(state, name)) and self._mutation_backoff.is_over(name, result := version[0]):
+                if not pool.try_start():
+                    return
+                self._results.add(result)
+                tasks.create_task(self._mutate(state.store[name], result)).add_done_callback(partial(end, result))
 
     async def _mutate(self, source: StoredPart, result: PartName) -> None:
         state = self._state
@@ -166,19 +187,18 @@ class PlainMerges:
     # --- one merge -------------------------------------------------------------------------------------------
 
     def _predicate(self) -> LocalMergePredicate:
-        parts = PartSet([*(part.name for part in self._state.store.active_parts()), *self._results])
-        return LocalMergePredicate(parts, self._state.mutations.numbers(parts))
+        parts = _VirtualParts(self._state.store.active, self._results)
+        return LocalMergePredicate(parts, ByPartition(self._state.mutations.numbers))
 
     def _chosen(self, choose: Choice) -> list[StoredPart] | str:
         """Parts that are in no merge yet, and have none between them that is."""
-        active = {part.name: part for part in self._state.store.active_parts()}
         found = choose(self._predicate())
-        return found if isinstance(found, str) else [active[part.name] for part in found]
+        return found if isinstance(found, str) else [self._state.store[part.name] for part in found]
 
     def _reserve(self, sources: Sequence[StoredPart]) -> PartName:
         """The name of what the parts become; they are in a merge until it is released."""
         result = PartName.merged([part.name for part in sources])
-        self._results.append(result)
+        self._results.add(result)
         return result
 
     def _release(self, result: PartName) -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_right
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Protocol
@@ -32,6 +32,24 @@ class MergePredicate(Protocol):
     def why_not_pair(self, left: PartName, right: PartName) -> str | None: ...
 
 
+class VirtualParts(Protocol):
+    """The parts that exist once all assigned work is done."""
+
+    def containing(self, part: PartName) -> PartName | None: ...
+
+    def covered_by(self, part: PartName) -> list[PartName]: ...
+
+
+class ByPartition(dict[str, Sequence[int]]):
+    """Computes a partition's numbers on first use."""
+
+    def __init__(self, compute: Callable[[str], Sequence[int]]) -> None:
+        self._compute = compute
+
+    def __missing__(self, partition_id: str) -> Sequence[int]:
+        return self.setdefault(partition_id, self._compute(partition_id))
+
+
 @dataclass(frozen=True, slots=True)
 class LocalMergePredicate:
     """What the queue of this replica alone allows.
@@ -40,7 +58,7 @@ class LocalMergePredicate:
     reason for each part that is moving between shards.
     """
 
-    virtual_parts: ReadablePartSet
+    virtual_parts: VirtualParts
     mutation_numbers: Mapping[str, Sequence[int]] = field(default_factory=lambda: MappingProxyType({}))
     pinned: Mapping[PartName, str] = field(default_factory=lambda: MappingProxyType({}))
 
@@ -151,7 +169,7 @@ def _by_name(parts: Iterable[PartToMerge]) -> list[PartToMerge]:
 # --- the rules -----------------------------------------------------------------------------------------------
 
 
-def _assigned_to_another(part: PartName, virtual_parts: ReadablePartSet) -> str | None:
+def _assigned_to_another(part: PartName, virtual_parts: VirtualParts) -> str | None:
     containing = virtual_parts.containing(part)
     if containing == part:
         return None
@@ -173,7 +191,7 @@ def _block_being_inserted(left: PartName, right: PartName, committing: Sequence[
     return f"Block number {committing[position]} is still being inserted between parts {left} and {right}"
 
 
-def _part_between(left: PartName, right: PartName, virtual_parts: ReadablePartSet) -> str | None:
+def _part_between(left: PartName, right: PartName, virtual_parts: VirtualParts) -> str | None:
     first, last = left.max_block + 1, right.min_block - 1
     if first > last:
         return None
@@ -187,7 +205,10 @@ def _part_between(left: PartName, right: PartName, virtual_parts: ReadablePartSe
 
 
 def _mutated_differently(left: PartName, right: PartName, numbers: Mapping[str, Sequence[int]]) -> str | None:
-    known = numbers.get(left.partition_id, ())
+    try:
+        known = numbers[left.partition_id]
+    except KeyError:
+        return None
     of_left, of_right = _mutation_version(left, known), _mutation_version(right, known)
     if of_left == of_right:
         return None

@@ -21,7 +21,8 @@ from replica.protocol.part_name import PartName
 _FIXED_COST = 5 << 20  # opening one more part costs as much as reading so many bytes
 
 _LOWEST_BASE = 2.0
-_PARTS_TO_LOWER_BASE = (10, 50)
+PARTS_OF_LOWEST_BASE = 50
+_PARTS_TO_LOWER_BASE = (10, PARTS_OF_LOWEST_BASE)
 _AGE_TO_LOWER_BASE = 10
 _AGE_OF_LOWEST_BASE = (3600, 30 * 86400)  # of the smallest and of the largest merge
 _LOG_SIZES_TO_LOWER_BASE = (math.log(1 + (1 << 20)), math.log(1 + (100 << 30)))
@@ -52,6 +53,13 @@ def select_merge(
 
     Of equally good choices it is the last. `aggressive` is for OPTIMIZE: hardly any balance is asked for.
     """
+    return scored_merge(ranges, max_bytes, settings, aggressive=aggressive)[1]
+
+
+def scored_merge(
+    ranges: Iterable[PartRange], max_bytes: int, settings: MergeTreeSettings, *, aggressive: bool = False
+) -> tuple[float, list[PartToMerge] | None]:
+    """Return the result of `select_merge` after its score."""
     base = 1 if aggressive else settings.merge_selector_base
     best: list[PartToMerge] | None = None
     best_score = math.inf
@@ -65,7 +73,7 @@ def select_merge(
             run_score = score(end - run.begin, run.bytes, parts[run.begin - 1].bytes if run.begin else 0)
             if run_score <= best_score and allowed(run, len(parts), settings, base):
                 best, best_score = list(parts[run.begin : end]), run_score
-    return best
+    return best_score, best
 
 
 class Run(NamedTuple):

@@ -5,15 +5,19 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from replica.merges.candidates import Choice, by_itself, parts_to_merge
-from replica.merges.predicate import MergePredicate, ranges
+from replica.merges.candidates import Choice, mergeable_ranges
+from replica.merges.predicate import MergePredicate
+from replica.merges.search import MergeSearch
 from replica.merges.selector import PartToMerge
 from replica.protocol.log_entry import MergeType
 from replica.protocol.part_name import PartName
 from replica.state.stored_table import StoredTable
+from replica.storage.part_store import StoredPart
 
 
-def background_choices(table: StoredTable, max_bytes: int, ttl_merges_left: int) -> list[tuple[MergeType, Choice]]:
+def background_choices(
+    table: StoredTable, search: MergeSearch, max_bytes: int, ttl_merges_left: int
+) -> list[tuple[MergeType, Choice]]:
     """Return the kinds of merge to try, in order of priority."""
     if not table.merges_in_background:
         return []
@@ -23,7 +27,7 @@ def background_choices(table: StoredTable, max_bytes: int, ttl_merges_left: int)
         choices.append((MergeType.TTL_DROP, partial(_wholly_expired, table)))
         if not settings.ttl_only_drop_parts:
             choices.append((MergeType.TTL_DELETE, partial(_partly_expired, table, max_bytes)))
-    return [*choices, (MergeType.REGULAR, by_itself(table, max_bytes))]
+    return [*choices, (MergeType.REGULAR, partial(search.choose, max_bytes))]
 
 
 def record_assignment(table: StoredTable, merge_type: MergeType, result: PartName) -> None:
@@ -32,16 +36,25 @@ def record_assignment(table: StoredTable, merge_type: MergeType, result: PartNam
         table.next_ttl_merge[result.partition_id] = table.now() + table.structure.settings.merge_with_ttl_timeout
 
 
+def _with_expired_data(table: StoredTable) -> list[StoredPart]:
+    now = int(table.now())
+
+    def has_expired(name: PartName) -> bool:
+        return any(min(each.min, each.max) <= now for each in table.store[name].ttl)
+
+    return [table.store[name] for name in table.expired_filter.apply(table.store.active, has_expired, now)]
+
+
 def _wholly_expired(table: StoredTable, predicate: MergePredicate) -> Sequence[PartToMerge] | str:
-    times = {part.name: max(each.max for each in part.ttl) for part in table.store.active_parts() if part.ttl}
+    times = {part.name: max(each.max for each in part.ttl) for part in _with_expired_data(table)}
     return _select(table, times, float("inf"), predicate)
 
 
 def _partly_expired(table: StoredTable, max_bytes: int, predicate: MergePredicate) -> Sequence[PartToMerge] | str:
     times = {
         part.name: min(each.min for each in part.ttl)
-        for part in table.store.active_parts()
-        if part.ttl and table.next_ttl_merge.get(part.name.partition_id, 0) <= table.now()
+        for part in _with_expired_data(table)
+        if table.next_ttl_merge.get(part.name.partition_id, 0) <= table.now()
     }
     return _select(table, times, max_bytes, predicate)
 
@@ -53,7 +66,7 @@ def _select(
     expired = {name for name, time in times.items() if time <= table.now()}
     centres = [
         (times[part.name], adjacent, at)
-        for adjacent in ranges(parts_to_merge(table), predicate)
+        for adjacent in mergeable_ranges(table, predicate, {name.partition_id for name in expired})
         for at, part in enumerate(adjacent)
         if part.name in expired and part.bytes <= room
     ]

@@ -23,7 +23,7 @@ async def finalise_mutations(state: TableState, session: ServerSession, puller: 
     """Finish mutations and advance `mutation_pointer`, until the session is lost."""
     pointer, seconds = "", _SHORTEST_SECONDS
     while True:
-        candidates = [each for each in state.mutations.unfinished() if not state.parts_to_do(each)]
+        candidates = [each for each in state.mutations.unfinished() if not state.has_parts_to_do(each)]
         if not candidates and _last_done(state) <= pointer:
             await state.mutations.wait(None)
             continue
@@ -71,7 +71,7 @@ async def _finished(
     return [
         each
         for each in candidates
-        if all(number >= each.number_in(partition) for partition, number in locks) and not state.parts_to_do(each)
+        if all(number >= each.number_in(partition) for partition, number in locks) and not state.has_parts_to_do(each)
     ]
 
 

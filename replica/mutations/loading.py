@@ -44,7 +44,7 @@ async def load_mutations(state: TableState, session: ServerSession, watch: Watch
     async with state.loading_mutations:
         ids = await session.children(state.znodes.table.mutations, watch)
         new = await _read(state, session, [each for each in ids if state.mutations.get(each) is None])
-        await _mark_forgotten(state, session, [*state.mutations, *new])
+        await _mark_forgotten(state, session, new)
         gone = [each for each in state.mutations if each.id not in ids]
         for mutation in gone:
             state.mutations.remove(mutation)
@@ -86,17 +86,21 @@ async def _read(state: TableState, session: ServerSession, ids: list[str]) -> li
     ]
 
 
-async def _mark_forgotten(state: TableState, session: ServerSession, mutations: list[Mutation]) -> None:
+async def _mark_forgotten(state: TableState, session: ServerSession, new: list[Mutation]) -> None:
     """After FORGET PARTITION new parts get low block numbers, but older mutations must not apply to them."""
+    mutations = [*state.mutations, *new]
     if not mutations:
         return
     table = state.znodes.table
     _, stat = await session.get(table.block_numbers)
     if stat.cversion == stat.num_children:
         return  # no partition was ever removed
+    if not new and state.mutations.partitions_checked == (stat.czxid, stat.cversion):
+        return
     names = sorted({name for each in mutations for name in each.entry.block_numbers})
     found = dict(zip(names, await session.get_many(list(map(table.partition, names))), strict=True))
     for each in mutations:
         each.forgotten = frozenset(
             name for name in each.entry.block_numbers if (znode := found[name]) is None or znode[1].czxid > each.czxid
         )
+    state.mutations.partitions_checked = stat.czxid, stat.cversion

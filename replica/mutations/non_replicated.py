@@ -33,7 +33,7 @@ async def load_local_mutations(state: PlainState) -> None:
             await disk.remove(path)
             await disk.fsync_folder(folder)
             continue
-        mutation.is_done = not state.parts_to_do(mutation)
+        mutation.is_done = not state.has_parts_to_do(mutation)
         state.mutations.add(mutation)
         state.skip_block_numbers(number)
 
@@ -78,7 +78,7 @@ async def _create(
 def finish_local_mutations(state: PlainState) -> None:
     """Mark the mutations that no active part needs."""
     for mutation in state.mutations.unfinished():
-        if not state.parts_to_do(mutation):
+        if not state.has_parts_to_do(mutation):
             state.mutations.finish(mutation, state.now())
 
 

@@ -5,8 +5,8 @@ Source of the rules: ClickHouse's `ActiveDataPartSet`.
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Callable, Iterable, Iterator
 from operator import attrgetter
 from typing import Protocol
 
@@ -14,6 +14,10 @@ from replica.api.errors import LogicalError
 from replica.protocol.part_name import PartName
 
 _first_block = attrgetter("min_block")
+_CHANGES_KEPT = 512
+
+Mark = tuple[list[PartName], int]
+"""A moment in the history of one set."""
 
 
 class ReadablePartSet(Protocol):
@@ -29,7 +33,17 @@ class ReadablePartSet(Protocol):
 
     def covered_by(self, part: PartName) -> list[PartName]: ...
 
-    def copy(self) -> PartSet: ...
+    def copy(self, partition_ids: Iterable[str] | None = None) -> PartSet: ...
+
+    def partition_ids(self) -> list[str]: ...
+
+    def in_partition(self, partition_id: str) -> list[PartName]: ...
+
+    def around(self, part: PartName, distance: int) -> list[PartName]: ...
+
+    def mark(self) -> Mark: ...
+
+    def changes_since(self, mark: Mark | None) -> list[PartName] | None: ...
 
 
 class PartSet:
@@ -38,15 +52,18 @@ class PartSet:
     def __init__(self, parts: Iterable[PartName] = ()) -> None:
         # Members of a partition are disjoint, so their order by first block is their order by every block.
         self._partitions: dict[str, list[PartName]] = {}
+        self._ids: list[str] = []  # of the partitions with members, sorted
+        self._count = 0
+        self._changes: list[PartName] = []
         for part in parts:
             self.add(part)
 
     def __iter__(self) -> Iterator[PartName]:
-        for partition_id in sorted(self._partitions):
+        for partition_id in self._ids:
             yield from self._partitions[partition_id]
 
     def __len__(self) -> int:
-        return sum(map(len, self._partitions.values()))
+        return self._count
 
     def __contains__(self, part: object) -> bool:
         return isinstance(part, PartName) and self.containing(part) == part
@@ -60,10 +77,41 @@ class PartSet:
             ((len(members), partition_id) for partition_id, members in self._partitions.items()), default=(0, "")
         )
 
-    def copy(self) -> PartSet:
+    def copy(self, partition_ids: Iterable[str] | None = None) -> PartSet:
+        """Return an independent set with the members of these partitions, by default of all."""
         twin = PartSet()
-        twin._partitions = {partition_id: list(members) for partition_id, members in self._partitions.items()}
+        twin._ids = sorted(self._partitions if partition_ids is None else self._partitions.keys() & partition_ids)
+        twin._partitions = {partition_id: self.in_partition(partition_id) for partition_id in twin._ids}
+        twin._count = sum(map(len, twin._partitions.values()))
         return twin
+
+    def partition_ids(self) -> list[str]:
+        return list(self._ids)
+
+    def in_partition(self, partition_id: str) -> list[PartName]:
+        return list(self._partitions.get(partition_id, ()))
+
+    def around(self, part: PartName, distance: int) -> list[PartName]:
+        """Return the members that overlap the part, and up to `distance` members of its partition on each side."""
+        members = self._partitions.get(part.partition_id, [])
+        start, end = _overlapping(members, part)
+        return members[max(0, start - distance) : end + distance]
+
+    def mark(self) -> Mark:
+        return self._changes, len(self._changes)
+
+    def changes_since(self, mark: Mark | None) -> list[PartName] | None:
+        """Return the parts that were added or removed, without those that an added part replaced.
+
+        Return None if the mark is too old or belongs to another set.
+        """
+        return self._changes[mark[1] :] if mark and mark[0] is self._changes else None
+
+    def _record(self, part: PartName, growth: int) -> None:
+        self._count += growth
+        if len(self._changes) > _CHANGES_KEPT + self._count:  # so rarely that starting over costs O(1) per change
+            self._changes = []
+        self._changes.append(part)
 
     def add(self, part: PartName) -> bool:
         """Put the part in, in place of the members it contains. False, and no change, if a member contains it.
@@ -78,9 +126,12 @@ class PartSet:
                 f"Part {part} intersects {side} part {member}. "
                 "It is a bug or a result of manual intervention in the ZooKeeper data."
             )
+        if part.partition_id not in self._partitions:
+            insort(self._ids, part.partition_id)
         members = self._partitions.setdefault(part.partition_id, [])
         start, end = _overlapping(members, part)
         members[start:end] = [part]
+        self._record(part, 1 - (end - start))
         return True
 
     def intersecting(self, part: PartName) -> PartName | None:
@@ -109,12 +160,38 @@ class PartSet:
             return False
         members = self._partitions[part.partition_id]
         del members[bisect_left(members, part.min_block, key=_first_block)]
+        if not members:
+            del self._partitions[part.partition_id], self._ids[bisect_left(self._ids, part.partition_id)]
+        self._record(part, -1)
         return True
 
     def remove_with_covered(self, part: PartName) -> None:
         """Take out the part and the members it contains; nothing if another member contains it."""
         for member in self.covered_by(part):
             self.remove(member)
+
+
+class PartFilter:
+    """The members of a set that pass a test. Only parts that were added since the last call are tested."""
+
+    def __init__(self) -> None:
+        self._passed = PartSet()
+        self._mark: Mark | None = None
+        self._inputs: object = None
+
+    def apply(self, parts: ReadablePartSet, test: Callable[[PartName], object], inputs: object) -> ReadablePartSet:
+        """`inputs` is all that the test depends on, other than the part. If it changes, every part is tested."""
+        changes = parts.changes_since(self._mark)
+        if changes is None or inputs != self._inputs:
+            self._passed = PartSet(filter(test, parts))
+        else:
+            for part in changes:
+                self._passed.remove_with_covered(part)
+            for part in changes:
+                for member in filter(test, parts.covered_by(part)):
+                    self._passed.add(member)
+        self._mark, self._inputs = parts.mark(), inputs
+        return self._passed
 
 
 def _overlapping(members: list[PartName], part: PartName) -> tuple[int, int]:

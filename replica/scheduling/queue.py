@@ -15,7 +15,7 @@ from itertools import chain
 from types import MappingProxyType
 
 from replica.api.errors import LogicalError
-from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, PART_PRODUCING_TYPES, EntryType, LogEntry
+from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, PART_PRODUCING_TYPES, EntryType, LogEntry, MergeType
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartSet, ReadablePartSet
 from replica.scheduling.execution_order import NOT_HELD, ExecutionOrder
@@ -75,6 +75,7 @@ class ReplicationQueue:
         self.order: ExecutionOrder[QueuedEntry] = ExecutionOrder()
         self.last_selection: tuple[float, tuple[int, ...]] = 0, ()  # its time, and the limits of backoffs
         self._source_counts: Counter[PartName] = Counter()
+        self._kinds: Counter[EntryType | MergeType] = Counter()
         self._current_parts = PartSet(parts)
         self._virtual_parts = self._current_parts.copy()
         self._future_parts: dict[PartName, QueuedEntry] = {}
@@ -97,6 +98,10 @@ class ReplicationQueue:
 
     def __getitem__(self, znode_name: str) -> QueuedEntry:
         return self._entries[znode_name]
+
+    def count(self, *kinds: EntryType | MergeType) -> int:
+        """Return the number of entries of these types, or of these merge types."""
+        return sum(self._kinds[kind] for kind in kinds)
 
     @property
     def current_parts(self) -> ReadablePartSet:
@@ -176,6 +181,7 @@ class ReplicationQueue:
             self._pending_drop_parts[znode_name] = _drop_range(entry)
         self._entries[znode_name] = queued
         self._source_counts.update(entry.source_parts)
+        self._kinds.update((entry.type, entry.merge_type))
         self.order.add(queued, first=entry.drop_range is not None)
         if entry.type in INSERT_TYPES:
             self._insert_times.add(znode_name, entry.create_time)
@@ -330,6 +336,7 @@ class ReplicationQueue:
         if self._entries.get(queued.znode_name) is not queued:
             raise LogicalError(f"Can't find {queued.znode_name} in the memory queue. It is a bug.")
         del self._entries[queued.znode_name]
+        self._kinds.subtract((queued.entry.type, queued.entry.merge_type))
         for part in queued.entry.source_parts:
             self._source_counts[part] -= 1
             if not self._source_counts[part]:

@@ -6,7 +6,7 @@ ClickHouse: ReplicatedMergeTreeQueue.h, `MutationStatus`; StorageMergeTree.h, `c
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -37,6 +37,7 @@ class Mutation:
     is_done: bool = False
     finish_time: float = 0
     failure: Failure | None = None
+    last_to_do: PartName | None = None  # see `StoredTable.has_parts_to_do`
 
     def number_in(self, partition_id: str) -> int:
         """Return its block number, or 0, which is above no part, if it does not cover the partition."""
@@ -53,6 +54,7 @@ class Mutations:
     def __init__(self) -> None:
         self._by_id: dict[str, Mutation] = {}
         self._changed = asyncio.Event()
+        self.partitions_checked: tuple[int, int] | None = None  # czxid and cversion of `block_numbers`
 
     def __iter__(self) -> Iterator[Mutation]:
         return iter(list(self._by_id.values()))
@@ -73,10 +75,13 @@ class Mutations:
         """Return the mutations that turn one part into the other."""
         return [each for each in self.pending_for(source) if not each.is_pending_for(result)]
 
-    def numbers(self, parts: Iterable[PartName]) -> dict[str, list[int]]:
-        """Return the ascending block numbers in the partitions of these parts, for a merge predicate."""
-        partitions = sorted({part.partition_id for part in parts}) if self else []
-        return {name: [number for each in self if (number := each.number_in(name))] for name in partitions}
+    def numbers(self, partition_id: str) -> list[int]:
+        """Return the ascending block numbers in the partition."""
+        return [number for each in self if (number := each.number_in(partition_id))]
+
+    def fingerprint(self) -> object:
+        """Return a value that changes whenever a mutation is added, removed or finished, or loses a partition."""
+        return [(each, each.forgotten, each.is_done) for each in self]
 
     def add(self, mutation: Mutation) -> None:
         self._by_id[mutation.id] = mutation

@@ -31,6 +31,7 @@ from replica.keeper.part_moves import read_pins
 from replica.keeper.replica_list import ReplicaList
 from replica.keeper.session import ServerSession
 from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartFilter
 from replica.protocol.znodes import ReplicaZnodes
 from replica.scheduling.queue import ReplicationQueue
 from replica.state.mutations import Mutation
@@ -77,6 +78,7 @@ class TableState(StoredTable):
         self._optimizer: Optimizer | None = None
         self._puller: Puller | None = None
         self._readonly_reason = "it is starting"
+        self._uuid_filter = PartFilter()
 
     def check_part(self, name: PartName, delay_seconds: float = 0) -> None:
         """Schedule a check of a missing or suspect part, unless it is being dropped."""
@@ -95,27 +97,44 @@ class TableState(StoredTable):
 
     def parts_to_do(self, mutation: Mutation) -> list[PartName]:
         """Parts that the queue will produce count too, in place of those that they cover."""
+        queued = set(self._queued_to_do(mutation))
+        parts = {*queued, *filter(mutation.is_pending_for, self.queue.current_parts)}
+        # Only the result of a merge or a mutation can cover another part.
+        coverers: dict[str, list[PartName]] = {}
+        for part in queued:
+            if part.level or part.mutation:
+                coverers.setdefault(part.partition_id, []).append(part)
+        return sorted(
+            part
+            for part in parts
+            if not any(other != part and other.contains(part) for other in coverers.get(part.partition_id, ()))
+        )
+
+    def has_parts_to_do(self, mutation: Mutation) -> bool:
+        if mutation.last_to_do not in self.queue.current_parts and any(self._queued_to_do(mutation)):
+            return True
+        return self._is_pending_in(self.queue.current_parts, mutation) or any(self._queued_to_do(mutation))
+
+    def _queued_to_do(self, mutation: Mutation) -> Iterator[PartName]:
         current = self.queue.current_parts
-        queued = {
+        return (
             part
             for each in self.queue
             for part in each.entry.virtual_parts
             if mutation.is_pending_for(part) and not part.is_fake_drop_range and current.containing(part) is None
-        }
-        parts = {*queued, *filter(mutation.is_pending_for, current)}
-        return sorted(part for part in parts if not any(other != part and other.contains(part) for other in queued))
+        )
 
     async def pinned_parts(self, session: ServerSession) -> dict[PartName, str]:
         """Return the active parts that are moving between shards, each with the reason why it must stay as it is.
 
         To rely on the result, pull the log before and check its version on writing: a new move increments it.
         """
-        if not any(part.uuid for part in self.store.active_parts()):
+        if not self._uuid_filter.apply(self.store.active, lambda name: self.store[name].uuid, None):
             return {}
         pins = await read_pins(session, self.znodes.table)
         return {
             part.name: f"Part {part.name} has uuid {part.uuid} which is currently pinned"
-            for part in self.store.active_parts()
+            for part in (self.store.active_parts() if pins.uuids else ())
             if part.uuid in pins.uuids
         }
 

@@ -21,6 +21,7 @@ from replica.metadata.settings import MergeTreeSettings, ServerSettings
 from replica.metadata.table_structure import TableStructure
 from replica.protocol.log_entry import MergeType
 from replica.protocol.part_name import PartName
+from replica.protocol.part_set import PartFilter, ReadablePartSet
 from replica.runtime.cancellation import to_the_end
 from replica.runtime.environment import Environment, OtherTables
 from replica.runtime.randomness import new_uuid
@@ -87,6 +88,8 @@ class StoredTable(ABC):
         self.mutations = Mutations()
         self.next_ttl_merge: dict[str, float] = {}  # by partition id
         self.requests = TableRequests()
+        self.expired_filter = PartFilter()
+        self.unmutated_filter = PartFilter()
 
     @property
     def full_name(self) -> str:
@@ -134,6 +137,18 @@ class StoredTable(ABC):
     def parts_to_do(self, mutation: Mutation) -> list[PartName]:
         """Return the parts that the mutation has yet to be applied to."""
         return [part.name for part in self.store.active_parts() if mutation.is_pending_for(part.name)]
+
+    def has_parts_to_do(self, mutation: Mutation) -> bool:
+        """Whether `parts_to_do` would return any."""
+        return self._is_pending_in(self.store.active, mutation)
+
+    @staticmethod
+    def _is_pending_in(parts: ReadablePartSet, mutation: Mutation) -> bool:
+        """Parts are mutated in order, so the last one answers the question until the mutation is nearly done."""
+        last = mutation.last_to_do
+        if last is None or last not in parts or not mutation.is_pending_for(last):
+            mutation.last_to_do = next(filter(mutation.is_pending_for, reversed(list(parts))), None)
+        return mutation.last_to_do is not None
 
     async def reach(self, point: Point) -> None:
         await self.environment.fault_points.reach(point, self.full_name)

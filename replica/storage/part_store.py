@@ -19,7 +19,7 @@ import pyarrow as pa
 
 from replica.api.errors import ClickHouseError, DuplicateDataPart, NoSuchDataPart
 from replica.protocol.part_name import PartName
-from replica.protocol.part_set import PartSet
+from replica.protocol.part_set import PartSet, ReadablePartSet
 from replica.runtime.cancellation import to_the_end
 from replica.runtime.environment import Disk, PartCodec, PartFiles
 from replica.storage.checksums import PartHeader
@@ -130,6 +130,13 @@ class PartStore:
     def bytes_on_disk(self) -> Mapping[PartName, int]:
         """The size of every part in every state, always as it is now."""
         return _Sizes(self._parts)
+
+    def __getitem__(self, name: PartName) -> StoredPart:
+        return self._parts[name]
+
+    @property
+    def active(self) -> ReadablePartSet:
+        return self._active
 
     def active_parts(self) -> list[StoredPart]:
         return [self._parts[name] for name in self._active]
