@@ -1,4 +1,4 @@
-"""Run Python on this working tree or on the first release, which is the baseline of some benchmarks."""
+"""Run Python on this working tree or on a release, which is the baseline of some benchmarks."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from benchmarks.our_services import ROOT
 from benchmarks.processes import NotInstalled, NotMeasured
 
 FIRST_RELEASE = "9ab3d30"
+SECOND_RELEASE = "431e004"
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,12 +37,17 @@ WORKING_TREE = Tree(ROOT)
 
 
 def first_release(folder: Path) -> Tree:
-    """Extract the release from the Git history into an existing folder. Raises NotInstalled."""
+    """As `release`, after checking for its dependencies."""
     if find_spec("duckdb") is None:
         raise NotInstalled(f"commit {FIRST_RELEASE} needs DuckDB: .venv/bin/pip install -e '.[bench]'")
+    return release(FIRST_RELEASE, folder)
+
+
+def release(commit: str, folder: Path) -> Tree:
+    """Extract a commit from the Git history into an existing folder. Raises NotInstalled."""
     try:
-        archive = subprocess.run(["git", "archive", FIRST_RELEASE], cwd=ROOT, capture_output=True, check=True)
+        archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=True)
         subprocess.run(["tar", "-xf", "-"], cwd=folder, input=archive.stdout, check=True)
     except (OSError, subprocess.CalledProcessError):
-        raise NotInstalled(f"cannot extract commit {FIRST_RELEASE}: run this in a full Git clone") from None
+        raise NotInstalled(f"cannot extract commit {commit}: run this in a full Git clone") from None
     return Tree(folder)

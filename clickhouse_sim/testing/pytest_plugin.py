@@ -5,6 +5,7 @@ pytest loads this plugin in every run. To keep that fast, the fixture imports th
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
@@ -22,6 +23,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         ("cluster", "NAME", "A cluster name"),
         ("macro", "NAME=VALUE", "A macro"),
         ("config", "FILE", "A ClickHouse configuration file"),
+        ("schema", "FILE", "A file of SQL for each new cluster"),
     ):
         text = f"{meaning} of the fixture chsim_cluster. Repeatable."
         group.addoption(f"--chsim-{flag}", action="append", default=[], metavar=metavar, help=text)
@@ -31,7 +33,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "chsim(shards, replicas, ...): arguments of the fixture chsim_cluster")
+    config.addinivalue_line("markers", "chsim(schema, shards, ...): arguments of the fixture chsim_cluster")
 
 
 def _arguments(request: pytest.FixtureRequest) -> dict[str, Any]:
@@ -40,6 +42,7 @@ def _arguments(request: pytest.FixtureRequest) -> dict[str, Any]:
     arguments = {
         "clusters": request.config.getoption("chsim_cluster", []),
         "macros": {name: value for name, _, value in pairs},
+        "schema": request.config.getoption("chsim_schema", []),
     }
     markers = list(request.node.iter_markers("chsim"))
     if not any({"shards", "replicas", "config"} & set(each.kwargs) for each in markers):
@@ -51,20 +54,27 @@ def _arguments(request: pytest.FixtureRequest) -> dict[str, Any]:
         if marker.args:
             pytest.fail('The marker chsim takes keywords, as in chsim(clusters=["main"])', pytrace=False)
         arguments |= marker.kwargs
+    files = [arguments["schema"]] if isinstance(arguments["schema"], str | os.PathLike) else arguments["schema"]
+    arguments["schema"] = [each if os.path.exists(each) else request.config.rootpath / each for each in files or ()]
     return arguments
 
 
 @pytest.fixture
 def chsim_cluster(request: pytest.FixtureRequest) -> Iterator[ThrowawayCluster]:
-    """An empty cluster of three replicas. The test fails if a fault that it injected did not fire.
+    """A new cluster of three replicas, empty or with a schema. The marker `chsim` has its arguments.
 
-    The marker `chsim` passes its keywords to `ThrowawayCluster`.
+    The test fails if a fault that it injected did not fire.
     """
     if clash := name_clash():
         pytest.fail(clash, pytrace=False)
     from clickhouse_sim.testing.cluster import ThrowawayCluster
+    from replica.api.errors import ClickHouseError
 
-    with ThrowawayCluster(**_arguments(request)) as cluster:
+    try:
+        cluster = ThrowawayCluster(**_arguments(request))
+    except ClickHouseError as error:
+        raise pytest.fail.Exception(f"chsim_cluster cannot start: {error.message} ({error.name})", False) from None
+    with cluster:
         yield cluster
         if pending := cluster.pending_faults():
             pytest.fail(f"Injected faults did not fire: {', '.join(pending)}", pytrace=False)

@@ -1,0 +1,156 @@
+"""`--jobs`, `--split` and the other savings leave the verdict as it is."""
+
+import json
+import sys
+import threading
+
+import psutil
+import pytest
+from click.testing import CliRunner
+
+from clickhouse_sim.cli.main import main
+from clickhouse_sim.verify import notes
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.tables import contents
+from clickhouse_sim.verify.verification import runs
+from replica.async_insert.queue import AsyncInserts
+from tests.clickhouse_sim.verify.programs import PASSED, PRELUDE, TABLE, finding
+
+pytestmark = pytest.mark.usefixtures("no_clock_tick")
+
+FAULTS = "--key events=id --faults lost-request,lost-response,read-only"
+SAFE = "for batch in BATCHES[:2]: retry(batch)"
+NEW_TOKENS = "for batch in BATCHES[:2]:\n  while insert(batch, insert_deduplication_token=uuid.uuid4().hex): pass"
+THREE_ATTEMPTS = "for _ in range(3):\n  if not insert(EVENTS): break\nelse: sys.exit(1)"
+
+
+def summary(result):
+    report = json.loads(result.stdout)
+    kept = ("fault", "position", "statement", "schedule", "verdict", "repeat")
+    found = [[[run[key] for key in kept] for run in report[kind]] for kind in ("runs", "unjudged")]
+    return result.exit_code, *found, report["notes"], report["assumed"], sorted(report["untested"])
+
+
+def merge(tmp_path, *texts):
+    for number, text in enumerate(texts):
+        (tmp_path / f"{number}.json").write_text(text)
+    files = [str(tmp_path / f"{number}.json") for number in range(len(texts))]
+    return CliRunner().invoke(main, ["merge-reports", "--format", "json", *files], catch_exceptions=False)
+
+
+@pytest.mark.slow
+def test_jobs_and_parts_give_the_report_of_one_job(verify, tmp_path):
+    options = f"{FAULTS} --explore 1"
+    whole = verify(options, NEW_TOKENS)
+    assert finding(whole) == ("duplicated", "changed-token")
+    assert summary(verify(f"{options} --jobs 3", NEW_TOKENS)) == summary(whole)
+    parts = [verify(f"{options} --split {part}/2", NEW_TOKENS).stdout for part in (2, 1)]
+    assert summary(merge(tmp_path, *parts)) == summary(whole)
+
+
+@pytest.mark.slow
+def test_unfinished_runs_count_in_a_part_but_not_in_a_whole_that_survived_a_fault(verify, tmp_path):
+    parts = [verify(f"--split {part}/22", THREE_ATTEMPTS) for part in (2, 21)]  # lost-request; outage
+    assert [each.exit_code for each in parts] == [0, 3]
+    records = [json.loads(each.stdout) for each in parts]
+    for number, record in enumerate(records, start=1):
+        record["split"] |= {"part": number, "parts": 2}
+    whole = merge(tmp_path, *map(json.dumps, records))
+    assert (finding(whole), [run["fault"] for run in json.loads(whole.stdout)["unjudged"]]) == (PASSED, ["outage"])
+
+
+def test_only_all_parts_of_one_verification_are_merged(verify, tmp_path):
+    first, second = (verify(f"--faults lost-request --position 1 --split {n}/2", SAFE).stdout for n in (1, 2))
+    other = verify("--faults lost-response --position 1 --split 2/2", SAFE).stdout
+    assert notes.OTHER_PARTS in json.loads(first)["untested"]
+    assert finding(merge(tmp_path, first, second)) == PASSED
+    for texts, message in (
+        ([second], "Part 1 of 2 is missing"),
+        ([first, first], "are both part 1"),
+        ([first, other], "from different verifications"),
+        ([first, second[:-20]], "is not a JSON report"),
+        ([first, "[]"], "is not a JSON report"),
+        ([first, second.replace('"verdict": "exactly once"', '"verdict": "lost"', 1)], "is not a JSON report"),
+        ([json.dumps(json.loads(first) | {"split": None})], "of a whole verification"),
+    ):
+        result = merge(tmp_path, *texts)
+        assert (result.exit_code, message in result.stderr) == (2, True), result.stderr
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ("--split 3/2", "is not I/N"),
+        ("--split 1", "is not I/N"),
+        ("--split 1/2 --schedule lag", "omit --split"),
+        ("--jobs 2 --port 8123", "ports of its own"),
+    ],
+)
+def test_options_that_cannot_work_are_refused(verify, options, message):
+    result = verify(options, SAFE)
+    assert (result.exit_code, message in result.stderr) == (2, True)
+
+
+def test_copies_that_disturb_each_other_run_again_one_at_a_time(verify, tmp_path):
+    """The program keeps the first URL in a shared file, and loads nothing into any other cluster."""
+    program = f"""
+path, url = {str(tmp_path / "url")!r}, os.environ["CLICKHOUSE_URL"]
+if not os.path.exists(path): open(path, "w").write(url)
+if open(path).read() == url: retry(EVENTS)
+"""
+    result = verify(f"{FAULTS} --jobs 3", program)
+    report = json.loads(result.stdout)
+    assert (finding(result), len(report["runs"])) == (PASSED, 5)
+    assert sum("one at a time" in note for note in report["notes"]) == 1
+
+
+def test_an_abandoned_verification_kills_the_programs_of_its_jobs(tmp_path):
+    hangs = "while error := insert(EVENTS): time.sleep(600 * ('READ_ONLY' in error))"
+    command = (sys.executable, "-c", f"{PRELUDE}{hangs} # {tmp_path}")
+    options = Options(command, tmp_path, faults=("lost-request", "read-only"), jobs=2, timeout=600)
+    steps = runs(options, TABLE)
+    assert [run.fault for run in next(steps).runs] == ["", "", "lost-request"]
+    steps.close()
+    children = psutil.Process().children(recursive=True)
+    assert not [each for each in children if each.status() != "zombie" and str(tmp_path) in "".join(each.cmdline())]
+    assert not [each for each in threading.enumerate() if each.name.startswith("chsim job")]
+
+
+def test_an_unused_table_is_read_once_but_still_compared(verify, monkeypatch):
+    read, rows = [], contents._Reader.rows
+    monkeypatch.setattr(contents._Reader, "rows", lambda *a, **k: read.append(a[2].table) or rows(*a, **k))
+    schema = TABLE + "".join(f"CREATE TABLE {t} AS events ENGINE = ReplicatedMergeTree ORDER BY id;" for t in "ab")
+    result = verify(FAULTS, "if insert(EVENTS): insert(EVENTS, 'b')", schema)
+    report = json.loads(result.stdout)
+    assert (read.count("a"), report["rows"]["default.a"]) == (3, 0)
+    assert "default.b" in {each["table"] for run in report["runs"] for each in run["differences"]}
+
+
+@pytest.mark.parametrize(
+    ("program", "timeouts"),
+    [
+        ("retry(EVENTS)", [200, 200, 1, 1]),
+        ("retry(BATCHES[0], wait_for_async_insert=0); retry(BATCHES[1])", [200] * 7),
+    ],
+)
+def test_only_a_sequential_program_skips_the_wait_for_a_flush(verify, monkeypatch, program, timeouts):
+    seen, insert = [], AsyncInserts.insert
+    monkeypatch.setattr(
+        AsyncInserts, "insert", lambda *a: seen.append(a[3].async_insert_busy_timeout_max_ms) or insert(*a)
+    )
+    assert finding(verify("--faults lost-response --position 1", program)) == PASSED
+    assert seen == timeouts
+
+
+@pytest.mark.parametrize(
+    ("options", "seconds", "cpu_seconds", "is_shown"),
+    [
+        ({}, 30, 5, True),
+        ({}, 5, 1, False),
+        ({}, 30, 25, False),
+        ({"jobs": 2}, 30, 5, False),
+        ({"port": 1}, 30, 5, False),
+    ],
+)
+def test_the_hint_appears_when_jobs_would_help(options, seconds, cpu_seconds, is_shown):
+    assert ("--jobs" in notes.jobs_hint(Options(("x",), **options), 40, seconds, cpu_seconds)) is is_shown
