@@ -48,7 +48,8 @@ class Statement:
     fault: str = ""
     servers: set[str] = field(default_factory=set)  # those that it sent requests to
     is_distributed_ddl: bool = False
-    skips_shards: bool = False  # it has skip_unavailable_shards
+    skips_shards: bool = False  # it, or a table that it reads, has skip_unavailable_shards
+    may_skip_shards: bool = False  # it is a query that does not turn that setting off
     has_subquery: bool = False  # it is a mutation that reads other tables
     changes_session: bool = False  # SET, USE or a write to a temporary table
     inspects: set[str] = field(default_factory=set)  # the system tables about replication that it read

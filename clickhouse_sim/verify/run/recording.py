@@ -37,6 +37,7 @@ from replica.api.commands import (
     BlockOutcome,
     Command,
     CreateRefreshableView,
+    DescribeStorage,
     EnqueueDdl,
     InsertOptions,
     InsertStatus,
@@ -128,7 +129,8 @@ class _Observer(StatementObserver):
         self.statement.is_read = is_read_only(statement)
         self.statement.is_insert = any(isinstance(step, InsertStatement) for step in statement.steps)
         queries = (step.query if isinstance(step, InsertSelect) else step for step in statement.steps)
-        contexts = (each.context for each in queries if isinstance(each, Query))
+        contexts = [each.context for each in queries if isinstance(each, Query)]
+        self.statement.may_skip_shards = any(each.is_on("skip_unavailable_shards", default=True) for each in contexts)
         self.statement.skips_shards = any(each.is_on("skip_unavailable_shards") for each in contexts)
         self.statement.changes_session = _changes_session(statement)
         self._host.on_loop(load_dictionaries(self._trial, self._replicas), _HOOK_SECONDS)
@@ -438,6 +440,9 @@ class RecordingServer(Server):
         if isinstance(command, CreateRefreshableView):
             self._trial.refreshable_views.append(f"{command.database}.{command.table}")
         if statement := _statement():
+            if isinstance(command, DescribeStorage) and statement.may_skip_shards:
+                table = self.views.distributed.get((command.database, command.table))
+                statement.skips_shards |= table is not None and table.engine.settings.skip_unavailable_shards
             await self._trial.executing(statement, self._config.name, command)
         return await super().execute(command)
 

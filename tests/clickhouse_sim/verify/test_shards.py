@@ -232,7 +232,13 @@ def test_a_flush_that_fails_over_leaves_the_rows_queued(verify, clause, exit_cod
     assert verify(f"{SHARDS} --faults lag,lost-request", program, schema() + copy).exit_code == exit_code
 
 
-@pytest.mark.parametrize(("skips", "expected"), [(1, ("inconclusive", "skipped-shard")), (0, PASSED)])
-def test_a_read_that_may_skip_a_shard_gets_no_pass(verify, skips, expected):
-    program = f"{PIPELINE}\nrun('SELECT id FROM events SETTINGS skip_unavailable_shards = {skips}')\n{FOREGROUND}"
-    assert finding(verify(f"{SHARDS} --faults lost-response", program, schema())) == expected
+SKIP, SKIPPED = "SETTINGS skip_unavailable_shards = {}", ("inconclusive", "skipped-shard")
+
+
+@pytest.mark.parametrize(
+    ("in_query", "in_table", "expected"),
+    [(SKIP.format(1), "", SKIPPED), ("", SKIP.format(1), SKIPPED), (SKIP.format(0), SKIP.format(1), PASSED)],
+)
+def test_a_read_that_may_skip_a_shard_gets_no_pass(verify, in_query, in_table, expected):
+    program = f"{PIPELINE}\nrun('SELECT id FROM events {in_query}')\n{FOREGROUND}"
+    assert finding(verify(f"{SHARDS} --faults lost-response", program, schema(settings=in_table))) == expected
