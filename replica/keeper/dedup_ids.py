@@ -16,17 +16,21 @@ from replica.protocol.znodes import TableZnodes
 
 
 async def ids_inside(
-    session: ServerSession, table: TableZnodes, blocks: PartName, *, or_of_no_part: bool = False
+    session: ServerSession, table: TableZnodes, *ranges: PartName, or_of_no_part: bool = False
 ) -> list[str]:
-    """The znodes of the ids that point to a part whose blocks are all in that range; with `or_of_no_part` also of
-    those of the partition whose value is not a part name. Raises CoordinationError.
+    """Return the znodes of the ids that point to a part inside one of the ranges, which are of different partitions.
+
+    `or_of_no_part` adds the ids of those partitions whose value is not a part name. Raises CoordinationError.
     """
-    found = []
+    found, by_partition = [], {blocks.partition_id: blocks for blocks in ranges}
     for folder in map(table.deduplication_directory, HashKind):
-        names = await session.children(folder)
-        paths = [f"{folder}/{name}" for name in names if name.startswith(f"{blocks.partition_id}_")]
-        for path, answer in zip(paths, await session.get_many(paths) if paths else [], strict=True):
-            if answer is not None and _points_inside(answer[0], blocks, or_of_no_part):
+        paths = {
+            f"{folder}/{name}": by_partition[partition_id]
+            for name in await session.children(folder)
+            if "_" in name and (partition_id := name.partition("_")[0]) in by_partition
+        }
+        for path, answer in zip(paths, await session.get_many(list(paths)) if paths else [], strict=True):
+            if answer is not None and _points_inside(answer[0], paths[path], or_of_no_part):
                 found.append(path)
     return found
 

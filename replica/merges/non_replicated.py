@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
 
@@ -67,18 +68,22 @@ class PlainMerges:
     async def run(self) -> None:
         """Merge what is worth it while the pool has slots: whenever something has changed, and after a while."""
         state, pool = self._state, self._state.server.pools.merges_mutations
-        with pool.waking_when_free(state.parts_changed):
-            async with asyncio.TaskGroup() as merges:
-                while True:
-                    await state.reach(Point.BEFORE_QUEUE)
-                    state.parts_changed.clear()
-                    while (found := self._worth_it(pool)) and pool.try_start():
-                        self._begin(merges, pool, *found)
-                    self._begin_mutations(merges, pool)
+        async with asyncio.TaskGroup() as merges:
+            while True:
+                await state.reach(Point.BEFORE_QUEUE)
+                state.parts_changed.clear()
+                while (found := self._worth_it(pool)) and pool.try_start():
+                    self._begin(merges, pool, *found)
+                self._begin_mutations(merges, pool)
+                with pool.waking_when_free(state.parts_changed) if self._may_need_slot(pool) else nullcontext():
                     await self._sleep_until_changed()
-                    if self._failed:  # what cannot be merged now is not tried again at once
-                        self._failed = False
-                        await asyncio.sleep(self._sleep_seconds)
+                if self._failed:  # what cannot be merged now is not tried again at once
+                    self._failed = False
+                    await asyncio.sleep(self._sleep_seconds)
+
+    def _may_need_slot(self, pool: Pool) -> bool:
+        """Whether a freed slot can change the selection. Otherwise each merge would wake every table."""
+        return bool(pool.running or self._state.mutations.unfinished())
 
     def _worth_it(self, pool: Pool) -> tuple[list[StoredPart], MergeType] | None:
         state = self._state

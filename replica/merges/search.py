@@ -60,11 +60,14 @@ class MergeSearch:
 
     def _with_merge_near(self, changed: Iterable[PartName], predicate: MergePredicate) -> set[str]:
         """Only the surroundings count: a range longer than `PARTS_OF_LOWEST_BASE` permits no less balance."""
-        settings = self._table.structure.settings
+        store, settings = self._table.store, self._table.structure.settings
+        max_bytes = settings.max_bytes_to_merge_at_max_space_in_pool
         distance = max(PARTS_OF_LOWEST_BASE, settings.min_parts_to_merge_at_once)
         near: dict[str, set[PartName]] = {}
         for part in set(changed):
-            near.setdefault(part.partition_id, set()).update(self._table.store.active.around(part, distance))
+            names = store.active.around(part, distance)
+            if len(names) > 1 and min(store[name].bytes_on_disk for name in names) * 2 <= max_bytes:
+                near.setdefault(part.partition_id, set()).update(names)
         return {partition_id for partition_id, names in near.items() if self._select(names, predicate)[1]}
 
     def _select(self, names: Iterable[PartName], predicate: MergePredicate) -> tuple[float, list[PartToMerge] | None]:

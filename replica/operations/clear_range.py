@@ -15,7 +15,7 @@ from replica.keeper.session import ServerSession
 from replica.protocol.log_entry import LogEntry
 from replica.protocol.part_name import PartName
 from replica.state.replicated import TableState, insert_time_operations
-from replica.storage.part_store import PartState, StoredPart
+from replica.storage.part_store import PartState
 from replica.telemetry.part_log import PartEventType
 
 
@@ -25,16 +25,11 @@ def refuse_undecided_parts(state: TableState, drop_range: PartName) -> None:
     If it was, it came before the entry that drops the range, and is dropped with the others. None comes later: the
     entry's author first removed the locks of the inserts in the range.
     """
-    for part in parts_inside(state, drop_range):
+    for part in state.store.parts_inside(drop_range):
         if part.state is PartState.PRE_ACTIVE:
             raise PartIsTemporarilyLocked(
                 f"The commit of part {part.name} is unresolved: {drop_range} will be dropped once it is resolved"
             )
-
-
-def parts_inside(state: TableState, drop_range: PartName) -> list[StoredPart]:
-    """The parts of this replica, in whatever state, that the range contains."""
-    return [part for part in state.store.parts() if drop_range.contains(part.name)]
 
 
 async def remove_covered_entries(
@@ -57,7 +52,8 @@ async def remove_covered_entries(
 
 async def unregister_inside(state: TableState, session: ServerSession, drop_range: PartName) -> None:
     """Remove the znodes of this replica's parts in the range."""
-    names = filter(None, map(PartName.try_parse, await session.children(state.znodes.parts)))
+    prefix, listed = f"{drop_range.partition_id}_", await session.children(state.znodes.parts)
+    names = filter(None, (PartName.try_parse(name) for name in listed if name.startswith(prefix)))
     paths = [state.znodes.part(str(name)) for name in names if drop_range.contains(name)]
     for batch in delete_batches(session, paths):
         await _delete(session, batch)

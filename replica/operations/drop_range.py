@@ -10,7 +10,6 @@ from replica.keeper.dedup_ids import remove_ids_inside
 from replica.keeper.session import ServerSession
 from replica.operations.clear_range import (
     delete_inside,
-    parts_inside,
     refuse_undecided_parts,
     remove_covered_entries,
     unregister_inside,
@@ -35,7 +34,7 @@ async def drop_range(state: TableState, session: ServerSession, queued: QueuedEn
     await remove_covered_entries(state, session, dropped, queued.entry)
     refuse_undecided_parts(state, dropped)
     if queued.entry.is_detach:
-        for part in parts_inside(state, dropped):
+        for part in state.store.parts_inside(dropped):
             if part.state is PartState.ACTIVE:
                 await state.store.copy_to_detached(part)
     state.store.drop(dropped)

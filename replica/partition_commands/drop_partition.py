@@ -78,11 +78,9 @@ async def _write_entries(
             entry = _entry(state, PartName.drop_range(partition_id, lock.number - 1), detach)
             entries.append(entry)
             operations += [_create(state, entry), Delete(lock.path)]
-        for entry in entries:
-            assert entry.new_part is not None
-            await clear_range(state, session, entry.new_part)
         if not entries:
             return []
+        await clear_range(state, session, *(entry.new_part for entry in entries if entry.new_part))
         operations += [Set(table.alter_partition_version, b"", alter_stat.version), Set(table.log, b"")]
         results = await session.multi_checked(operations)
         locks = [lock for lock in locks if lock.number == 0]

@@ -20,14 +20,15 @@ from replica.state.replicated import TableState
 _INSERT_OF_NEWER_RELEASES = b"operation: 1\n"
 
 
-async def clear_range(state: TableState, session: ServerSession, drop_range: PartName) -> None:
-    """Cancel the inserts that have a number in the range, then forget the ids of all parts in it.
+async def clear_range(state: TableState, session: ServerSession, *ranges: PartName) -> None:
+    """Cancel the inserts that have a number in the ranges, one per partition, then evict the ids of their parts.
 
     Uncommitted inserts are cancelled first, so that no id is created after the ids are listed. Raises TimeoutExceeded
     when something else holds a number for longer than `lock_acquire_timeout`, and CoordinationError.
     """
-    await cancel_inserts(session, state.znodes.table, drop_range, state.server.settings.lock_acquire_timeout)
-    while paths := await ids_inside(session, state.znodes.table, drop_range, or_of_no_part=True):
+    for drop_range in ranges:
+        await cancel_inserts(session, state.znodes.table, drop_range, state.server.settings.lock_acquire_timeout)
+    while paths := await ids_inside(session, state.znodes.table, *ranges, or_of_no_part=True):
         for batch in delete_batches(session, paths):
             try:
                 await session.multi_checked([*map(Delete, batch)])

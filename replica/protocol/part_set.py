@@ -73,9 +73,7 @@ class PartSet:
 
     def largest_partition(self) -> tuple[int, str]:
         """How many members the partition with the most of them has, and its id; (0, "") without members."""
-        return max(
-            ((len(members), partition_id) for partition_id, members in self._partitions.items()), default=(0, "")
-        )
+        return max(zip(map(len, self._partitions.values()), self._partitions, strict=True), default=(0, ""))
 
     def copy(self, partition_ids: Iterable[str] | None = None) -> PartSet:
         """Return an independent set with the members of these partitions, by default of all."""

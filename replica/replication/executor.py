@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from contextlib import nullcontext
 
 from coordinator.api import CoordinationError, NoNode, SessionLost
 from replica.api.commands import Action
@@ -24,7 +25,7 @@ from replica.scheduling.merge_limits import max_bytes_to_merge, max_bytes_to_mut
 from replica.scheduling.pools import NoFreeSlot, Slot
 from replica.scheduling.postponement import Postponement, Wait
 from replica.scheduling.queue import LONGEST_PAUSE_SECONDS, QueuedEntry
-from replica.scheduling.selection import Limits, backoff_ms, seconds_to_wait, select
+from replica.scheduling.selection import NO_COMMON_SLOT, Limits, backoff_ms, seconds_to_wait, select
 from replica.state.replicated import TableState, insert_time_operations
 
 log = logging.getLogger(__name__)
@@ -43,10 +44,6 @@ class Executor:
 
     async def run(self) -> None:
         """Run entries until cancelled; what is running then is cancelled with it."""
-        with self._pools.waking_when_free(self._state.queue_changed):
-            await self._drain()
-
-    async def _drain(self) -> None:
         async with asyncio.TaskGroup() as running:
             while True:
                 await self._state.reach(Point.BEFORE_QUEUE)
@@ -77,6 +74,8 @@ class Executor:
             running.create_task(self._run_entry(queued)).add_done_callback(lambda _: slot.give_back())
             return True
         self._state.queue.finish_attempt(queued)
+        if pool is self._pools.common:
+            self._state.queue.order.hold(queued, NO_COMMON_SLOT)
         return False
 
     def _is_fetch(self, queued: QueuedEntry) -> bool:
@@ -98,6 +97,7 @@ class Executor:
             why_out_of_sequence=self._why_not_yet,
             fetches_executing=self._pools.fetches.running,
             max_fetches=self._pools.fetches.capacity,
+            common_pool_is_full=self._pools.common.running >= self._pools.common.capacity,
             fetches_blocked=self._state.blockers.is_stopped(Action.FETCHES),
             merges_blocked=self._state.blockers.is_stopped(Action.MERGES),
             ttl_merges_blocked=self._state.blockers.is_stopped(Action.TTL_MERGES),
@@ -113,9 +113,11 @@ class Executor:
 
     async def _wait_for_change(self, looked_at: float) -> None:
         """Wait until the queue changes, a slot is freed, or the first failed entry may be tried again."""
+        changed = self._state.queue_changed
         try:
-            async with asyncio.timeout(self._shortest_wait(looked_at)):
-                await self._state.queue_changed.wait()
+            with self._pools.waking_when_free(changed) if self._state.queue else nullcontext():
+                async with asyncio.timeout(self._shortest_wait(looked_at)):
+                    await changed.wait()
         except TimeoutError:
             pass
 

@@ -376,6 +376,8 @@ class ReplicationQueue:
         does the dropping, are another REPLACE_RANGE that lies inside it with its range and all its parts. The
         caller is to remove the znode of each, call `remove(…, successful=False)`, and wait for those executing.
         """
+        if not self.count(*PART_PRODUCING_TYPES, EntryType.REPLACE_RANGE):
+            return []
         return [queued for queued in self if _is_inside(queued.entry, drop_range, covering)]
 
     # --- the invariant ---

@@ -18,6 +18,9 @@ from replica.scheduling.execution_order import NOT_HELD, TIMED
 from replica.scheduling.postponement import Postponement, Wait
 from replica.scheduling.queue import QueuedEntry, ReplicationQueue
 
+NO_COMMON_SLOT = "no slot in the common pool"
+"""Holds the entries that this pool has refused."""
+
 _MAX_DOUBLINGS = 63
 _BACKOFF_TYPES = (EntryType.GET_PART, EntryType.MERGE_PARTS, EntryType.MUTATE_PART, EntryType.DROP_RANGE)
 
@@ -37,6 +40,7 @@ class Limits:
     )
     fetches_executing: int = 0
     max_fetches: int = 16
+    common_pool_is_full: bool = field(default=False, kw_only=True)
     fetches_blocked: bool = False
     merges_blocked: bool = False
     ttl_merges_blocked: bool = False
@@ -85,7 +89,8 @@ def select(queue: ReplicationQueue, now: float, limits: Limits) -> QueuedEntry |
     _end_backoffs(queue, now, limits)
     selected = None
     passed: list[tuple[QueuedEntry, str]] = []
-    for queued in queue.order.items((*causes, TIMED)):
+    skipped = (*causes, TIMED, NO_COMMON_SLOT) if limits.common_pool_is_full else (*causes, TIMED)
+    for queued in queue.order.items(skipped):
         cause = NOT_HELD
         if not queued.currently_executing and queued.pause_left(now) <= 0:
             postponed = postponement(queue, queued, now, limits)

@@ -11,9 +11,11 @@ import asyncio
 import contextlib
 import itertools
 import logging
+from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
+from operator import attrgetter
 
 import pyarrow as pa
 
@@ -40,6 +42,7 @@ from replica.storage.ttl_file import TtlRange, stored_ttl
 log = logging.getLogger(__name__)
 
 _TEMPORARY = ("tmp_", "tmp-")
+_beginning = attrgetter("partition_id", "min_block")
 
 
 class PartState(StrEnum):
@@ -105,6 +108,7 @@ class PartStore:
         self._fsync = fsync
         self.detached = DetachedParts(disk, folder)
         self._parts: dict[PartName, StoredPart] = {}
+        self._names: list[PartName] = []  # the keys of `_parts`, sorted
         self._active = PartSet()
         self._temporary_numbers = itertools.count()
         self._deleting = asyncio.Lock()
@@ -125,7 +129,13 @@ class PartStore:
 
     def parts(self) -> list[StoredPart]:
         """All parts in every state, in order of name."""
-        return [self._parts[name] for name in sorted(self._parts)]
+        return [self._parts[name] for name in self._names]
+
+    def parts_inside(self, blocks: PartName) -> list[StoredPart]:
+        """Return the parts in every state that the range contains, in order of name."""
+        start = bisect_left(self._names, (blocks.partition_id, blocks.min_block), key=_beginning)
+        end = bisect_right(self._names, (blocks.partition_id, blocks.max_block), key=_beginning)
+        return [self._parts[name] for name in self._names[start:end] if blocks.contains(name)]
 
     def bytes_on_disk(self) -> Mapping[PartName, int]:
         """The size of every part in every state, always as it is now."""
@@ -187,11 +197,11 @@ class PartStore:
         if name in self._parts:
             raise DuplicateDataPart(f"Part {name} already exists in {self._folder}")
         part = _stored(name, temporary.image, now)
-        self._parts[name] = part
+        self._remember(part)
         try:
             await self._disk.rename(temporary.folder, self._path(name), fsync=self._fsync)
         except OSError:
-            del self._parts[name]
+            self._forget(part)
             raise
         return part
 
@@ -221,15 +231,15 @@ class PartStore:
 
         A pre-active part in the range is unchanged: its writer will find that it was not committed.
         """
-        for part in self.parts():
-            if drop_range.contains(part.name) and part.state is not PartState.PRE_ACTIVE:
+        for part in self.parts_inside(drop_range):
+            if part.state is not PartState.PRE_ACTIVE:
                 part.state = PartState.OUTDATED
                 part.dropped = True
                 self._active.remove(part.name)
 
     def take_back(self, drop_range: PartName, now: float) -> None:
         """Let what was dropped in the range, and could not be deleted, count as before."""
-        dropped = [part for part in self.parts() if part.dropped and drop_range.contains(part.name)]
+        dropped = [part for part in self.parts_inside(drop_range) if part.dropped]
         for part in _coverers_first(dropped):
             part.dropped = False
             self.activate(part, now)
@@ -254,7 +264,7 @@ class PartStore:
 
     async def _delete_dropped(self, drop_range: PartName) -> list[StoredPart]:
         async with self._deleting:
-            dropped = [part for part in self.parts() if part.dropped and drop_range.contains(part.name)]
+            dropped = [part for part in self.parts_inside(drop_range) if part.dropped]
             folders = [await self._rename_for_deletion(part) for part in dropped]
             await self._disk.fsync_folder(self._folder)  # also for what a start has deleted of it
             for folder in folders:
@@ -309,14 +319,19 @@ class PartStore:
             await self._disk.fsync_folder(folder)
         return TemporaryPart(folder, PartImage(files, part.header))
 
+    def _remember(self, part: StoredPart) -> None:
+        if part.name not in self._parts:
+            insort(self._names, part.name)
+        self._parts[part.name] = part
+
     def _forget(self, part: StoredPart) -> None:
-        self._parts.pop(part.name, None)
+        if self._parts.pop(part.name, None):
+            del self._names[bisect_left(self._names, part.name)]
         if self._active.remove(part.name):
             self._let_covered_count(part.name)
 
     def _let_covered_count(self, name: PartName) -> None:
-        outdated = [part for part in self.parts() if part.state is PartState.OUTDATED and not part.dropped]
-        covered = [part for part in outdated if name.contains(part.name)]
+        covered = [part for part in self.parts_inside(name) if part.state is PartState.OUTDATED and not part.dropped]
         for part in _coverers_first(covered):
             if self._active.add(part.name):
                 part.state = PartState.ACTIVE
@@ -342,7 +357,7 @@ class PartStore:
                 if part is not None:
                     loaded.append(part)
         for part in _coverers_first(loaded):
-            self._parts[part.name] = part
+            self._remember(part)
             self.activate(part, now)
 
     async def _load_part(self, name: PartName, now: float) -> StoredPart | None:
