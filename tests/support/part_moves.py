@@ -14,6 +14,7 @@ MOVE = MovePartToShard("default", "t", "all_0_0_0", DESTINATION.root)
 SETTINGS = {
     "assign_part_uuids": "1",
     "part_moves_between_shards_enable": "1",
+    "replicated_max_ratio_of_wrong_parts": "1",  # a crash may leave a table's only part uncommitted
     "part_moves_between_shards_delay_seconds": "3",
 }
 MOVED, STAYED = ([2], [1]), ([1, 2], [])
