@@ -9,7 +9,7 @@ from functools import cache, lru_cache
 
 import pyarrow as pa
 
-from replica.api.errors import BadArguments, ClickHouseError, IllegalColumn, SqlSyntaxError
+from replica.api.errors import Aborted, BadArguments, ClickHouseError, IllegalColumn, SqlSyntaxError, TimeoutExceeded
 from replica.expression.compiled import Expression, Modulo
 from replica.expression.settings import Settings
 from replica.expression.vector import Vector
@@ -18,10 +18,19 @@ from replica.schema.table import Column, TableSchema
 from replica.schema.types import NULL_TYPE, parse_type
 from replica.schema.types.moments import DateTime
 from replica.schema.types.wrappers import LowCardinality
+from replica.sql_engine.arrow_export import survives_arrow
 from replica.sql_engine.engine import connect
 from replica.sql_engine.guard import check_access
 from replica.sql_engine.port import Connection
-from replica.sql_engine.rows import column_list, create_table, describe, insert_rows, select_rows
+from replica.sql_engine.rows import (
+    column_list,
+    create_table,
+    describe,
+    inline_rows,
+    insert_rows,
+    select_inline,
+    select_rows,
+)
 from replica.sql_engine.syntax import Node, children, name_parts, parse_expressions, subtrees, to_sql, walk
 
 _TABLE = "__block"
@@ -102,6 +111,8 @@ def evaluate_in_engine(
     )
     inputs = _inputs(schema, frozenset(block.column_names))
     rows = pa.table([*block.columns, pa.repeat(_ROW.type.default, block.num_rows)], [*block.column_names, _ROW.name])
+    if not settings and (values := _in_one_query(select, rows, inputs, results)):
+        return list(values.columns)
     source = _TABLE
     if zone := dict(settings).get("session_timezone"):
         times = [backquote(each.name) for each in inputs.columns if each.name in computed and _lacks_zone(each)]
@@ -112,6 +123,19 @@ def evaluate_in_engine(
         insert_rows(connection, _TABLE, rows, inputs)
         connection.set(dict(settings))  # only now, because the columns keep the server's time zone
         return list(select_rows(connection, f"SELECT {select} FROM {source}", results).columns)
+
+
+def _in_one_query(select: str, rows: pa.Table, inputs: TableSchema, results: TableSchema) -> pa.Table | None:
+    """Evaluate over a small block without a temporary table. Return None for other blocks, and after an error."""
+    if not all(survives_arrow(each.type) for each in results.columns) or not (source := inline_rows(rows, inputs)):
+        return None
+    try:
+        with connect() as connection:
+            return select_inline(connection, f"SELECT {select} FROM {source} AS {_TABLE}", results)
+    except (Aborted, TimeoutExceeded):
+        raise
+    except ClickHouseError:
+        return None
 
 
 def _lacks_zone(column: Column) -> bool:

@@ -20,6 +20,7 @@ ANY_TYPE = (
     "allow_suspicious_fixed_string_types = 1, enable_time_time64_type = 1, enable_nullable_tuple_type = 1"
 )
 _CALENDAR = range(-719_528, 2_932_897)
+_INLINE_BYTES = 2**15  # fewer rows than the engine puts into one block
 # A client's session may have changed any of these.
 _INPUT = (
     "input_format_column_name_matching_mode = 'match_case', input_format_arrow_case_insensitive_column_matching = 0, "
@@ -77,16 +78,29 @@ def _insert(
 ) -> None:
     rows = pa.concat_tables(tables)
     insert = f"INSERT INTO {target} ({', '.join(map(backquote, rows.column_names))}) SETTINGS {settings}"
-    types = {name: schema.column(name).type for name in rows.column_names}
-    if all(loads_from_arrow(each) and _has_only_calendar_days(rows[name], each) for name, each in types.items()):
+    if _can_load_from_arrow(rows, schema):
         connection.load(insert, "ArrowStream", [arrow_stream(rows)])
         return
     for rows in tables:
         if encoded := row_binary(connection, rows, schema):
             connection.load(insert, "RowBinary", [encoded])
         else:  # rows of empty tuples take no bytes
-            values = ", ".join(f"defaultValueOfTypeName({string_literal(each.text)})" for each in types.values())
+            types = (schema.column(name).type.text for name in rows.column_names)
+            values = ", ".join(f"defaultValueOfTypeName({string_literal(each)})" for each in types)
             connection.query(f"{insert} SELECT {values} FROM numbers({rows.num_rows})")
+
+
+def inline_rows(rows: pa.Table, schema: TableSchema) -> str:
+    """Return a table expression with these conformed rows as one block; empty if they need a temporary table."""
+    if not rows.num_rows or rows.nbytes > _INLINE_BYTES or not _can_load_from_arrow(rows, schema):
+        return ""
+    data = arrow_stream(rows.select(schema.names).combine_chunks()).hex()
+    return f"format(ArrowStream, {string_literal(column_list(schema))}, x'{data}')"
+
+
+def _can_load_from_arrow(rows: pa.Table, schema: TableSchema) -> bool:
+    types = {name: schema.column(name).type for name in rows.column_names}
+    return all(loads_from_arrow(each) and _has_only_calendar_days(rows[name], each) for name, each in types.items())
 
 
 def loads_from_arrow(data_type: DataType) -> bool:
@@ -127,7 +141,16 @@ def select_plain_rows(
 ) -> pa.Table:
     """Return all rows of a table expression whose types survive Arrow. The session is unchanged, and so reusable."""
     names = ", ".join(map(backquote, schema.names))
-    sql = f"SELECT {names} FROM {source} SETTINGS {assignments(settings)}, {_OUTPUT}"
+    return _select_plain(connection, f"SELECT {names} FROM {source}", schema, assignments(settings))
+
+
+def select_inline(connection: Connection, select: str, schema: TableSchema) -> pa.Table:
+    """As `select_plain_rows`, for a SELECT from `inline_rows` whose columns have the schema's names and types."""
+    return _select_plain(connection, select, schema, f"max_threads = 1, {ANY_TYPE}")
+
+
+def _select_plain(connection: Connection, select: str, schema: TableSchema, settings: str) -> pa.Table:
+    sql = f"{select} SETTINGS {settings}, {_OUTPUT}"
     return conform(_read(connection.query(sql, "ArrowStream").data, None, schema), schema)
 
 
