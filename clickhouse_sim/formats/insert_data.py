@@ -18,6 +18,7 @@ from clickhouse_sim.formats.column_names import Target
 from clickhouse_sim.formats.files import Reading, file_batches
 from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.formats.native.plain_columns import is_plain, plain_rows
+from clickhouse_sim.formats.plain_data import plain_chunks
 from clickhouse_sim.formats.settings import engine_memory, numeric_setting
 from clickhouse_sim.formats.small_data import single_chunk
 from clickhouse_sim.formats.squashing import clickhouse_blocks
@@ -31,6 +32,7 @@ from replica.sql_engine.engine import connect
 
 _READ_BYTES = 1 << 20
 _UNCOMPRESSED_PIECES = 64  # a longer request is held compressed, here and in the engine
+_PLAIN_COPIES = 8 * BLOCK_COPIES  # an empty string takes 8 bytes; nearer to the limit, the engine enforces it
 # The formats that `chsim insert` reads too, and whether they have a header.
 _FILE_FORMATS = {
     "csv": ("csv", None),
@@ -130,15 +132,15 @@ def _like_clickhouse(
     data: Iterable[bytes] = chain(head, (lz4.block.decompress(tail.popleft()) for _ in range(len(tail))))
     if format.lower() == "values":
         memory.hold_block(size)  # it is checked in one piece
-        data = [checked_values(b"".join(data))]
-    elif len(head) == 1 and (rows := single_chunk(head[0], format, listed, settings)):
-        chunks = rows.combine_chunks().to_batches()
+    if not tail and (chunks := _without_table(head, format, schema, listed, settings, memory)):
         yield from (
-            _queued(rows, memory)
+            _queued(pa.Table.from_batches(chunks), memory)
             if _is_queued(size, settings)
             else clickhouse_blocks(chunks, listed, settings, memory)
         )
         return
+    if format.lower() == "values":
+        data = [checked_values(b"".join(data))]
     with connect() as connection:
         connection.set({**settings, **engine_memory(settings, memory)})
         staging = Staging(connection, compress=len(head) == _UNCOMPRESSED_PIECES)
@@ -150,6 +152,24 @@ def _like_clickhouse(
             return
         rows = staging.rows(listed)
     yield from _queued(rows, memory)
+
+
+def _without_table(
+    pieces: Sequence[bytes],
+    format: str,
+    schema: TableSchema,
+    listed: TableSchema,
+    settings: Mapping[str, str],
+    memory: Reservation,
+) -> list[pa.RecordBatch]:
+    """Return the chunks, or none if the data needs a temporary table."""
+    if len(pieces) > 1 and format.lower() not in ("rowbinary", "native"):
+        return []
+    data = b"".join(pieces)
+    if len(data) * _PLAIN_COPIES < memory.left and (chunks := plain_chunks(data, format, listed, schema, settings)):
+        return chunks
+    rows = single_chunk(data, format, listed, settings)
+    return rows.combine_chunks().to_batches() if rows else []
 
 
 def _queued(rows: pa.Table, memory: Reservation) -> Iterator[pa.Table]:

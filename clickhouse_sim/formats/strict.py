@@ -16,6 +16,7 @@ from clickhouse_sim.formats.blocks import cut
 from clickhouse_sim.formats.column_names import Target
 from clickhouse_sim.formats.columnar import Columns
 from clickhouse_sim.formats.json_rows import JsonRows
+from clickhouse_sim.formats.plain_data import plain_chunks
 from clickhouse_sim.formats.ranges import (
     INTEGERS,
     MOMENTS,
@@ -127,6 +128,10 @@ class _Parser:
 
     def _parse_text(self, batch: Batch, listed: TableSchema) -> pa.Table:
         data = batch.data()
+        if isinstance(batch, ValueRows) and (
+            chunks := plain_chunks(bytes(data), batch.format, listed, self._table, self._settings)
+        ):
+            return pa.Table.from_batches(chunks)  # it has no value that the checks would refuse
         if isinstance(batch, JsonRows | Document):
             rows = self._reporting_keys(batch, data, listed)
         else:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from contextlib import suppress
-from itertools import repeat
+from functools import cache
+from typing import Any
+
+import numpy as np
 
 from replica.api.errors import CannotReadAllData, LimitExceeded, error_class
 
@@ -13,6 +15,7 @@ IncorrectData = error_class(117, "INCORRECT_DATA")
 MAX_MESSAGE_BYTES = 2**30
 _MAX_TEXT_BYTES = 2**24
 _STRINGS_AT_ONCE = 2**16
+_MANY_STRINGS = 4096
 
 
 def varints(*numbers: int) -> bytes:
@@ -114,25 +117,42 @@ class Reader:
         for done in range(0, count, _STRINGS_AT_ONCE):
             self.string_ends(min(_STRINGS_AT_ONCE, count - done))
 
-    def string_ends(self, count: int) -> list[int]:
+    def string_ends(self, count: int) -> np.ndarray:
         """Skip strings, and return the position after each."""
-        ends: list[int] = []
-        while len(ends) < count:
+        found = [np.empty(0, np.int64)]
+        while count:
             self.skip(self.varint())
-            ends.append(self.position)
-            self._skip_available_strings(count - len(ends), ends)
-        return ends
+            ends = np.empty(min(count, 1 + self.available, _STRINGS_AT_ONCE), np.int64)
+            ends[0] = self.position
+            if len(ends) < _MANY_STRINGS:
+                known = _find_ends(self._data, self.position, ends)
+            else:
+                known = compiled(_find_ends)(np.frombuffer(self._data, np.uint8), self.position, ends)
+            self.skip(int(ends[known - 1]) - self.position)
+            found.append(ends[:known].copy())
+            count -= known
+        return np.concatenate(found)
 
-    def _skip_available_strings(self, count: int, ends: list[int]) -> None:
-        """Stop at a length that has not arrived or has more than two bytes. This loop is hot."""
-        data, at = self._data, self.position
-        with suppress(IndexError):
-            for _ in repeat(None, count):
-                if (size := data[at]) < 0x80:
-                    at += size + 1
-                elif (high := data[at + 1]) < 0x80:
-                    at += size - 0x80 + (high << 7) + 2
-                else:
-                    break
-                ends.append(at)
-        self.skip(at - self.position)
+
+def _find_ends(data: Any, at: int, ends: np.ndarray) -> int:
+    """Fill `ends` after its first element, and return how many it then has.
+
+    Stop at a length that has not arrived or has more than two bytes. Compiled, this has no other bounds checks.
+    """
+    for number in range(1, len(ends)):
+        if at < len(data) and data[at] < 0x80:
+            at += data[at] + 1
+        elif at + 1 < len(data) and data[at + 1] < 0x80:
+            at += data[at] - 0x80 + (data[at + 1] << 7) + 2
+        else:
+            return number
+        ends[number] = at
+    return len(ends)
+
+
+@cache
+def compiled(function: Callable[..., int]) -> Callable[..., int]:
+    """Return a loop compiled with numba, which is slow to import."""
+    from replica.schema.types import string_rows
+
+    return string_rows.compiled(function)

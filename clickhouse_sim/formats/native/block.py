@@ -81,7 +81,7 @@ def _read_column(reader: Reader, rows: int, revision: int) -> EncodedColumn:
     start, ends = reader.position, None
     if type_text in ("String", "Nullable(String)") and rows <= _MAX_STRING_ENDS:
         reader.skip(0 if type_text == "String" else rows)
-        ends = np.fromiter(reader.string_ends(rows), np.int64, rows) - start
+        ends = reader.string_ends(rows) - start
     else:
         skip_column(reader, type_text, rows)
     return EncodedColumn(name, type_text, reader.since(start), ends)

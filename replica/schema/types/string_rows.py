@@ -76,14 +76,15 @@ def _write(
     return end
 
 
-def _compiled(function: Callable[..., Any]) -> Any:
+def compiled(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Compile on first use, and keep the code on disk if there is a writable place."""
     try:
         return numba.njit(cache=True)(function)
     except (RuntimeError, OSError):
         return numba.njit(function)
 
 
-_kernel = _compiled(_write)
+_kernel = compiled(_write)
 
 
 def rows_of_strings(offsets: np.ndarray, characters: np.ndarray, nulls: np.ndarray | None) -> Iterator[np.ndarray]:

@@ -1,0 +1,74 @@
+"""Decide whether the data of an INSERT can be read without the SQL engine, and read it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+
+import pyarrow as pa
+
+from clickhouse_sim.formats.literal_values import literal_rows
+from clickhouse_sim.formats.native.block import blocks_in
+from clickhouse_sim.formats.native.plain_columns import is_plain, is_plain_type, plain_rows
+from clickhouse_sim.formats.row_binary import row_binary_rows
+from clickhouse_sim.formats.small_data import MAX_BYTES
+from replica.api.errors import ClickHouseError
+from replica.expression.settings import is_function_setting
+from replica.schema import TableSchema
+
+_OF_ALL_FORMATS = re.compile("block_(size|limits|wait)|chunk|max_memory|format_(binary|native)")
+_OF_TEXT = re.compile("format|compatibility|decimal")
+
+
+def plain_chunks(
+    data: bytes, format: str, listed: TableSchema, table: TableSchema, settings: Mapping[str, str]
+) -> list[pa.RecordBatch]:
+    """Return the chunks that `Staging` would return, or none to leave the data to the engine.
+
+    That includes all invalid data, so every error is the engine's.
+    """
+    if any(map(_OF_ALL_FORMATS.search, settings)) or _computes_defaults(listed, table):
+        return []
+    return [
+        pa.record_batch(list(map(_without_unused_bitmap, chunk.columns)), schema=chunk.schema)
+        for chunk in filter(None, _chunks(data, format.lower(), listed, settings))
+    ]
+
+
+def _chunks(
+    data: bytes, format: str, listed: TableSchema, settings: Mapping[str, str]
+) -> Sequence[pa.RecordBatch | None]:
+    match format:
+        case "rowbinary":
+            return [row_binary_rows(data, listed)]
+        case "native" if all(is_plain_type(column.type) for column in listed.columns):
+            return _native_chunks(data, listed)
+        case "values" if len(data) <= MAX_BYTES:
+            is_affected = any(_OF_TEXT.search(name) or is_function_setting(name) for name in settings)
+            return [] if is_affected else [literal_rows(data, listed)]
+    return []
+
+
+def _without_unused_bitmap(values: pa.Array) -> pa.Array:
+    """The engine writes none, and the size of a block decides when asynchronous inserts are flushed."""
+    if values.null_count:
+        return values
+    return pa.Array.from_buffers(values.type, len(values), [None, *values.buffers()[1:]], offset=values.offset)
+
+
+def _computes_defaults(listed: TableSchema, table: TableSchema) -> bool:
+    """`Staging` then also fills in the other columns, which may fail."""
+    others = (each for each in table.columns if each.name not in listed)
+    return any(each.default for each in listed.columns) and any(each.default for each in others)
+
+
+def _native_chunks(data: bytes, listed: TableSchema) -> list[pa.RecordBatch]:
+    chunks, names = [], sorted(listed.names)
+    try:
+        for block in blocks_in(data):
+            if not (block.rows and sorted(each.name for each in block.columns) == names and is_plain(block, listed)):
+                return []
+            chunks.append(plain_rows(block, listed))
+    except ClickHouseError:
+        return []
+    return chunks

@@ -1,0 +1,227 @@
+"""Data that is read without the SQL engine gives the same blocks, ids and errors as with it."""
+
+import io
+import random
+import re
+import uuid
+
+import pytest
+
+from clickhouse_sim.formats import insert_data, strict
+from clickhouse_sim.formats.blocks import MAX_INSERT_BLOCK_SIZE
+from clickhouse_sim.formats.native.binary import varints
+from clickhouse_sim.formats.native.block import Block, EncodedColumn
+from clickhouse_sim.formats.plain_data import plain_chunks
+from replica.api.commands import ColumnDefinition
+from replica.api.errors import ClickHouseError
+from replica.dedup.chunk_number import chunk_number
+from replica.dedup.column_stream import column_stream
+from replica.hashing.chunks import gathered
+from replica.schema import TableSchema
+
+SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 6))]
+INTEGERS = {f"{sign}Int{8 * size}": size for sign in ("", "U") for size in (1, 2, 4, 8)}
+WIDTHS = INTEGERS | {"Float32": 4, "Float64": 8, "Date": 2, "DateTime": 4, "DateTime('Asia/Tokyo')": 4, "String": 0}
+LITERAL_TYPES = [*INTEGERS, "Float64", "Bool", "String", "UUID", "Date", "DateTime", "DateTime('UTC')"]
+LITERAL_TYPES += [
+    "DateTime64(0)",
+    "DateTime64(3)",
+    "DateTime64(9)",
+    "Decimal(9, 2)",
+    "Decimal(4, 4)",
+    "Decimal(30, 0)",
+]
+SETTINGS = [{}, {"async_insert": "0"}, {"async_insert_max_data_size": "20"}]
+
+
+def schema_of(*types):
+    return TableSchema.from_definitions(ColumnDefinition(f"c{at}", each) for at, each in enumerate(types))
+
+
+def outcome(data, format, schema, settings, is_strict):
+    """Return all that goes into block ids and the summary, or the error."""
+    try:
+        blocks = list(
+            insert_data.read_insert_data(io.BytesIO(data), format, schema, (), settings, {}, strict=is_strict)
+        )
+    except ClickHouseError as error:
+        return error.code, re.sub(r"_tmp_\S+", "", error.message)
+    return [
+        (
+            block.schema,
+            chunk_number(block),
+            block.nbytes,
+            [len(chunk) for chunk in block.to_batches()],
+            [hashed(block[each.name].combine_chunks(), each.type) for each in schema.columns],
+        )
+        for block in blocks
+    ]
+
+
+def hashed(values, data_type):
+    values.validate(full=True)
+    return b"".join(gathered(piece).tobytes() for piece in column_stream(values, data_type))
+
+
+def is_read_alike(data, format, schema, settings, is_strict=False):
+    """Return whether the data was read without the engine."""
+    found = outcome(data, format, schema, settings, is_strict)
+    with pytest.MonkeyPatch.context() as patch:
+        for module, name in ((insert_data, "plain_chunks"), (insert_data, "single_chunk"), (strict, "plain_chunks")):
+            patch.setattr(module, name, lambda *_: None)
+        assert found == outcome(data, format, schema, settings, is_strict), (data[:300], schema.to_text())
+    return bool(plain_chunks(data, format, schema, schema, settings))
+
+
+def damaged(data, rng, alphabet):
+    at, byte = rng.randrange(len(data)), bytes([rng.choice(alphabet)])
+    return rng.choice((data[:at], data[:at] + byte + data[at + 1 :], data[:at] + byte + data[at:], data + byte))
+
+
+def wrapped(name, rng):
+    is_string = name == "String"
+    forms = ("%s", "Nullable(%s)", *("LowCardinality(%s)", "LowCardinality(Nullable(%s))") * is_string)
+    return rng.choice(forms) % name
+
+
+def binary_value(width, rng):
+    if width:
+        return rng.choice((rng.randbytes(width), b"\xff" * width, bytes(width - 1) + b"\x80", b"\x01" * width))
+    size = rng.choice((0, 0, 1, 1, 5, 127, 128))
+    return varints(size) + rng.choice((rng.randbytes(size), b"\x01" * size))
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("rows", [2, 900], ids=["interpreted", "compiled"])
+def test_row_binary(seed, rows):
+    rng = random.Random(seed)
+    for count in (len(WIDTHS) - 1, 1, 0):
+        names = rng.sample([*rng.sample(list(WIDTHS), count), "String"], count + 1)
+        types = [wrapped(name, rng) for name in names]
+        data = b"".join(
+            rng.choice((b"\x01", b"\x00" + value)) if "Nullable" in text else value
+            for _ in range(rows)
+            for name, text in zip(names, types, strict=True)
+            for value in [binary_value(WIDTHS[name], rng)]
+        )
+        assert is_read_alike(data, "RowBinary", schema_of(*types), rng.choice(SETTINGS))
+        for _ in range(4):
+            is_read_alike(damaged(data, rng, b"\0\1\2\x7f\x80\xff"), "RowBinary", schema_of(*types), {})
+
+
+@pytest.mark.parametrize("prefix", [b"", b"\x01" * 5000], ids=["interpreted", "compiled"])
+@pytest.mark.parametrize(
+    "row", [b"\0", b"\2\0", b"\0\x80", b"\0\x80\0", b"\0\x81\0a", b"\0\xff\xff\xff\x7f", b"\0" + b"\xff" * 9 + b"\1"]
+)
+def test_odd_flags_and_lengths(prefix, row):
+    is_read_alike(prefix + row, "RowBinary", schema_of("Nullable(String)"), {})
+
+
+@pytest.mark.parametrize("extra", [0, 1])
+def test_the_largest_chunk(extra):
+    data, settings = bytes(2 * (MAX_INSERT_BLOCK_SIZE + extra)), {"async_insert": "0"}
+    assert is_read_alike(data, "RowBinary", schema_of("UInt16"), settings) == (not extra)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("rows", [3, 5000], ids=["interpreted", "compiled"])
+def test_native(seed, rows):
+    rng = random.Random(seed)
+    names = [*rng.sample(list(WIDTHS), len(WIDTHS) if rows == 3 else 2), "String"]
+    types = [rng.choice(("%s", "Nullable(%s)")) % name for name in names]
+    columns = []
+    for at, (name, text) in enumerate(zip(names, types, strict=True)):
+        values = [binary_value(WIDTHS[name], rng) for _ in range(rows)]
+        if name == "String":
+            values[rng.randrange(rows)] = varints(2**14) + bytes(2**14)
+        nulls = bytes(rng.choices((0, 0, 1), k=rows * ("Nullable" in text)))
+        columns.append(EncodedColumn(f"c{at}", text, nulls + b"".join(values)))
+    data, schema = Block(tuple(rng.sample(columns, len(columns))), rows).encoded(), schema_of(*types)
+    assert is_read_alike(data, "Native", schema, rng.choice(SETTINGS))
+    assert is_read_alike(data * 2, "Native", schema, rng.choice(SETTINGS))
+    others = [
+        Block(tuple(columns[1:]), rows).encoded(),
+        Block((*columns, columns[0]), rows).encoded(),
+        data + b"\0\0",
+    ]
+    for other in (*others, *(damaged(data, rng, b"\0\1\2c\xff") for _ in range(4))):
+        is_read_alike(other, "Native", schema, {})
+
+
+def digits(rng, most):
+    return "".join(rng.choices("0123456789", k=rng.randint(1, most)))
+
+
+def literal(name, rng):
+    """Return a value that fits the type."""
+    day = rng.choice(("1970-01-01", "2099-12-31", "2024-02-29", f"{rng.randint(1970, 2099)}-0{rng.randint(1, 9)}-28"))
+    second = f"{day} {rng.choice(('00:00:00', '23:59:59', '02:30:07'))}"
+    if name in INTEGERS:
+        low = 0 if name[0] == "U" else -(256 ** INTEGERS[name]) // 2
+        return str(low + rng.choice((0, 256 ** INTEGERS[name] - 1, rng.randrange(256 ** INTEGERS[name]))))
+    return {
+        "Float64": f"{rng.choice((1, -1)) * int(digits(rng, 20))}{rng.choice(('', '.' + digits(rng, 20)))}",
+        "Bool": rng.choice(("true", "false")),
+        "String": rng.choice(("''", "'NULL'", "'a, (b);\n{c:UInt8} -- \0'", "'\udcff é rand()'", "' 1 '")),
+        "UUID": f"'{uuid.UUID(int=rng.getrandbits(128))}'",
+        "Date": f"'{day}'",
+        "DateTime64(3)": f"'{second}.{digits(rng, 3)}'",
+        "DateTime64(9)": f"'{second}{rng.choice(('', '.' + digits(rng, 9)))}'",
+        "Decimal(9, 2)": f"{rng.choice((1, -1)) * int(digits(rng, 7))}.{digits(rng, 2)}",
+        "Decimal(4, 4)": f"0.{digits(rng, 4)}",
+        "Decimal(30, 0)": str(int(digits(rng, 20))),
+    }.get(name, f"'{second}'")
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("is_strict", [False, True])
+def test_values(seed, is_strict):
+    rng = random.Random(seed)
+    for count, rows in ((len(LITERAL_TYPES), 30), (2, 2), (1, 1)):
+        names = rng.sample(LITERAL_TYPES, count)
+        types = [wrapped(name, rng) for name in names]
+        cells = list(zip(names, types, strict=True))
+        values = [
+            ["NULL" if "Null" in text and rng.random() < 0.3 else literal(name, rng) for name, text in cells]
+            for _ in range(rows)
+        ]
+        text = ",\n".join(f"({rng.choice((',', ' , ')).join(row)})" for row in values) + rng.choice(("", ";", " "))
+        data = text.encode(errors="surrogateescape")
+        assert is_read_alike(data, "Values", schema_of(*types), rng.choice(SETTINGS), is_strict)
+        for _ in range(4 * (rows < 30)):
+            is_read_alike(damaged(data, rng, b"0399-.,;'\\ ()"), "Values", schema_of(*types), {}, is_strict)
+
+
+@pytest.mark.parametrize(
+    ("data_type", "value", "settings"),
+    [
+        ("UInt8", "256", {}),
+        ("UInt8", "-1", {}),
+        ("UInt8", "NULL", {}),
+        ("UInt64", str(2**64), {}),
+        ("Decimal(3, 1)", "100.0", {}),
+        ("Decimal(3, 1)", "1.25", {}),
+        ("Date", "'2023-02-29'", {}),
+        ("DateTime", "'2023-04-31 00:00:00'", {}),
+        ("DateTime", "'2023-01-01 00:00:00'", {"session_timezone": "Asia/Tokyo"}),
+        ("DateTime('Europe/Berlin')", "'2023-10-29 02:30:00'", {}),
+        ("Float64", "0.1", {"compatibility": "24.8"}),
+        ("String", "'it''s'", {}),
+        ("String", r"'a\n'", {}),
+        ("UInt8", "1), (2", {"max_insert_block_size": "1"}),
+    ],
+)
+def test_other_values_are_left_to_the_engine(data_type, value, settings):
+    schema = schema_of(data_type)
+    assert plain_chunks(f"({value})".encode(), "Values", schema, schema, settings) == []
+
+
+def test_a_listed_default_does_not_replace_null_or_a_value():
+    schema = TableSchema.from_definitions([ColumnDefinition(name, "Nullable(UInt8)", "7") for name in "ab"])
+    assert is_read_alike(b"(NULL, 0)", "Values", schema, {})
+    assert is_read_alike(b"\1\0\0", "RowBinary", schema, {})
+
+
+def test_a_null_flag_other_than_one():
+    data = Block((EncodedColumn("c0", "Nullable(UInt8)", b"\2\0\7\7"),), 2).encoded()
+    is_read_alike(data, "Native", schema_of("Nullable(UInt8)"), {})
