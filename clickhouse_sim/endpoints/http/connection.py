@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import threading
 from collections.abc import Awaitable, Iterable, Iterator, Mapping
 from typing import TypeVar
@@ -17,6 +18,7 @@ from replica.api.errors import CannotReadAllData, ClickHouseError, NetworkError,
 T = TypeVar("T")
 
 _IDLE_SECONDS = 300.0
+_LATER_BYTES = 2**21  # each chunk after the first costs a call to the event loop
 
 
 class ClientConnection:
@@ -30,7 +32,7 @@ class ClientConnection:
 
     async def start_body(self) -> None:
         """Read the first chunk, which for most requests saves the thread all calls to the event loop."""
-        self._first = await self._read()
+        self._first = await self._read(CHUNK_BYTES)
 
     @property
     def has_body(self) -> bool:
@@ -40,7 +42,7 @@ class ClientConnection:
         """Raises CannotReadAllData if the body is cut short, and SocketTimeout."""
         yield self._first
         while not self._ended:
-            yield self._on_loop(self._read(), threading.TIMEOUT_MAX)
+            yield self._on_loop(self._read(_LATER_BYTES), threading.TIMEOUT_MAX)
 
     def send(self, headers: Mapping[str, str], chunks: Iterable[bytes]) -> web.StreamResponse:
         """Send status 200 and a body, but not its end. Raises NetworkError and SocketTimeout."""
@@ -49,12 +51,12 @@ class ClientConnection:
             self._on_loop(self._write(stream, chunk), threading.TIMEOUT_MAX)
         return stream
 
-    async def _read(self) -> bytes:
-        content, data = self.request.content, bytearray()
-        while len(data) < CHUNK_BYTES and not content.at_eof():
-            data += await _transfer(content.readany(), CannotReadAllData)
+    async def _read(self, enough: int) -> bytes:
+        content, data = self.request.content, io.BytesIO()
+        while data.tell() < enough and not content.at_eof():
+            data.write(await _transfer(content.readany(), CannotReadAllData))
         self._ended = content.at_eof()
-        return bytes(data)
+        return data.getvalue()
 
     async def _write(self, stream: web.StreamResponse, chunk: bytes) -> None:
         await _transfer(stream.prepare(self.request), NetworkError)
