@@ -23,6 +23,7 @@ _NAMES = (
     "http",
     "native",
     "select",
+    "statements",
     "verify",
     "check",
     "rehearse",
@@ -115,6 +116,10 @@ def _bench(name: str, inserts: int, absent_for: int) -> Callable[[], list[Row]]:
             from benchmarks.selects import selects
 
             return selects
+        case "statements":
+            from benchmarks.statements import statements
+
+            return statements
         case "check":
             from benchmarks.inspection import inspection
 

@@ -20,14 +20,15 @@ _INSERT = "INSERT INTO default.t FORMAT RowBinary"
 
 
 def http_interface(inserts: int) -> list[Row]:
-    """Measure the latency of `SELECT 1` and of synchronous inserts."""
+    """Measure the latency of `SELECT 1` and of synchronous inserts, whose targets are the inverse of a rate."""
     with pairs(durable=False, embedded=False) as running:
         ours, real = running.ours[0], running.real
-        rows = [_latency("HTTP SELECT 1", ours, real, "SELECT 1", [b""] * (10 * inserts * (_ROUNDS + 1)))]
+        empty = [b""] * (10 * inserts * (_ROUNDS + 1))
+        rows = [_latency("HTTP SELECT 1", ours, real, "SELECT 1", empty, _SELECT_TARGET)]
         sent = 0
-        for size, count in ((1, inserts), (100_000, max(1, inserts // 20))):
+        for size, count, rate in ((1, inserts, 0.6), (100_000, max(1, inserts // 20), 0.9)):
             bodies = [Block(sent + number * size, size).row_binary for number in range(count * (_ROUNDS + 1))]
-            rows.append(_latency(f"HTTP insert, {size:,}-row block", ours, real, _INSERT, bodies))
+            rows.append(_latency(f"HTTP insert, {size:,}-row block", ours, real, _INSERT, bodies, round(1 / rate, 2)))
             sent += size * len(bodies)
         for pair in filter(None, (ours, real)):
             if (stored := pair.rows(0)) != sent:
@@ -35,7 +36,7 @@ def http_interface(inserts: int) -> list[Row]:
         return rows + running.missing()
 
 
-def _latency(what: str, ours: Pair, real: Pair | None, query: str, bodies: list[bytes]) -> Row:
+def _latency(what: str, ours: Pair, real: Pair | None, query: str, bodies: list[bytes], target: float) -> Row:
     count = len(bodies) // (_ROUNDS + 1)
 
     def one_round(connection: HttpConnection, settings: dict[str, int], left: Iterator[bytes]) -> None:
@@ -49,5 +50,4 @@ def _latency(what: str, ours: Pair, real: Pair | None, query: str, bodies: list[
             settings = {"async_insert": 0} if pair is ours and query == _INSERT else {}  # 18.16 lacks the setting
             works.append(partial(one_round, connection, settings, iter(bodies)))
         mine, *theirs = (1000 * seconds / count for seconds in in_turns(works, _ROUNDS))
-    target = None if query == _INSERT else _SELECT_TARGET
     return compared(what, mine, real.name if real else "", theirs[0] if theirs else None, "{:,.2f} ms", False, target)

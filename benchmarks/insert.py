@@ -36,6 +36,7 @@ class Load:
     clients: int
     blocks: int
     target: float | None = None  # our rate over ClickHouse's, without fsync
+    http_target: float | None = None
 
     @property
     def title(self) -> str:
@@ -68,9 +69,9 @@ class Route:
 def insert(one_row_blocks: int) -> list[Row]:
     """`one_row_blocks` is the length of a round of one client; four clients insert twice as many together."""
     loads = (
-        Load(1, 1, one_row_blocks, 0.7),
-        Load(1, 4, max(1, one_row_blocks // 2), 0.7),
-        Load(100_000, 1, 8, 1.0),
+        Load(1, 1, one_row_blocks, 0.7, 0.6),
+        Load(1, 4, max(1, one_row_blocks // 2), 0.7, 0.5),
+        Load(100_000, 1, 8, 1.0, 0.9),
     )
     with pairs() as running:
         equal, *durable = running.ours
@@ -171,7 +172,7 @@ def _rows_of(
     baseline = "" if running.real is None else running.real.name
     for route in ours:
         title = f"{load.title}, {'HTTP' if route.over_http else 'Flight'}, on {route.pair.name}"
-        target = load.target if route.pair is ours[0].pair else None
+        target = (load.http_target if route.over_http else load.target) if route.pair is ours[0].pair else None
         yield compared(
             title, figures[route, load].rate, baseline, real.rate if real else None, "{:,.1f} /s", True, target
         )
