@@ -54,7 +54,7 @@ def merged(parts: Mapping[str, Report]) -> Report:
         judged = len(report.runs) - split.promoted
         whole.runs += [run for run in report.runs[:judged] if report is first or _adds_to(whole.runs, run)]
         whole.unjudged += [*report.runs[judged:], *report.unjudged]
-        own = set(notes.notes_on_unjudged(report, restart=restart))
+        own = {notes.EMPTY_PART, *notes.notes_on_unjudged(report, restart=restart)}
         whole.notes += [each for each in report.notes if each not in own]
         own = {notes.OTHER_PARTS, notes.unfinished_phrase(len(report.unjudged))}
         whole.untested += [each for each in report.untested if each not in own]

@@ -14,6 +14,8 @@ from replica.api.commands import Mutate, OptimizeTable, PartitionCommand
 from replica.protocol.plurals import counted
 from replica.protocol.topology import Topology
 
+EMPTY_PART = "This part has no fault that can fire, so it made only the runs without faults."
+NO_SHARING = "that the copies of the program share nothing outside the working directory (--jobs)"
 OTHER_PARTS = "the faults of the other parts (--split)"
 ONE_SERVER = "that the program stays on one server (see the note)"
 
@@ -104,8 +106,8 @@ def notes_on_unjudged(report: Report, *, restart: bool) -> Iterator[str]:
 def interference_note(event: str) -> str:
     return (
         f"With other jobs running, {event}. All faults were therefore run again, one at a time. Copies of the "
-        "program may share a file, a port or a source, or it has a race that shows under load. Omit --jobs until "
-        "you know which."
+        "program may share a file, a port or a source, or it has a race that shows under load. Keep its files in "
+        "CHSIM_STATE_DIR, or omit --jobs."
     )
 
 

@@ -33,13 +33,15 @@ class Task:
 class Result:
     """With `is_noted`, the run is not judged. With `ends_fault`, its fault need not run at later inserts.
 
-    `scratch` are tables that it left behind. See `Experiment` for the last two fields.
+    `scratch` are tables that it left behind. With `may_share_state`, the program was restarted and had not used
+    its own folder, so any checkpoint was somewhere else. See `Experiment` for the last two fields.
     """
 
     run: Run
     is_noted: bool = False
     notes: tuple[str, ...] = ()
     scratch: tuple[str, ...] = ()
+    may_share_state: bool = False
     ends_fault: bool = False
     no_failover: str = ""
     patience: Patience = field(default_factory=Patience)
@@ -127,7 +129,8 @@ def judged(
         for table in judgement.error_logs
     )
     kept = {*judgement.error_logs, *(each.table for each in judgement.differences)}
-    return Result(run, is_noted, tuple(notes), tuple(name for name in seen.leftovers.contents if name not in kept))
+    scratch = tuple(name for name in seen.leftovers.contents if name not in kept)
+    return Result(run, is_noted, tuple(notes), scratch, bool(run.restarts) and not seen.exit.has_used_state)
 
 
 def run_entry(options: Options, schedule: Schedule, judgement: Judgement, *, is_random: bool = False) -> Run:

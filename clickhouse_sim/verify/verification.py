@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import threading
 import time
 from collections.abc import Callable, Generator, Sequence
@@ -30,6 +31,7 @@ from clickhouse_sim.verify.report import Report, Split, Verdict
 from clickhouse_sim.verify.results import Result, Task, judged, result_of, run_entry
 from clickhouse_sim.verify.run.observation import Observation, observe
 from clickhouse_sim.verify.run.schedule import Conditions, Injection, parse_schedule
+from clickhouse_sim.verify.run.shared_files import SharedFiles
 from clickhouse_sim.verify.tables.comparison import differences, resolved_keys
 from clickhouse_sim.verify.tables.contents import Unused
 from clickhouse_sim.verify.tables.expectations import check_options
@@ -172,14 +174,17 @@ class _Verification:
         tasks += [Task((each,)) for fault in planner.own_faults for each in single.get(fault, ())]
         random = [*([] if only_explore else planner.flush_schedules()), *planner.random_schedules()]
         tasks += [Task(each, is_random=True) for each in random]
+        report.notes += [notes.EMPTY_PART] * bool(options.split and not tasks)
         before_faults, before_notes, scratch = len(report.runs), len(report.notes), dict(self._scratch)
         started, cpu = time.monotonic(), time.process_time()
-        if note := (yield from self._run_tasks(tasks, options.jobs)):
+        files = SharedFiles(options.workdir)
+        if note := (yield from self._run_tasks(tasks, options.jobs, files)):
             del report.runs[before_faults:], report.notes[before_notes:], report.unjudged[:]
             self._scratch, self._no_failover = scratch, ""
             self._note(note)
-            yield from self._run_tasks(tasks, 1)
-        report.hint = notes.jobs_hint(options, len(tasks), time.monotonic() - started, time.process_time() - cpu)
+            yield from self._run_tasks(tasks, 1, files)
+        hint = notes.jobs_hint(options, len(tasks), time.monotonic() - started, time.process_time() - cpu)
+        report.hint = hint if hint and not files.changed() else ""
         report.require_a_judged_fault()
         if any(run.differences for run in report.runs):
             # A value such as the minute or the date may have changed since the first run.
@@ -203,7 +208,7 @@ class _Verification:
         report.assumed = notes.assumptions(
             options, self._cluster.topology, report.clickhouse_version, fails_over=not reason
         )
-        report.assumed += notes.assumptions_on_ddl(self._clean)
+        report.assumed += notes.assumptions_on_ddl(self._clean) + [notes.NO_SHARING] * (options.jobs > 1 and not note)
         report.untested = notes.untested(
             options, self._cluster.topology, planner.faults, is_sampled=is_sampled, unjudged=len(report.unjudged)
         )
@@ -232,10 +237,11 @@ class _Verification:
             report.runs.append(run_entry(options, (Injection(fault),), found))
         return is_sampled
 
-    def _run_tasks(self, tasks: Sequence[Task], jobs: int) -> Generator[None, None, str]:
+    def _run_tasks(self, tasks: Sequence[Task], jobs: int, files: SharedFiles) -> Generator[None, None, str]:
         """Add the results in the order of the tasks, whichever job ends first. Yield after each.
 
-        Each kind of finding is confirmed without other jobs. If that fails, stop and return a note about it.
+        If the jobs may have disturbed each other, stop and return a note about it. To notice that, watch the shared
+        files, and repeat alone the first run with each kind of finding, and any that may have shared a checkpoint.
         """
         options, waiting, patience = self._options, list(tasks), Patience()
         confirmed: set[tuple[Verdict, str, bool]] = set()
@@ -256,7 +262,9 @@ class _Verification:
                     if jobs == 1:
                         raise
                     return notes.interference_note(f"{name} could not start")
-                if jobs > 1 and result.run.cause and result.finding not in confirmed:
+                if jobs > 1 and len(waiting) == len(tasks) - 1 and (path := files.changed()):
+                    return notes.interference_note(f"{os.path.abspath(path)} changed")
+                if jobs > 1 and (result.finding not in confirmed if result.run.cause else result.may_share_state):
                     crowded, result, expected = result, pool.alone(task), None
                     if result.finding != crowded.finding:
                         return notes.interference_note(f"{name} ended as {crowded}, but alone as {result}")
@@ -267,7 +275,8 @@ class _Verification:
                     waiting = [each for each in waiting if not _is_at_insert(each, task.schedule[0].fault)]
                     expected = None
                 yield
-        return ""
+        path = files.changed() if jobs > 1 else ""
+        return path and notes.interference_note(f"{os.path.abspath(path)} changed")
 
     def _work(self, cluster: ThrowawayCluster, cancelled: threading.Event, task: Task) -> Result:
         experiment = self._experiment(partial(self._observe, cluster=cluster, cancelled=cancelled), task.patience)

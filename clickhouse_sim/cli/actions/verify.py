@@ -39,6 +39,9 @@ def run_verify(options: Options, junit: Path | None, html: Path | None, *, as_js
 def run_merge(files: Sequence[Path], junit: Path | None, html: Path | None, *, as_json: bool) -> int:
     """As `run_verify`, for the reports of all parts of `--split`."""
     with _usage_errors():
+        _check_outputs(junit, html)
+        for path in (each for each in (junit, html) if each and each.exists() and any(map(each.samefile, files))):
+            raise BadOptions(f"{path} is one of the reports to merge: write to another file")
         report = merged({str(path): parse_part(str(path), path.read_bytes()) for path in files})
     return _publish(report, junit, html, as_json=as_json)
 
@@ -57,10 +60,14 @@ def report_of(
     for package in ("replica", "clickhouse_sim.faults"):  # their warnings about injected faults are expected
         logging.getLogger(package).addHandler(_NO_OUTPUT)
     with _usage_errors():
-        for path in (junit, html):
-            if path is not None and not path.parent.is_dir():
-                raise BadOptions(f"Cannot write {path}: create its folder first")
+        _check_outputs(junit, html)
         return verify(options, _schema_text(options.schema), progress)
+
+
+def _check_outputs(*paths: Path | None) -> None:
+    for path in paths:
+        if path is not None and not path.parent.is_dir():
+            raise BadOptions(f"Cannot write {path}: create its folder first")
 
 
 def report_text(report: Report) -> str:

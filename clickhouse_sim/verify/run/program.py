@@ -44,6 +44,7 @@ class Exit:
 
     `left_running` names the processes that outlived the first one until the timeout. `restarts` includes those after
     a kill. A daemon got SIGTERM at the time.monotonic() `stopped_at`; with `never_reached`, because its time was up.
+    With `has_used_state`, the program has created or removed a file in CHSIM_STATE_DIR.
     """
 
     status: int | None
@@ -53,6 +54,7 @@ class Exit:
     restarts: int = 0
     stopped_at: float = 0.0
     never_reached: bool = False
+    has_used_state: bool = False
 
 
 class Program:
@@ -98,6 +100,8 @@ class Program:
                 self._check_setup(exit, _tail(output))
                 output.truncate(0)
             on_start()
+            with suppress(OSError):  # the setup may have removed it
+                os.utime(watcher.state, (0, 0))
             started, restarts, failures = time.monotonic(), 0, 0
             while True:
                 with self._started(self._command, watcher, finder, output) as start:
@@ -107,6 +111,7 @@ class Program:
                         break
                     failures += 1
                 restarts += 1
+            exit = replace(exit, has_used_state=not watcher.state.exists() or watcher.state.stat().st_mtime != 0)
             return replace(exit, seconds=time.monotonic() - started, output=_tail(output), restarts=restarts)
 
     def kill_and_restart(self) -> None:

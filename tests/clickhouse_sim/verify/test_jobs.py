@@ -24,11 +24,23 @@ NEW_TOKENS = "for batch in BATCHES[:2]:\n  while insert(batch, insert_deduplicat
 THREE_ATTEMPTS = "for _ in range(3):\n  if not insert(EVENTS): break\nelse: sys.exit(1)"
 
 
+@pytest.fixture(autouse=True)
+def working_directory(tmp_path, monkeypatch):
+    (tmp_path / "work").mkdir()
+    monkeypatch.chdir(tmp_path / "work")
+
+
 def summary(result):
     report = json.loads(result.stdout)
     kept = ("fault", "position", "statement", "schedule", "verdict", "repeat")
     found = [[[run[key] for key in kept] for run in report[kind]] for kind in ("runs", "unjudged")]
-    return result.exit_code, *found, report["notes"], report["assumed"], sorted(report["untested"])
+    return (
+        result.exit_code,
+        *found,
+        report["notes"],
+        set(report["assumed"]) - {notes.NO_SHARING},
+        sorted(report["untested"]),
+    )
 
 
 def merge(tmp_path, *texts):
@@ -102,6 +114,25 @@ if open(path).read() == url: retry(EVENTS)
     report = json.loads(result.stdout)
     assert (finding(result), len(report["runs"])) == (PASSED, 5)
     assert sum("one at a time" in note for note in report["notes"]) == 1
+
+
+def test_a_file_that_comes_and_goes_in_the_working_directory_ends_the_jobs(verify):
+    program = "while insert(EVENTS): open('resume', 'w').close(); os.remove('resume')"
+    report = json.loads(verify("--faults lost-request,read-only --jobs 2", program).stdout)
+    assert ["work changed" in note for note in report["notes"]] == [True]
+    assert notes.NO_SHARING not in report["assumed"]
+
+
+@pytest.mark.parametrize(("uses_state", "starts"), [(False, 2 + 4), (True, 2 + 2)])
+def test_a_restart_is_repeated_alone_unless_the_checkpoint_is_private(verify, tmp_path, uses_state, starts):
+    program = f"""
+open({str(tmp_path / "starts")!r}, "a").write("x")
+if {uses_state}: open(os.environ["CHSIM_STATE_DIR"] + "/checkpoint", "w")
+sys.exit(bool(insert(EVENTS)))
+"""
+    result = verify("--faults lost-request --restart --jobs 2", program)
+    assert (finding(result), len((tmp_path / "starts").read_text())) == (PASSED, starts)
+    assert notes.NO_SHARING in json.loads(result.stdout)["assumed"]
 
 
 def test_an_abandoned_verification_kills_the_programs_of_its_jobs(tmp_path):
