@@ -112,8 +112,18 @@ class _Routes:
         service.credentials.require(parameters.credentials())
         await (parameters.read_form() if request.content_type == "multipart/form-data" else client.start_body())
         query = HttpQuery(service, client, parameters)
+
+        def run() -> web.StreamResponse | ConnectionDropped:
+            try:
+                return query.run(sessions)
+            except ConnectionDropped as dropped:  # as a future's exception, it would be logged if the loop stops now
+                return dropped
+
         try:
-            return await shielded(asyncio.wrap_future(self._threads.submit(query.run, sessions)))
+            response = await shielded(asyncio.wrap_future(self._threads.submit(run)))
+            if isinstance(response, ConnectionDropped):
+                raise response
+            return response
         except asyncio.CancelledError:
             self._threads.submit(query.abandon)
             raise
