@@ -53,9 +53,10 @@ class MergeSearch:
             stale |= self._with_merge_near((each for each in freeing if each.partition_id not in stale), predicate)
         for partition_id in stale:
             self._best.pop(partition_id, None)
-            score, parts = self._select(active.in_partition(partition_id), predicate)
-            if parts:
-                self._best[partition_id] = score, parts
+            if len(names := active.in_partition(partition_id)) > 1:
+                score, parts = self._select(names, predicate)
+                if parts:
+                    self._best[partition_id] = score, parts
         self._inputs, self._active_mark, self._assigned_mark = inputs, active.mark(), assigned.mark()
 
     def _with_merge_near(self, changed: Iterable[PartName], predicate: MergePredicate) -> set[str]:

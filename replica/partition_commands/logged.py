@@ -89,10 +89,22 @@ async def lagging_replicas(session: ServerSession, table: TableZnodes, entry: Lo
 
 async def _all_done(state: TableState, replica: ReplicaZnodes, entries: Sequence[Logged], patience: float) -> bool:
     await state.reach_wait(replica)
-    for entry in entries:
-        if not await _done(state, replica, entry, patience):
+    pending = list(entries)
+    while pending:
+        if not await _done(state, replica, pending.pop(0), patience):
             return False
+        if pending:  # otherwise each executed entry would cost a read of the whole queue
+            with suppress(NoNode, SessionLost):
+                pending = await _not_executed(await state.server.sessions.live(), replica, pending)
     return True
+
+
+async def _not_executed(session: ServerSession, replica: ReplicaZnodes, entries: list[Logged]) -> list[Logged]:
+    """The pointer is read first, so an entry below it is either still in the queue or executed."""
+    pointer = int((await session.get(replica.log_pointer))[0] or b"0")
+    found = await session.get_many([replica.queue_entry(name) for name in await session.children(replica.queue)])
+    queued = {answer[0] for answer in found if answer is not None}
+    return [entry for entry in entries if pointer <= entry.number or entry.text.encode() in queued]
 
 
 async def _done(state: TableState, replica: ReplicaZnodes, entry: Logged, patience: float) -> bool:
