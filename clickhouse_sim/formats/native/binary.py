@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import cache
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 
@@ -16,6 +16,7 @@ MAX_MESSAGE_BYTES = 2**30
 _MAX_TEXT_BYTES = 2**24
 _STRINGS_AT_ONCE = 2**16
 _MANY_STRINGS = 4096
+_WINDOW_BYTES = 2**16
 
 
 def varints(*numbers: int) -> bytes:
@@ -122,23 +123,24 @@ class Reader:
         found = [np.empty(0, np.int64)]
         while count:
             self.skip(self.varint())
-            ends = np.empty(min(count, 1 + self.available, _STRINGS_AT_ONCE), np.int64)
-            ends[0] = self.position
+            window = self.peek(_WINDOW_BYTES)  # a view would keep the buffer from growing while numba holds it
+            ends = np.empty(min(count, 1 + len(window)), np.int64)
             if len(ends) < _MANY_STRINGS:
-                known = _find_ends(self._data, self.position, ends)
+                known = _find_ends(window, ends)
             else:
-                known = compiled(_find_ends)(np.frombuffer(self._data, np.uint8), self.position, ends)
-            self.skip(int(ends[known - 1]) - self.position)
-            found.append(ends[:known].copy())
+                known = compiled(_find_ends)(np.frombuffer(window, np.uint8), ends)
+            found.append(ends[:known] + self.position)
+            self.skip(int(ends[known - 1]))
             count -= known
         return np.concatenate(found)
 
 
-def _find_ends(data: Any, at: int, ends: np.ndarray) -> int:
-    """Fill `ends` after its first element, and return how many it then has.
+def _find_ends(data: Any, ends: np.ndarray) -> int:
+    """Fill `ends` with 0 and the end of each string, and return how many elements that makes.
 
     Stop at a length that has not arrived or has more than two bytes. Compiled, this has no other bounds checks.
     """
+    at = ends[0] = 0
     for number in range(1, len(ends)):
         if at < len(data) and data[at] < 0x80:
             at += data[at] + 1
@@ -155,4 +157,4 @@ def compiled(function: Callable[..., int]) -> Callable[..., int]:
     """Return a loop compiled with numba, which is slow to import."""
     from replica.schema.types import string_rows
 
-    return string_rows.compiled(function)
+    return cast("Callable[..., int]", string_rows.compiled(function))

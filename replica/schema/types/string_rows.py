@@ -76,7 +76,7 @@ def _write(
     return end
 
 
-def compiled(function: Callable[..., Any]) -> Callable[..., Any]:
+def compiled(function: Callable[..., Any]) -> Any:
     """Compile on first use, and keep the code on disk if there is a writable place."""
     try:
         return numba.njit(cache=True)(function)
