@@ -13,8 +13,8 @@ from tempfile import TemporaryDirectory
 from benchmarks.report import Row, compared
 from clickhouse_sim.testing import ThrowawayCluster
 
-_ROUNDS = 7
-_PER_ROUND = 10
+_ROUNDS = 5
+_PER_ROUND = 20
 _COLUMNS = "(id UInt64, at DateTime, user String, kind LowCardinality(String), amount Float64{more})"
 _TABLE = f"{_COLUMNS} ENGINE = {{engine}} PARTITION BY toYYYYMM(at) ORDER BY (toDate(at), cityHash64(user), id)"
 _HASHED = _TABLE.replace("toYYYYMM(at)", "cityHash64(user) % 4")

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
+from datetime import datetime
 from functools import lru_cache
 
 import pyarrow as pa
@@ -23,6 +25,12 @@ _SPELLINGS = {
     Kind.DATE: f"'({_DAY})'",
     Kind.UUID: r"'([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})'",
 }
+_CONVERSIONS: dict[Kind, Callable[[bytes], object]] = {
+    Kind.UNSIGNED: int,
+    Kind.SIGNED: int,
+    Kind.FLOAT: float,
+    Kind.DATETIME: lambda text: int(datetime.fromisoformat(f"{text.decode()}Z").timestamp()),
+}
 
 
 def literal_rows(data: bytes, schema: TableSchema) -> pa.RecordBatch | None:
@@ -34,11 +42,18 @@ def literal_rows(data: bytes, schema: TableSchema) -> pa.RecordBatch | None:
         position = row.end()
     if not rows or position < len(data):
         return None
-    texts = [pa.array(values, pa.large_binary()) for values in zip(*rows, strict=True)]
     try:
-        return conform(pa.table(texts, schema.names), schema).to_batches()[0]
-    except ClickHouseError:
+        arrays = [_array(texts, each.type) for each, *texts in zip(schema.columns, *rows, strict=True)]
+        return conform(pa.table(arrays, schema.names), schema).to_batches()[0]
+    except (ClickHouseError, ValueError, OverflowError):
         return None
+
+
+def _array(texts: list[bytes | None], data_type: DataType) -> pa.Array:
+    """Convert the common types here, because `conform` has a high cost for each column of text."""
+    if (convert := _CONVERSIONS.get(data_type.kind)) is None:
+        return pa.array(texts, pa.large_binary())
+    return pa.array([None if text is None else convert(text) for text in texts], data_type.arrow)
 
 
 @lru_cache(maxsize=256)
