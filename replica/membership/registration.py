@@ -153,7 +153,8 @@ async def add_later_znodes(session: ServerSession, znodes: ReplicaZnodes, table_
     """Make the znodes of newer releases that the table lacks; at creation and at every start."""
     table = znodes.table
     values = [*later_additions(table), (table.table_shared_id, table_uuid)]
-    groups: list[list[Operation]] = [*([Create(path, value.encode())] for path, value in values), leaders(table)]
+    groups: list[list[Operation]] = [[Create(path, value.encode())] for path, value in values]
+    groups.append(leaders(table))
     while True:
         found = await session.get_many([group[0].path for group in groups])
         missing = [each for group, node in zip(groups, found, strict=True) if node is None for each in group]
