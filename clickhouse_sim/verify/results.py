@@ -9,7 +9,7 @@ from clickhouse_sim.verify.experiment import Experiment, Patience
 from clickhouse_sim.verify.judging.judgement import Judgement
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan import smaller_schedules
-from clickhouse_sim.verify.report import Run, Verdict
+from clickhouse_sim.verify.report import Run
 from clickhouse_sim.verify.run.observation import Observation
 from clickhouse_sim.verify.run.schedule import Injection, Schedule
 
@@ -50,8 +50,9 @@ class Result:
         return f"{self.run.verdict} ({self.run.cause.kind})" if self.run.cause else self.run.verdict
 
     @property
-    def finding(self) -> tuple[Verdict, str, bool]:
-        return self.run.verdict, self.run.cause.kind if self.run.cause else "", self.is_noted
+    def finding(self) -> tuple[int, str, bool]:
+        """One cause, such as a random sharding key, may lose rows in one run and duplicate them in the next."""
+        return self.run.verdict.exit_code, self.run.cause.kind if self.run.cause else "", self.is_noted
 
 
 def result_of(options: Options, experiment: Experiment, task: Task) -> Result:

@@ -244,7 +244,7 @@ class _Verification:
         files, and repeat alone the first run with each kind of finding, and any that may have shared a checkpoint.
         """
         options, waiting, patience = self._options, list(tasks), Patience()
-        confirmed: set[tuple[Verdict, str, bool]] = set()
+        confirmed: set[tuple[int, str, bool]] = set()
         expected = None
         with closing(Jobs(jobs, self._cluster, partial(_new_cluster, options), self._work)) as pool:
             while waiting:

@@ -163,8 +163,16 @@ def _is_local(statement: Statement) -> bool:
 
 
 def queue_duplicates(seen: Observation, hit: Hit, tables: set[str]) -> Cause | None:
-    """Explain duplicates that a send queue made: by a batch, or by sending a block again."""
+    """Explain duplicates that a Distributed table made by joining inserts, in its send queue or in a flush."""
     for each in seen.attempts:
+        if each.routes and len(each.flushed_with) > 1 and tables & seen.tables_written([each]):
+            *first, last = map(str, each.flushed_with)
+            return Cause(
+                "batched-retry",
+                f"The asynchronous inserts {', '.join(first)} and {last} were flushed to {each.table} as one block, "
+                "with at most the first one's token, so the shard could not recognize a retry.",
+                "Set async_insert = 0 for inserts into a Distributed table.",
+            )
         for batch in each.delivered:
             if len(batch.origins) > 1 and hit.attempt in batch.origins and tables & seen.tables_written([batch]):
                 *first, last = (str(one.number) for one in batch.origins)

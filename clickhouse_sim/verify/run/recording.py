@@ -416,6 +416,8 @@ class RecordingServer(Server):
             and (Point.BEFORE_WRITE, "") not in each.points
         ][: len(tokens)]
         self._queued = [each for each in self._queued if each not in flushed]
+        for attempt in flushed:
+            attempt.flushed_with = tuple(each.number for each in flushed)
         _ATTEMPTS.set(flushed)
         _STATEMENT.set(self._trial.statement_of(flushed[0]) if flushed else None)  # for the reads of views
         error = "a crash of the replica"

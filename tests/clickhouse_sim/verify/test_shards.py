@@ -101,6 +101,20 @@ def test_a_batch_hides_a_retry(verify):
     assert finding(verify(options, FOREGROUND, tables)) == PASSED
 
 
+@pytest.mark.parametrize(("is_async", "expected"), [(1, ("duplicated", "batched-retry")), (0, PASSED)])
+def test_concurrent_asynchronous_inserts_lose_their_tokens(verify, is_async, expected):
+    program = f"""
+from concurrent.futures import ThreadPoolExecutor
+def send(n, **settings):
+    return insert(BATCHES[n], distributed_foreground_insert=1, insert_deduplication_token=f"t{{n}}", **settings)
+together = dict(async_insert={is_async}, async_insert_max_query_number=2, async_insert_busy_timeout_min_ms=60000,
+                async_insert_busy_timeout_max_ms=60000)
+for n, error in enumerate(list(ThreadPoolExecutor().map(lambda n: send(n, **together), (0, 1)))):
+    while error: error = send(n, async_insert={is_async})
+"""
+    assert finding(verify(f"{SHARDS} --faults shard-failure --position 1", program, schema())) == expected
+
+
 def test_a_read_overtakes_queued_rows(verify):
     tables = schema() + "CREATE TABLE counts (n UInt64) ENGINE = MergeTree ORDER BY n"
     copy = "\nsql('INSERT INTO counts SELECT count() FROM events')"
