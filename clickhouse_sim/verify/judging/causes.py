@@ -7,7 +7,13 @@ from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.judging.retries import repeated_inserts, retry_of
-from clickhouse_sim.verify.judging.shard_causes import lost_from_queue, moved_retry, queue_duplicates, resent_block
+from clickhouse_sim.verify.judging.shard_causes import (
+    lost_from_queue,
+    moved_retry,
+    queue_duplicates,
+    resent_block,
+    shared_flush,
+)
 from clickhouse_sim.verify.judging.statement_causes import (
     RETRY_OR_EXIT,
     lost_session,
@@ -177,7 +183,7 @@ def cause_of_duplicates(
         for original, again in pairs:
             if cause := _cause_in_retry(seen, original, again, hit.injection.fault.effect, tables):
                 if cause.kind == "id-not-found":
-                    cause = queue_duplicates(seen, hit, tables) or cause
+                    cause = shared_flush(seen, tables) or queue_duplicates(seen, hit, tables) or cause
                 if seen.exit.restarts and cause.kind in _SURVIVES_RESTART:
                     cause = replace(cause, remedy=_TOKEN_FROM_INPUT)
                 also = f"After the fault, the program also repeated insert {original.number}, which had succeeded. "

@@ -13,7 +13,7 @@ from clickhouse_sim.verify.judging.causes import (
 )
 from clickhouse_sim.verify.judging.retries import was_stored_by_retry
 from clickhouse_sim.verify.judging.safer_model import reliance
-from clickhouse_sim.verify.judging.shard_causes import scattered_rows, unsent_rows
+from clickhouse_sim.verify.judging.shard_causes import scattered_rows, shared_flush, unsent_rows
 from clickhouse_sim.verify.judging.side_tables import SideWrites, side_writes
 from clickhouse_sim.verify.judging.statement_causes import (
     abandoned_statement,
@@ -158,7 +158,8 @@ def _judge_differences(seen: Observation, clean: Observation, keys: Keys, found:
     local = missed_local_write(seen)
     otherwise = left_behind(seen) or local or started_over(seen, clean) or scattered_rows(seen, found) or _UNEXPLAINED
     if lost or (loss and not duplicated):
-        cause = deleted_before_retry(seen, lost) or repeated or loss or deleted_before_retry(seen)
+        cause = deleted_before_retry(seen, lost) or repeated or shared_flush(seen, lost, is_lost=True)
+        cause = cause or loss or deleted_before_retry(seen)
         return Judgement(Verdict.LOST, cause or otherwise, found)
     if local and duplication and duplication.kind in _CHANGED_ROWS:  # either one may have changed the retry
         duplication = Cause(

@@ -162,17 +162,24 @@ def _is_local(statement: Statement) -> bool:
     return bool(statement.reads or statement.commands) and statement.servers <= {statement.replica}
 
 
-def queue_duplicates(seen: Observation, hit: Hit, tables: set[str]) -> Cause | None:
-    """Explain duplicates that a Distributed table made by joining inserts, in its send queue or in a flush."""
+def shared_flush(seen: Observation, tables: set[str], *, is_lost: bool = False) -> Cause | None:
+    """Explain wrong rows of asynchronous inserts that a Distributed table passed on as one."""
     for each in seen.attempts:
-        if each.routes and len(each.flushed_with) > 1 and tables & seen.tables_written([each]):
+        is_shared = each.routes and len(each.flushed_with) > 1 and (each.deduplicated() or not is_lost)
+        if is_shared and tables & seen.tables_written([each]):
             *first, last = map(str, each.flushed_with)
             return Cause(
                 "batched-retry",
                 f"The asynchronous inserts {', '.join(first)} and {last} were flushed to {each.table} as one block, "
-                "with at most the first one's token, so the shard could not recognize a retry.",
+                "with at most the first one's token, so the shard could not distinguish a retry from new rows.",
                 "Set async_insert = 0 for inserts into a Distributed table.",
             )
+    return None
+
+
+def queue_duplicates(seen: Observation, hit: Hit, tables: set[str]) -> Cause | None:
+    """Explain duplicates that a send queue made by a batch."""
+    for each in seen.attempts:
         for batch in each.delivered:
             if len(batch.origins) > 1 and hit.attempt in batch.origins and tables & seen.tables_written([batch]):
                 *first, last = (str(one.number) for one in batch.origins)

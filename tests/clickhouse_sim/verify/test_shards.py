@@ -115,6 +115,19 @@ for n, error in enumerate(list(ThreadPoolExecutor().map(lambda n: send(n, **toge
     assert finding(verify(f"{SHARDS} --faults shard-failure --position 1", program, schema())) == expected
 
 
+def test_a_new_batch_is_dropped_with_the_retry_in_its_flush(verify):
+    program = f"""{PIPELINE}
+def send(n, **settings):
+    return insert(BATCHES[n], distributed_foreground_insert=1, insert_deduplication_token=f"t{{n}}", **settings)
+for n in (0, 1) if send(0, async_insert=0) else (1,):
+    send(n, wait_for_async_insert=0, async_insert_use_adaptive_busy_timeout=0, async_insert_busy_timeout_ms=60000)
+"""
+    assert finding(verify(f"{SHARDS} --faults lost-response --position 1", program, schema())) == (
+        "lost",
+        "batched-retry",
+    )
+
+
 def test_a_read_overtakes_queued_rows(verify):
     tables = schema() + "CREATE TABLE counts (n UInt64) ENGINE = MergeTree ORDER BY n"
     copy = "\nsql('INSERT INTO counts SELECT count() FROM events')"
