@@ -249,7 +249,9 @@ async def test_a_batch_is_sent_unchanged_after_a_crash(cluster):
 async def test_a_batch_that_is_too_large_can_be_split(cluster, split, stored):
     settings = f"monitor_batch_inserts = 1, monitor_split_batch_on_failure = {split}"
     await start(cluster, settings=settings, engine=f"{REPLICATED} PARTITION BY k")
+    await cluster.sql("SYSTEM STOP DISTRIBUTED SENDS", "r1")  # so that both files are in one batch
     await asyncio.gather(*(insert(cluster, key, options={"max_partitions_per_insert_block": 1}) for key in (1, 3)))
+    await cluster.sql("SYSTEM START DISTRIBUTED SENDS", "r1")
     await let_run()
     assert await keys(cluster) == [[], stored]
 
