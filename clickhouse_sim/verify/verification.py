@@ -114,7 +114,9 @@ class _Verification:
         self._describe(first)
         if not (judgement := judge_clean(first)).passed:
             return self._add_clean(first, judgement)
-        time.sleep(_CLOCK_TICK_SECONDS - time.time() % _CLOCK_TICK_SECONDS)  # so that timestamps in rows differ
+        # Timestamps in the rows must differ.
+        tick = (first.settled_at // _CLOCK_TICK_SECONDS + 1) * _CLOCK_TICK_SECONDS
+        time.sleep(max(0, tick - time.time()))
         second = observe(self._cluster, options, self._schema, Conditions(), first.stated, self._unused)
         if not (judgement := judge_clean(second)).passed:
             return self._add_clean(first, judge_rows(first, is_limited=False)) and self._add_clean(second, judgement)

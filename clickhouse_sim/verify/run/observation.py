@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
+import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -32,7 +33,7 @@ class Observation:
     """If the cluster did not recover, `problem` says why and `tables` is empty.
 
     With `has_late_inserts`, a process that could not be followed was still inserting while the tables were read.
-    `unsent` describes a send queue that kept rows.
+    `unsent` describes a send queue that kept rows. No row was written after the time.time() `settled_at`.
     `leftovers` are the scratch tables that `compared` has removed from `tables`.
     """
 
@@ -45,6 +46,7 @@ class Observation:
     has_late_inserts: bool = False
     has_abandoned_insert: bool = False
     unsent: str = ""
+    settled_at: float = 0.0
     leftovers: Tables = field(default_factory=lambda: Tables({}, {}))
 
     @property
@@ -99,9 +101,10 @@ def observe(
     except ClickHouseError as error:
         raise BadOptions(f"Cannot apply {options.schema}: {error.message} ({error.name})") from None
     exit = program.run(partial(_start, cluster, trial, has_data=bool(options.schema or options.setup)))
-    tables, stated, problem, is_late = Tables({}, {}), Stated(), "", False
+    tables, stated, problem, is_late, settled_at = Tables({}, {}), Stated(), "", False, 0.0
     try:
         writes = cluster.call(_settle(cluster, trial), _SETTLE_SECONDS)
+        settled_at = time.time()
         tables = read_tables(cluster, unused)
         if first or exit.status == 0:
             stated = check_stated(cluster, options, tables, first)
@@ -110,7 +113,8 @@ def observe(
         problem = f"{error.message} ({error.name})"
     unsent = cluster.call(_unsent(trial))
     failed = tuple(cluster.failed_inserts)
-    return Observation(trial, exit, tables, stated, failed, problem, is_late, cluster.has_abandoned_insert, unsent)
+    is_abandoned = cluster.has_abandoned_insert
+    return Observation(trial, exit, tables, stated, failed, problem, is_late, is_abandoned, unsent, settled_at)
 
 
 def _start(cluster: ThrowawayCluster, trial: Trial, *, has_data: bool) -> None:

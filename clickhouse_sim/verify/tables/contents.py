@@ -233,7 +233,8 @@ class _Reader:
         stored = source.scan(name, with_part(schema) if final else schema, (), None)
         if not stored.num_rows:
             return Counter()
-        if storage.clauses["engine"] in ("Join", "Set"):  # SELECT cannot read all of them
+        # SELECT cannot read all of a Join or Set table, and jobs would wait for each other's table in the mirror.
+        if not final:
             source = GivenSource({name: (stored, schema)})
         known = self._known.get((name, final))
         if not (known and known[0] == storage and known[1].equals(stored)):
