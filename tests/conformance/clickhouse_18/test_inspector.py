@@ -140,7 +140,8 @@ def test_an_export_of_system_zookeeper(servers, form, tmp_path):
     paths = [each["path"] for each in records("znodes", table.path, "--depth", 9, "--zookeeper", table.address)]
     queries = (f"SELECT *, materialize(now()) AS now FROM system.zookeeper WHERE path = '{path}'" for path in paths)
     (tmp_path / "x").write_text(table.r1.query(f"{' UNION ALL '.join(queries)} FORMAT {form}"))
-    assert records("check", "--snapshot", tmp_path / "x") == table.run("check") != []
+    live = records("check", table.name, "--zookeeper", table.address)  # the servers would add that it is detached
+    assert records("check", "--snapshot", tmp_path / "x") == live != []
 
 
 def test_a_local_cluster_on_the_same_zookeeper_shows_the_real_queues(servers, tmp_path):
