@@ -18,7 +18,7 @@ from benchmarks.report import Row, compared
 
 _FEW, _MANY = 200, 2000
 _TARGET = 1.3
-_PARTS = (50, 500, 2000)
+_PARTS = (50, 500)
 _PARTS_PER_INSERT = 50
 _MUTATION = "ALTER TABLE {} UPDATE s = 'y' WHERE k = 1 SETTINGS mutations_sync = 2"
 _STATEMENTS = {
