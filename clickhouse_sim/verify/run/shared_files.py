@@ -29,12 +29,14 @@ class SharedFiles:
         own, temporary = _own_output(), os.path.realpath(tempfile.gettempdir())
         folders = [self._folder]
         for folder in folders:
+            if len(times) > _MOST_ENTRIES:
+                break
             with suppress(OSError):
                 entries = list(os.scandir(folder))
                 is_tools = (
                     any(each.name in _TOOL_MARKERS for each in entries) or os.path.realpath(folder) == temporary
                 )
-                if len(times) > _MOST_ENTRIES or (is_tools and folder != self._folder):
+                if is_tools and folder != self._folder:
                     continue
                 times[folder] = os.stat(folder).st_mtime_ns
                 for each in entries:
