@@ -129,8 +129,8 @@ def _repeating(run: Run, options: Options) -> Options:
 def _audited() -> Iterator[_Audit]:
     audit = _Audit()
 
-    def observe_and_audit(cluster, options, schema, conditions, first):
-        seen = observe(cluster, options, schema, conditions, first)
+    def observe_and_audit(cluster, options, schema, conditions, *others):
+        seen = observe(cluster, options, schema, conditions, *others)
         audit.runs += 1
         is_comparable = conditions.deduplicates and seen.exit.status is not None
         if is_comparable and (wrong := _wrong_rows(seen.tables, has_finished=seen.exit.status == 0)):
