@@ -61,6 +61,29 @@ def test_databases_mutations_views_and_a_snapshot(chsim, tmp_path):
     assert "MUTATE_PART" in {entry["type"] for entry in queue}
 
 
+@pytest.mark.parametrize("release", ["6328b15"])
+def test_shards_a_send_queue_and_a_ddl_task(chsim):
+    chsim.records("up")
+    queued_insert = """
+        SYSTEM FLUSH DISTRIBUTED hits; SYSTEM SYNC REPLICA ON CLUSTER shop hits_local; SELECT sum(n) AS x FROM hits
+    """
+    assert values(chsim, "r1", queued_insert) == [15]
+    assert values(chsim, "r4", "SELECT count() AS x FROM late") == [0]  # r4 was stopped when it was created
+    assert values(chsim, "r1", "SELECT getMacro('region') AS x") == ["eu"]
+    entities = "SELECT concat(dictGet(name_of, 'name', 1), ' ', twice(2), ' ', 5 IN allowed) AS x"
+    assert values(chsim, "r1", entities) == ["one 4 1"]
+    assert values(chsim, "r2", "SELECT v AS x FROM locks") == [7]
+
+
+@pytest.mark.parametrize("release", ["6328b15"])
+def test_a_snapshot_with_a_ddl_queue_and_reports_of_verify(chsim, tmp_path):
+    checked = chsim.run("check", "--snapshot", str(tmp_path / "snapshot.jsonl.gz"), "--format", "jsonl")
+    assert "r4" in checked.stdout
+    merged = chsim.run("merge-reports", str(tmp_path / "report-1.json"), str(tmp_path / "report-2.json"))
+    assert merged.returncode == 1
+    assert "1 duplicated, 3 exactly once" in merged.stdout
+
+
 def test_ledger(chsim, tmp_path):
     events = tmp_path / "events.jsonl"
     events.write_text('{"id":"a"}\n{"id":"b"}\n')
