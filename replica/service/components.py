@@ -1,0 +1,65 @@
+"""The components of one server, which `Server` starts and its request handlers share."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from replica.ddl_queue.queue import DdlQueue
+from replica.engines.reads import Reads
+from replica.runtime.environment import Environment, Peer
+from replica.service.alter_table import Alters
+from replica.service.cluster_names import ClusterNames
+from replica.service.ddl import Ddl
+from replica.service.distributed_tables import DistributedTables
+from replica.service.entities import Entities
+from replica.service.identity import ServerConfig
+from replica.service.inserts import Inserts
+from replica.service.lifecycle import TableLifecycle
+from replica.service.refreshes import Refreshes
+from replica.service.registry import TableRegistry
+from replica.service.table_names import TableNames
+from replica.state.stored_table import ServerShare, StoredTable
+from replica.system_tables.definition_times import DefinitionTimes
+from replica.telemetry.query_log import QueryLog
+
+
+class Components:
+    """`local` is the server itself, as its own Distributed tables reach it."""
+
+    # `Server.run` creates these before it sets `started`.
+    entities: Entities
+    alters: Alters
+    distributed: DistributedTables
+    lifecycle: TableLifecycle
+    ddl: Ddl
+    names: TableNames
+    refreshes: Refreshes
+
+    def __init__(self, environment: Environment, config: ServerConfig, local: Peer) -> None:
+        self.environment = environment
+        self.config = config
+        self.registry = TableRegistry(environment.query_engine)
+        self.views = self.registry.views
+        self.reads = Reads(self.views, environment.workers)
+        self.inserts = Inserts(environment, config, self.registry, local, self.need)
+        self.queries = QueryLog(environment.clock)
+        self.clusters = ClusterNames(environment.disk, config)
+        self.ddl_queue = DdlQueue()
+        self.share: ServerShare | None = None
+        self.started = asyncio.Event()
+        self._definition_times = DefinitionTimes()
+
+    async def need(self, paths: Callable[[], set[str] | None]) -> None:
+        """Wait for the tables at these coordinator paths, if their start was deferred."""
+        if not (startup := self.environment.startup).is_over:
+            await self.started.wait()
+            await startup.need(paths())
+
+    def note_definitions(self) -> dict[tuple[str, str], int]:
+        """Record which definitions have changed, and return the time of each one's last change."""
+        return self._definition_times.update(map(self.views.stored, self.views.names()), self.environment.clock.now())
+
+    def stored_tables(self) -> list[StoredTable]:
+        """Return the state of each table that has parts."""
+        return [each.state for _, each in sorted(self.registry.tables.items())]

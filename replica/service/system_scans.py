@@ -1,0 +1,54 @@
+"""Read a system table from the state of a server."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import pyarrow as pa
+
+from replica.api.commands import Dependent
+from replica.service.components import Components
+from replica.system_tables import SYSTEM_TABLES, Asked, scan_system_table, system_table
+from replica.system_tables.partition_values import load_partition_values
+
+
+async def scan_system(server: Components, table: str, columns: list[str] | None, paths: Sequence[str]) -> pa.Table:
+    """Return the rows of `system.<table>`. See `Server.scan`."""
+    await server.started.wait()
+    if "partition" in (columns or [each.name for each in system_table(table).columns.columns]):
+        for _, each in sorted(server.registry.tables.items()):
+            await load_partition_values(each.state)
+    rows = await scan_system_table(table, replace(_asked(server, paths), columns=columns))
+    return rows if columns is None else rows.select(columns)
+
+
+def _asked(server: Components, paths: Sequence[str]) -> Asked:
+    assert server.share is not None
+    states = server.stored_tables()
+    shown = [server.registry.shown((each.database, each.table)) for each in server.views]
+    dependents = [
+        (each, server.views.columns((each.database, each.table))) for each in shown if isinstance(each, Dependent)
+    ]
+    return Asked(
+        server.config.name,
+        server.config.macros,
+        server.share,
+        states,
+        server.inserts.queue,
+        paths,
+        dependents,
+        entities=server.entities.all,
+        ddl_statements=server.ddl_queue.worker.statements if server.ddl_queue.worker else None,
+        memory=list(server.registry.memory.values()),
+        refreshes=list(server.refreshes.tasks.values()),
+        modified=server.note_definitions(),
+        databases=[each for _, each in sorted(server.registry.databases.items())],
+        system_tables=SYSTEM_TABLES,
+        queries=server.queries,
+        distributed=[each for _, each in sorted(server.views.distributed.items())],
+        detached=[
+            (each, name in server.registry.permanently_detached)
+            for name, each in sorted(server.registry.detached.items())
+        ],
+    )
