@@ -139,7 +139,7 @@ async def execute_command(server: Components, command: Command) -> list[dict[str
         case FlushAsyncInserts(tables):
             for name in tables:
                 server.views.schema(name)
-            await server.inserts.queue.flush(lambda shape: not tables or (shape.database, shape.table) in tables)
+            await server.async_inserts.flush(lambda shape: not tables or (shape.database, shape.table) in tables)
             return []
         case _ if isinstance(command, EntityCommand):
             await server.started.wait()
@@ -180,7 +180,7 @@ async def execute_command(server: Components, command: Command) -> list[dict[str
             return [server.clusters.describe(command.name)]
         case RankReplicas(replicas, settings):
             chosen = SendSettings.of(InsertOptions(view_settings=settings))
-            return [{"name": name} for name in server.inserts.connections.in_order(replicas, chosen)]
+            return [{"name": name} for name in server.connections.in_order(replicas, chosen)]
         case UseCluster():
             return [await server.clusters.use(command.name)]
         case EnqueueDdl():

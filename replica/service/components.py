@@ -5,16 +5,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from replica.async_insert.queue import AsyncInserts
 from replica.ddl_queue.queue import DdlQueue
+from replica.distributed.connections import Connections
 from replica.engines.reads import Reads
-from replica.runtime.environment import Environment, Peer
+from replica.runtime.environment import Environment
 from replica.service.alter_table import Alters
 from replica.service.cluster_names import ClusterNames
 from replica.service.ddl import Ddl
 from replica.service.distributed_tables import DistributedTables
 from replica.service.entities import Entities
 from replica.service.identity import ServerConfig
-from replica.service.inserts import Inserts
 from replica.service.lifecycle import TableLifecycle
 from replica.service.refreshes import Refreshes
 from replica.service.registry import TableRegistry
@@ -25,8 +26,6 @@ from replica.telemetry.query_log import QueryLog
 
 
 class Components:
-    """`local` is the server itself, as its own Distributed tables reach it."""
-
     # `Server.run` creates these before it sets `started`.
     entities: Entities
     alters: Alters
@@ -36,13 +35,21 @@ class Components:
     names: TableNames
     refreshes: Refreshes
 
-    def __init__(self, environment: Environment, config: ServerConfig, local: Peer) -> None:
+    def __init__(
+        self,
+        environment: Environment,
+        config: ServerConfig,
+        registry: TableRegistry,
+        async_inserts: AsyncInserts,
+        connections: Connections,
+    ) -> None:
         self.environment = environment
         self.config = config
-        self.registry = TableRegistry(environment.query_engine)
+        self.registry = registry
         self.views = self.registry.views
         self.reads = Reads(self.views, environment.workers)
-        self.inserts = Inserts(environment, config, self.registry, local, self.need)
+        self.async_inserts = async_inserts
+        self.connections = connections
         self.queries = QueryLog(environment.clock)
         self.clusters = ClusterNames(environment.disk, config)
         self.ddl_queue = DdlQueue()

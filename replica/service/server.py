@@ -25,18 +25,25 @@ from replica.api.commands import (
     Question,
     RestartReplica,
     RestoreReplica,
+    RowSource,
 )
 from replica.api.errors import Aborted, NoSuchDataPart, reporting_full_disk
 from replica.api.fault_points import Point
+from replica.async_insert.queue import AsyncInserts
+from replica.ddl_queue.queue import DdlQueue
 from replica.ddl_queue.worker import Host
+from replica.dedup.chunk_number import chunk_number
 from replica.dedup.tokens import SourceToken
+from replica.distributed.connections import Connections
 from replica.distributed.table import Initiator
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Table
+from replica.engines.writes import Writes
 from replica.keeper.session import SessionKeeper
 from replica.runtime.cancellation import to_the_end
 from replica.runtime.environment import Environment, PartFiles, PartRequest
 from replica.scheduling.pools import Pools
+from replica.schema import conform
 from replica.service.alter_table import Alters
 from replica.service.catalog import Catalog
 from replica.service.commands import execute_command
@@ -47,9 +54,9 @@ from replica.service.drop_table import Drops
 from replica.service.entities import Entities
 from replica.service.identity import SERVER_UUID_FILE, ServerConfig, load_server_uuid
 from replica.service.lifecycle import TableLifecycle
-from replica.service.needed_tables import needed_by_command, needed_by_scan
+from replica.service.needed_tables import needed_by_command, needed_by_scan, needed_by_write
 from replica.service.refreshes import Refreshes
-from replica.service.registry import DEFAULT_DATABASE, SYSTEM_DATABASE
+from replica.service.registry import DEFAULT_DATABASE, SYSTEM_DATABASE, TableRegistry
 from replica.service.rename_journal import complete_renames
 from replica.service.system_scans import scan_system
 from replica.service.table_names import TableNames
@@ -66,16 +73,32 @@ class Server:
     def __init__(self, environment: Environment, config: ServerConfig) -> None:
         self._environment = environment
         self._config = config
-        self._components = components = Components(environment, config, self)
+        self._reach = environment.fault_points.reach
+        self._registry = TableRegistry(environment.query_engine)
+        self._tables = self._registry.tables
+        self.views = self._registry.views
+        self._writes = Writes(self.views, environment.workers)
+        self._async_inserts = AsyncInserts(
+            environment.clock,
+            self.insert_together,
+            self._writes.as_current,
+            config.settings.max_server_insert_memory_mib,
+        )
+        self.connections = Connections(environment, config.name, self, self._insert_locally)
+        components = Components(environment, config, self._registry, self._async_inserts, self.connections)
+        self._components = components
+        self._reads = components.reads
         self._execute = partial(execute_command, components)
-        self._registry = components.registry
-        self._tables = components.registry.tables
-        self._async_inserts = components.inserts.queue
-        self.views = components.views
-        self.connections = components.inserts.connections
         self.queries = components.queries
-        self.ddl_queue = components.ddl_queue
         self.started = components.started
+
+    @property
+    def ddl_queue(self) -> DdlQueue:
+        return self._components.ddl_queue
+
+    @ddl_queue.setter
+    def ddl_queue(self, queue: DdlQueue) -> None:
+        self._components.ddl_queue = queue
 
     @property
     def _share(self) -> ServerShare | None:
@@ -215,13 +238,41 @@ class Server:
         With `async_insert` rows that are not those of a SELECT, and not too many, wait for others to be inserted
         with. After a ClickHouseError nothing is written.
         """
-        return await self._components.inserts.insert(database, table, options, source_number, block)
+        await self._reach(Point.INSERT_RECEIVED, f"{database}.{table}")
+        outcome = await self._insert_locally(database, table, options, source_number, block)
+        await self._reach(Point.BEFORE_RESPONSE, f"{database}.{table}")
+        return outcome
+
+    async def _insert_locally(
+        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
+    ) -> BlockOutcome:
+        with reporting_full_disk():
+            return await self._insert(database, table, options, source_number, block)
+
+    async def _insert(
+        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
+    ) -> BlockOutcome:
+        await self._components.need(lambda: needed_by_write([(database, table)], self.views, self._config.macros))
+        await self._registry.names_are_stable.wait()
+        is_first_chunk = source_number == 0 and not chunk_number(block)
+        if options.async_insert and options.row_source is RowSource.DATA and is_first_chunk and block.num_rows:
+            schema = self.views.schema((database, table))
+            listed = conform(block, schema)
+            if listed.nbytes < options.async_insert_max_data_size:
+                decided = self._writes.async_deduplication((database, table), options)
+                return await self._async_inserts.insert(database, table, options, listed, decided, schema)
+        await self._reach(Point.BEFORE_WRITE, f"{database}.{table}")
+        return await self._writes.insert((database, table), options, source_number, block)
 
     async def insert_together(
         self, database: str, table: str, options: InsertOptions, tokens: Sequence[SourceToken], block: pa.Table
     ) -> BlockOutcome:
         """Insert a block that asynchronous inserts have put together, as `ReplicatedTable.insert_together`."""
-        return await self._components.inserts.insert_together(database, table, options, tokens, block)
+        await self._reach(Point.BEFORE_ASYNC_FLUSH, f"{database}.{table}")
+        await self._reach(Point.BEFORE_WRITE, f"{database}.{table}")
+        await self._registry.names_are_stable.wait()
+        with reporting_full_disk():
+            return await self._writes.insert_together((database, table), options, tokens, block)
 
     async def scan(
         self,
@@ -244,7 +295,7 @@ class Server:
         await self._registry.names_are_stable.wait()
         if system:
             return await scan_system(self._components, table, columns, paths)
-        return await self._components.reads.scan(
+        return await self._reads.scan(
             (database, table), columns, sequential=sequential_consistency, enough_rows=enough_rows, keys=paths
         )
 
@@ -276,6 +327,6 @@ class Server:
         """Return a part for another replica. Raises NoSuchDataPart, BadDataPartName."""
         for _, table in sorted(self._tables.items()):
             if isinstance(table, ReplicatedTable) and table.state.znodes.root == request.replica_path:
-                await self._environment.fault_points.reach(Point.BEFORE_SENDING_PART, table.state.full_name)
+                await self._reach(Point.BEFORE_SENDING_PART, table.state.full_name)
                 return await table.send_part(request.part_name)
         raise NoSuchDataPart(f"This server has no table at {request.replica_path[:200]!r}")

@@ -35,7 +35,7 @@ def _asked(server: Components, paths: Sequence[str]) -> Asked:
         server.config.macros,
         server.share,
         states,
-        server.inserts.queue,
+        server.async_inserts,
         paths,
         dependents,
         entities=server.entities.all,
