@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from signal import SIGINT, SIGTERM
 from types import MappingProxyType
 
@@ -18,7 +17,7 @@ from clickhouse_sim.cluster.coordination import (
 )
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
 from clickhouse_sim.cluster.folder import ClusterFolder, Link, Ready, link_between
-from clickhouse_sim.cluster.layout import ConfigPaths, chosen_topology, require_own_shard_macro
+from clickhouse_sim.cluster.layout import ConfigPaths, chosen_topology, has_same_servers, require_own_shard_macro
 from clickhouse_sim.cluster.process_runtime import (
     NO_NETWORK,
     Launcher,
@@ -299,13 +298,19 @@ class Cluster:
     def _topology_for(
         self, replicas: int | None, shards: int | None, config: ConfigPaths, names: ConfiguredNames
     ) -> Topology:
-        """A cluster keeps its topology: with another, rows and znodes would belong to the wrong servers."""
+        """A cluster keeps its topology: with another, rows and znodes would belong to the wrong servers.
+
+        Settings and profiles may change, as at a restart of ClickHouse.
+        """
         if not self.folder.has_cluster():
             return chosen_topology(replicas, shards, config, names)
         known = self.folder.settings().topology
         require_own_shard_macro(known, names)
         has_shards, has_replicas = len(known.shards), len(known.shards[0].replicas)
-        if config and chosen_topology(replicas, shards, config, names) != known:
+        given = chosen_topology(replicas, shards, config, names) if config else known
+        if given.configured.time_zone != known.configured.time_zone:
+            differs, flag = f"with the timezone {known.configured.time_zone}", "config"
+        elif not has_same_servers(given, known):
             differs, flag = "with another topology or other macros", "config"
         elif shards not in (None, has_shards):
             differs, flag = f"of {counted(has_shards, 'shard')}, not {shards}", "shards"
@@ -313,7 +318,7 @@ class Cluster:
             each = " in each shard" * (has_shards > 1)
             differs, flag = f"of {counted(has_replicas, 'replica')}{each}, not {replicas}", "replicas"
         else:
-            return known
+            return given
         raise ClusterError(
             f"{self.folder.root} holds a cluster {differs}: omit --{flag} to restart it, or choose another "
             "directory with --dir"
@@ -332,7 +337,7 @@ class Cluster:
                 *(len(topology.servers), session_timeout or DEFAULT_SESSION_TIMEOUT, 0),
                 backend=backend or Backend.PROCESS,
                 project=self.folder.project,
-                layout={} if is_plain else json.loads(json.dumps(asdict(topology))),
+                layout={} if is_plain else topology.record(),
             )
             return with_coordination(new, coordination or EmbeddedCoordinator())
         known = self.folder.settings()
@@ -344,6 +349,7 @@ class Cluster:
         was = coordination_of(known)
         require_same(was, coordination or was)
         again = replace(known, session_timeout=session_timeout or known.session_timeout)
+        again = replace(again, layout=known.layout and topology.record())
         if known.backend is not Backend.PROCESS:
             return again  # names in a network of their own stay as they are
         return with_coordination(again, coordination or was)

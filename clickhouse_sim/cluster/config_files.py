@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
+from copy import deepcopy
 from itertools import count
 from pathlib import Path
 from xml.etree.ElementTree import Element, ParseError, SubElement, fromstring
@@ -12,8 +13,11 @@ import yaml
 
 from replica.api.errors import BadArguments
 
-_YAML = (".yaml", ".yml")
-_SUFFIXES = (".xml", ".conf", *_YAML)
+MISSING = "chsim:missing"
+"""The attribute that says why an element has no value here. It matters only if the element is needed."""
+
+SUFFIXES = (".xml", ".conf", ".yaml", ".yml")
+_YAML = SUFFIXES[2:]
 _ROOTS = ("clickhouse", "yandex")
 _DIRECTIVES = ("replace", "remove", "incl", "from_env", "from_zk", "optional", "hide_in_preprocessed")
 _MAX_BYTES = 2**24
@@ -21,21 +25,25 @@ _MAX_YAML_NODES = 200_000  # aliases can multiply a small file
 
 
 def configuration_files(paths: Sequence[Path]) -> list[Path]:
-    """Return each file followed by those in its `.d` and `conf.d` directories, or the files of a directory."""
+    """Return each file followed by those in its `.d` and `conf.d` directories.
+
+    A directory stands for the files in it and in its `config.d`, `conf.d` and `users.d`.
+    """
     found: list[Path] = []
     for path in paths:
-        is_folder = os.path.isdir(path)
-        folders = [path] if is_folder else [path.parent / f"{path.stem}.d", path.parent / "conf.d"]
-        inside = sorted(
-            each
-            for folder in folders
-            for each in (folder.glob("[!.]*") if os.path.isdir(folder) else ())
-            if each.suffix in _SUFFIXES
-        )
-        if is_folder and not inside:
+        if not os.path.isdir(path):
+            found += [path, *files_in(path.parent / f"{path.stem}.d", path.parent / "conf.d")]
+        elif inside := [*files_in(path), *files_in(path / "config.d", path / "conf.d"), *files_in(path / "users.d")]:
+            found += inside
+        else:
             raise BadArguments(f"{path} has no .xml or .yaml file: name the file that has remote_servers")
-        found += inside if is_folder else [path, *inside]
     return list({os.path.realpath(each): each for each in found}.values())
+
+
+def files_in(*folders: Path) -> list[Path]:
+    """Return the configuration files in these folders, in the order of merging. ClickHouse skips a broken link."""
+    inside = (each for folder in folders if os.path.isdir(folder) for each in folder.glob("[!.]*"))
+    return sorted(each for each in inside if each.suffix.lower() in SUFFIXES and os.path.isfile(each))
 
 
 def read_tree(path: Path) -> Element:
@@ -52,8 +60,6 @@ def read_tree(path: Path) -> Element:
     except (ParseError, yaml.YAMLError, ValueError, LookupError, RecursionError) as problem:
         reason = " ".join(str(problem).split())
         raise BadArguments(f"Cannot parse {path} as a ClickHouse configuration file: {reason}") from None
-    if root.tag not in _ROOTS:
-        raise BadArguments(f"The root element of {path} is <{root.tag}>: put the configuration inside <clickhouse>")
     return root
 
 
@@ -110,18 +116,50 @@ def _identity(element: Element) -> tuple[str, dict[str, str]]:
 
 
 def substitute(element: Element, includes: Element) -> None:
-    """Apply `incl` and `from_env` in place. Raises BadArguments for a value that is not available."""
+    """Apply `incl` and `from_env` in place. An element whose value is not available gets the attribute `MISSING`."""
     if "from_zk" in element.attrib:
-        raise BadArguments(f"from_zk in <{element.tag}> is not supported: write its value into the file")
+        element.set(MISSING, f"from_zk in <{element.tag}> is not supported: write its value into the file")
     if variable := element.get("from_env"):
         element.text = os.environ.get(variable, (element.text or "").strip())
-        if not element.text:
-            raise BadArguments(f"<{element.tag}> comes from the environment variable {variable}: set it")
-    included = next((each for each in includes if each.tag == element.get("incl")), None)
+        if not element.text and variable not in os.environ:
+            element.set(MISSING, f"<{element.tag}> comes from the environment variable {variable}: set it")
+        elif element.text.lstrip().startswith("<"):
+            try:
+                element[:], element.text = list(fromstring(f"<value>{element.text}</value>")), None
+            except ParseError:
+                element.set(MISSING, f"The environment variable {variable} is not valid XML: correct it")
+    included = next((deepcopy(each) for each in includes if each.tag == element.get("incl")), None)
     for child in list(element):
         substitute(child, includes)
     if included is not None:
         substitute(included, Element(""))
         element[:] = [*([] if "replace" in element.attrib else element), *included]
         element.text = included.text
+        element.attrib |= {key: value for key, value in included.items() if key == MISSING}
+    for child in element.findall("include"):
+        if MISSING in child.attrib:
+            element.set(MISSING, child.attrib[MISSING])
     element[:] = [each for child in element for each in (child if child.tag == "include" else [child])]
+
+
+def children_of(element: Element | None) -> list[Element]:
+    """Return the children of an element that is needed. Raises BadArguments if its content is not available."""
+    if element is not None and MISSING in element.attrib:
+        raise BadArguments(element.attrib[MISSING])
+    return [] if element is None else list(element)
+
+
+def text_of(element: Element) -> str:
+    """Return the value of a setting. Raises as `children_of`, and if the element has children."""
+    if children_of(element):
+        raise BadArguments(f"<{element.tag}> must hold a value, not <{element[0].tag}>: correct it")
+    return (element.text or "").strip()
+
+
+def text_at(element: Element, path: str, default: str = "") -> str:
+    """Return the value at a path of tags, or the default if it is absent or empty. Raises as `text_of`."""
+    for tag in path.split("/"):
+        if (child := next((each for each in children_of(element) if each.tag == tag), None)) is None:
+            return default
+        element = child
+    return text_of(element) or default

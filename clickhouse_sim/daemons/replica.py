@@ -29,11 +29,13 @@ from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.faults.injector import Injector
 from clickhouse_sim.sql.context import network_profile
 from clickhouse_sim.sql.ddl_statements import DispatchedStatements
+from clickhouse_sim.sql.server_zone import use_server_zone
 from clickhouse_sim.sql.servers import Member
 from clickhouse_sim.sql.view_select import ViewEngine
 from coordinator.clients.kazoo_client import KazooCoordinator
 from replica.api.errors import CorruptedData, UnknownFormatVersion
 from replica.metadata.settings import ServerSettings
+from replica.protocol.configured import Configured
 from replica.protocol.macros import ConfiguredNames
 from replica.protocol.topology import Topology
 from replica.runtime.clock import WallClock
@@ -83,6 +85,10 @@ class ReplicaOptions:
     names: ConfiguredNames = field(default_factory=ConfiguredNames)
     topology: Topology | None = None
 
+    @property
+    def configured(self) -> Configured:
+        return self.topology.configured if self.topology else Configured()
+
 
 def serve(options: ReplicaOptions) -> None:
     """Serve until SIGTERM or SIGINT; `ready.json` in the folder says where, once it does.
@@ -91,6 +97,7 @@ def serve(options: ReplicaOptions) -> None:
     """
     log_to_stderr()
     _apply_limits(options.settings)
+    use_server_zone(options.configured.time_zone)
     if options.cluster_folder and options.settings.distributed_ddl_port == ServerSettings().distributed_ddl_port:
         port = ddl_port(ClusterFolder(options.cluster_folder), options.settings.distributed_ddl_port)
         options = replace(options, settings=replace(options.settings, distributed_ddl_port=port))
@@ -218,7 +225,7 @@ def _service(options: ReplicaOptions, server: Server, endpoint: Endpoint, port: 
         Credentials.configured(),
         queries,
         endpoint.answer,
-        network_profile(options.settings.clickhouse_version),
+        network_profile(options.settings.clickhouse_version, options.configured),
     )
 
 
@@ -247,6 +254,6 @@ def _environment(options: ReplicaOptions, workers: ThreadWorkers, transfer: Flig
         workers=workers,
         clock=WallClock(),
         chance=SystemChance(),
-        query_engine=ViewEngine(),
+        query_engine=ViewEngine(options.configured.profile.settings),
         peers=FlightPeers(_peer_addresses(options)),
     )

@@ -70,7 +70,7 @@ def _spelling(data_type: DataType) -> str:
     scale = getattr(data_type, "scale", 0)
     fraction = rf"(?:\.\d{{1,{scale}}})?" if scale else ""
     if isinstance(data_type, DateTime):
-        return f"'({_SECOND}{fraction})'" if data_type.zone_name in (None, "UTC") else ""
+        return f"'({_SECOND}{fraction})'" if data_type.zone == "UTC" else ""
     if data_type.kind is Kind.DECIMAL:
         return f"({_WHOLE}{fraction})"
     if data_type.arrow == pa.float64():

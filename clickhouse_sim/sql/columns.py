@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import lru_cache
 
-from clickhouse_sim.sql.context import CLI, Context
+from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import ClusterSource
 from clickhouse_sim.sql.result_values import Answer
@@ -25,7 +25,7 @@ def select_columns(select: str, context: Context, server: Replica) -> list[Colum
 
 def with_pretty_types(description: Answer, context: Context) -> Answer:
     """Apply `print_pretty_type_names` to the result of DESCRIBE: each element of a named tuple gets a line."""
-    if context.profile is CLI or not context.is_on("print_pretty_type_names", default=True):
+    if context.profile.is_cli or not context.is_on("print_pretty_type_names", default=True):
         return description
     return replace(description, rows=tuple((row[0], _pretty(str(row[1])), *row[2:]) for row in description.rows))
 

@@ -10,7 +10,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.sql.query_settings import release_defaults
+from replica.api.errors import NotImplementedInModel
 from replica.metadata.releases import CURRENT
+from replica.protocol.configured import DEFAULT_USER, Configured, UserProfile
 from replica.sql_engine.syntax import Node
 
 
@@ -20,13 +22,31 @@ class Profile:
 
     `settings` override the defaults of `InsertOptions` and of the engine. With `strict_input`, out-of-range values
     are refused and data is cut into blocks by row count alone. With `ddl_on_cluster`, ON CLUSTER is implied for
-    CREATE, DROP and changes of table settings.
+    CREATE, DROP and changes of table settings. `configured` is the user's configuration, and `login` chooses the
+    profile in it.
     """
 
     settings: Mapping[str, str]
     strict_input: bool
     ddl_on_cluster: bool
     release: str = ""  # an earlier ClickHouse release whose query and format defaults apply
+    configured: Configured = field(default_factory=Configured)
+    login: str = DEFAULT_USER
+
+    @property
+    def is_cli(self) -> bool:
+        return self.ddl_on_cluster
+
+    @property
+    def of_user(self) -> UserProfile:
+        return self.configured.profile_of(self.login)
+
+    def for_login(self, login: str) -> Profile:
+        """Return the profile of a client that connects under this name. Raises NotImplementedInModel."""
+        profile = replace(self, login=login or DEFAULT_USER)
+        if refusal := profile.of_user.refusal:
+            raise NotImplementedInModel(refusal)
+        return profile
 
 
 CLICKHOUSE = Profile(
@@ -39,8 +59,12 @@ CLI = Profile(
 )
 
 
-def network_profile(release: str) -> Profile:
-    return CLICKHOUSE if release == CURRENT else replace(CLICKHOUSE, release=release)
+def network_profile(release: str, configured: Configured | None = None) -> Profile:
+    return replace(CLICKHOUSE, release="" if release == CURRENT else release, configured=configured or Configured())
+
+
+def cli_profile(configured: Configured) -> Profile:
+    return replace(CLI, configured=configured)
 
 
 @dataclass(frozen=True, slots=True)

@@ -91,6 +91,7 @@ class DispatchedStatements:
             {**entry.settings, "kill_throw_if_noop": "0"} if entry.query.startswith("KILL") else {**entry.settings}
         )
         database = settings.pop(DATABASE_SETTING, "default")
+        settings = {**self.profile.configured.profile.settings, **settings}
         functions = partial(stored_functions, self.servers)
         context = Context(database, settings, {}, self.profile, query_id=entry.initial_query_id, functions=functions)
         parsed = parse_statement(StatementText(entry.query), context)

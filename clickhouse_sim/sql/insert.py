@@ -109,19 +109,12 @@ def parse_insert(tree: Node, context: Context, data: str | None = None) -> Inser
     """Raises DuplicateColumn, NotImplementedInModel, SupportIsDisabled, and as `insert_options` and `query_of`."""
     if "table_function" in tree or "partition_by" in tree:
         raise NotImplementedInModel("INSERT INTO FUNCTION is not supported: insert into a table")
-    refuse_settings("INSERT", context.settings)
+    options = options_in(context)
     listed = children(tree, "columns")
     matchers = "" if all(each["type"] == "Identifier" for each in listed) else ", ".join(map(to_sql, listed))
     columns = () if matchers else tuple(each["name"] for each in listed)
     refuse_duplicates(columns)
     head = (*context.table_of(tree), columns)
-    options = insert_options(
-        {name: text for name, text in context.effective_settings.items() if name in INSERT_SETTINGS}
-    )
-    if inherited := view_settings(context.changed_settings):
-        options = replace(options, view_settings=inherited)
-    if not context.is_on("throw_on_max_partitions_per_insert_block", default=True):
-        options = replace(options, max_partitions_per_insert_block=0)
     if "select" in tree:
         options = replace(options, row_source=_row_source(tree["select"]))
         structure = _take_input(tree)
@@ -133,6 +126,19 @@ def parse_insert(tree: Node, context: Context, data: str | None = None) -> Inser
     _refuse_async_view_deduplication(options, context)
     kind = InsertValues if tree["format"].lower() == "values" else InsertFormat
     return kind(*head, tree["format"], options, data, matchers=matchers, context=context)
+
+
+def options_in(context: Context) -> InsertOptions:
+    """Return the options of an INSERT under these settings. Raises NotImplementedInModel, and as `insert_options`."""
+    refuse_settings("INSERT", context.settings)
+    options = insert_options(
+        {name: text for name, text in context.effective_settings.items() if name in INSERT_SETTINGS}
+    )
+    if inherited := view_settings(context.changed_settings):
+        options = replace(options, view_settings=inherited)
+    if not context.is_on("throw_on_max_partitions_per_insert_block", default=True):
+        options = replace(options, max_partitions_per_insert_block=0)
+    return options
 
 
 def _refuse_async_view_deduplication(options: InsertOptions, context: Context) -> None:

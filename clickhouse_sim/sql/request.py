@@ -25,6 +25,7 @@ from clickhouse_sim.sql.servers import BlockSink, Servers
 from clickhouse_sim.sql.session import ContextChange, Session
 from clickhouse_sim.sql.statements import Parsed, parse_statement
 from replica.api.errors import ClickHouseError, MemoryLimitExceeded, Readonly, SqlSyntaxError
+from replica.schema.zones import SERVER_ZONE
 
 _LARGEST_QUERY_BYTES = 2**26
 
@@ -114,7 +115,7 @@ def _run(request: Request, sql: str, dispatcher: Dispatcher) -> Response:
     request.observer.executed()
     settings = (rows or parsed).context.settings
     name = (parsed.format or settings.get("default_format") or request.default_format) if rows else ""
-    timezone = settings.get("session_timezone") or "UTC"
+    timezone = settings.get("session_timezone") or SERVER_ZONE.name
     return Response(name, _chunks(rows, name, summary), summary, timezone, is_read_only(parsed), rows)
 
 

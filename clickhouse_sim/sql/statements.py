@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.sql.alter import parse_alter, parse_index_statement, parse_truncate
 from clickhouse_sim.sql.alter_partition import with_partition_in_tuple
-from clickhouse_sim.sql.context import CLI, Context, name_at
+from clickhouse_sim.sql.context import Context, name_at
 from clickhouse_sim.sql.ddl.create import DerivedCreate, parse_create
 from clickhouse_sim.sql.ddl.drop import parse_drop
 from clickhouse_sim.sql.ddl.entities import entity_tree, parse_entity
@@ -21,7 +21,7 @@ from clickhouse_sim.sql.optimize import Optimization, parse_optimize
 from clickhouse_sim.sql.references import identifier
 from clickhouse_sim.sql.script import StatementText, split_script, substitute
 from clickhouse_sim.sql.select import query_of
-from clickhouse_sim.sql.session import ContextChange, parse_change
+from clickhouse_sim.sql.session import ContextChange, check_inner_settings, parse_change
 from clickhouse_sim.sql.setting_rules import apply_statement_settings
 from clickhouse_sim.sql.show import Question, object_query_tree, parse_object_query, parse_show
 from clickhouse_sim.sql.system import parse_system
@@ -127,7 +127,7 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
     try:
         tree = parse_leniently(sql)
     except SqlSyntaxError:
-        if context.profile is not CLI:
+        if not context.profile.is_cli:
             raise
         tree = parse(with_partition_in_tuple(sql))
     except BadArguments:
@@ -135,6 +135,7 @@ def parse_statement(text: StatementText, context: Context) -> Parsed:
     check_nesting(tree)
     expand_functions(tree, context.functions)
     check_access(tree)
+    check_inner_settings(tree, context)
     context = parse_change(tree.pop("settings_ast", {})).applied_to(context)
     output_format = tree.pop("format_ast", {}).get("name", "")
     queued = copied(tree) if tree.get("cluster") else {}

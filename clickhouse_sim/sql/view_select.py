@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import pyarrow as pa
 
@@ -21,7 +21,13 @@ from replica.sql_engine.syntax import children, parse, to_sql, walk
 
 
 class ViewEngine:
-    """The adapter of `replica.runtime.environment.QueryEngine`."""
+    """The adapter of `replica.runtime.environment.QueryEngine`.
+
+    `defaults` are the settings of a SELECT that no INSERT has started, such as that of a refresh or a dictionary.
+    """
+
+    def __init__(self, defaults: Mapping[str, str] | None = None) -> None:
+        self._defaults = tuple((defaults or {}).items())
 
     def select(
         self,
@@ -31,8 +37,9 @@ class ViewEngine:
         schema: TableSchema,
         target: TableSchema,
         others: OtherTables | None = None,
-        settings: Sequence[tuple[str, str]] = (),
+        settings: Sequence[tuple[str, str]] | None = None,
     ) -> pa.Table:
+        settings = self._defaults if settings is None else settings
         if rows.num_rows:  # without rows, the caller is validating a materialized view or reading a plain one
             select = _first_branch(select)
             if others:

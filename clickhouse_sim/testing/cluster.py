@@ -26,13 +26,14 @@ from clickhouse_sim.endpoints.native.server import serve as serve_native
 from clickhouse_sim.endpoints.running_queries import RunningQueries
 from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.formats.sql_text import read_sql
-from clickhouse_sim.sql.context import CLI, Context, network_profile
+from clickhouse_sim.sql.context import CLI, Context, Profile, cli_profile, network_profile
 from clickhouse_sim.sql.ddl.functions import stored_functions
 from clickhouse_sim.sql.dispatch import Dispatcher
 from clickhouse_sim.sql.progress import Progress, Summary, reported
 from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.request import StatementObserver
 from clickhouse_sim.sql.results import ExecutedOnCluster, PendingInsert
+from clickhouse_sim.sql.server_zone import holding_server_zone
 from clickhouse_sim.sql.servers import BlockSink, Servers
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.statements import Parsed, parse_script
@@ -86,12 +87,14 @@ class ThrowawayCluster:
         schema: SchemaPaths = (),
     ) -> None:
         self._schema = _read_schema(schema)
-        self._settings = ServerSettings.from_text({"clickhouse_version": clickhouse_version})
         self._names = ConfiguredNames(
             (clusters,) if isinstance(clusters, str) else tuple(clusters), {**(macros or {})}
         )
         given = (None if replicas == DEFAULT_REPLICAS else replicas, None if shards == 1 else shards)
         self.topology = chosen_topology(*given, config, self._names)
+        configured = self.topology.configured
+        self._settings = ServerSettings.from_text({**configured.server, "clickhouse_version": clickhouse_version})
+        self._profile = cli_profile(configured)
         self._services: dict[ReplicaHost, Service] = {}
         self.failed_inserts: list[ClickHouseError] = []
         """The errors that INSERT statements have returned to clients."""
@@ -100,6 +103,7 @@ class ThrowawayCluster:
         self.observer: Callable[[ReplicaHost], AbstractContextManager[StatementObserver]] = _no_observer
         """Observes each statement of a network client, until `reset`."""
         with ExitStack() as stack:
+            stack.enter_context(holding_server_zone(configured.time_zone))
             balancer = stack.enter_context(listen(LOOPBACK, port))
             native_balancer = stack.enter_context(listen(LOOPBACK, native_port))
             sockets = {name: stack.enter_context(listen(LOOPBACK, 0)) for name in self.topology.servers}
@@ -143,7 +147,9 @@ class ThrowawayCluster:
 
         Without `replica`, DDL runs on all running replicas, and other statements on the one behind `url`.
         """
-        return run_script(text, partial(self.servers, replica), pinned=replica is not None, is_logged=True)
+        return run_script(
+            text, partial(self.servers, replica), pinned=replica is not None, is_logged=True, profile=self._profile
+        )
 
     def inject(
         self, fault: str, *, replica: str | None = None, table: str = "", skip: int = 0, seconds: float = 5.0
@@ -185,7 +191,7 @@ class ThrowawayCluster:
         stored = StoredSchema(is_whole=True) if schema is None else self._stored(schema)
         self._restart(make_server, stored.state)
         if schema is not None and not stored.is_whole:
-            run_script(schema, self.servers, pinned=False, omitted=stored.positions)
+            run_script(schema, self.servers, pinned=False, omitted=stored.positions, profile=self._profile)
             if self._schema is not None:
                 self.wait_until_synced()
 
@@ -207,9 +213,9 @@ class ThrowawayCluster:
 
     def _store(self, schema: str) -> StoredSchema:
         self._restart(Server, None)
-        script = parse_script(schema, _context(Session(CLI), self.servers))
+        script = parse_script(schema, _context(Session(self._profile), self.servers))
         leading = storable(script)
-        _execute(leading, Session(CLI), self.servers, pinned=False)
+        _execute(leading, Session(self._profile), self.servers, pinned=False)
         if (state := self.call(self.replicas.store())) is None:
             return StoredSchema()
         positions = {position for position, each in enumerate(leading) if not changes_context(each)}
@@ -278,7 +284,7 @@ class ThrowawayCluster:
                 _AnyCredentials(),
                 RunningQueries(self._settings.max_concurrent_queries, host.server.queries),
                 host.on_loop,
-                network_profile(self._settings.clickhouse_version),
+                network_profile(self._settings.clickhouse_version, self.topology.configured),
                 self.failed_inserts.append,
                 self._note_abandoned_insert,
                 lambda: self.observer(host),
@@ -336,14 +342,20 @@ def _url(listener: socket.socket) -> str:
 
 
 def run_script(
-    text: str, servers: Callable[[], Servers], *, pinned: bool, is_logged: bool = False, omitted: Container[int] = ()
+    text: str,
+    servers: Callable[[], Servers],
+    *,
+    pinned: bool,
+    is_logged: bool = False,
+    omitted: Container[int] = (),
+    profile: Profile = CLI,
 ) -> list[tuple[Any, ...]]:
     """Run statements in one session and return the rows of the last query. `servers` routes each statement.
 
     `is_logged` adds the statements to system.processes and system.query_log, which takes a thread. See
     `parse_script` for `omitted`.
     """
-    session = Session(CLI)
+    session = Session(profile)
     script = parse_script(text, _context(session, servers), omitted)
     return _execute(script, session, servers, pinned=pinned, is_logged=is_logged)
 

@@ -93,7 +93,7 @@ class ReplicaHost:
             workers=ports,
             clock=WallClock(),
             chance=chance,
-            query_engine=ViewEngine(),
+            query_engine=ViewEngine(config.topology().configured.profile.settings),
             fault_points=self.injector,
             peers=ports,
             startup=shared.startup,

@@ -103,7 +103,7 @@ class ReplicaSet:
                 name, shard, settings=self._settings, names=self._configured, topology=lambda: self.topology
             )
             self.hosts.append(host := ReplicaHost(self._shared, config, self._images[name]))
-            profile = network_profile(self._settings.clickhouse_version)
+            profile = network_profile(self._settings.clickhouse_version, self.topology.configured)
             host.server.ddl_queue.start(DispatchedStatements(HostServers(self, host), profile))
         host = self.running[name]
         while not host.server.is_writable and self.running.get(name) is host:

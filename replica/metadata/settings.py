@@ -58,6 +58,10 @@ class Setting:
 
 
 _RATIO = re.compile(r"[0-9]{1,9}(\.[0-9]{1,9})?(e-[0-9]{1,2})?", re.ASCII)
+_OF_DEFINITION = re.compile(
+    r"(allow|enable|add|enforce|check|compatibility)_(?!remote_fs|vertical_merge|the_endpoint)\w+|\w+_mode"
+    r"|index_granularity\w*|min_\w+_for_wide_part|storage_policy|default_compression_codec"
+)
 _BOOLEANS = {"false": "0", "true": "1"}
 
 
@@ -269,6 +273,15 @@ def is_table_setting(name: str) -> bool:
     return name in SETTINGS or name in UNCHECKED or name in clickhouse_defaults()
 
 
+def shapes_definition(name: str) -> bool:
+    """Return whether a table setting is read from the definition, so that a server's default must be stored there.
+
+    These decide which definitions and statements are valid, or describe the parts. The others are read from
+    `TableStructure.settings`, or have no effect.
+    """
+    return bool(_OF_DEFINITION.fullmatch(name))
+
+
 def nearest(name: str) -> str:
     """What to say of a name that is no setting."""
     near = difflib.get_close_matches(name, SETTINGS, n=1, cutoff=0.0)
@@ -310,7 +323,7 @@ class ServerSettings:
 
     @staticmethod
     def from_text(texts: Mapping[str, str]) -> ServerSettings:
-        """Raises UnknownSetting for a name, BadArguments for a value that is no number or, but for retries, is 0."""
+        """Raises UnknownSetting for a name, BadArguments for a value that is no number or cannot be 0."""
         known = {field.name: field.default for field in fields(ServerSettings)}
         values: dict[str, Any] = {}
         for name, text in texts.items():
@@ -327,7 +340,7 @@ class ServerSettings:
                 continue
             whole = isinstance(known[name], int)
             value = _whole_number(name, text) if whole else _number(name, text)
-            if not value and name != "insert_keeper_max_retries":
+            if not value and name not in ("insert_keeper_max_retries", "database_atomic_delay_before_drop_table_sec"):
                 raise BadArguments(f"Setting {name} must be greater than 0")
             values[name] = value
         return ServerSettings(**values)

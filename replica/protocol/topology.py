@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from typing import Any
+
+from replica.protocol.configured import Configured
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,19 +24,29 @@ class Topology:
     """`shards` is the layout of every cluster name that `clusters` lacks. Shards are numbered from 1.
 
     A user's configuration also gives each server its `macros`, and in `labels` the host that it stands for.
+    `configured` has the rest of it.
     """
 
     shards: tuple[Shard, ...] = ()
     clusters: Mapping[str, tuple[Shard, ...]] = field(default_factory=dict)
     macros: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     labels: Mapping[str, str] = field(default_factory=dict)
+    configured: Configured = field(default_factory=Configured)
+
+    def record(self) -> dict[str, Any]:
+        """Return the form for JSON. `configured` is omitted if it is empty, because earlier releases refuse it."""
+        record: dict[str, Any] = json.loads(json.dumps(asdict(self)))
+        if self.configured == Configured():
+            del record["configured"]
+        return record
 
     @classmethod
     def from_record(cls, record: Any) -> Topology:
         """Return the topology whose `asdict` went through JSON. Raises ValueError."""
         try:
             clusters = {name: _layout(each) for name, each in record.get("clusters", {}).items()}
-            topology = cls(**{**record, "shards": _layout(record["shards"]), "clusters": clusters})
+            parsed = {"clusters": clusters, "configured": Configured.from_record(record.get("configured", {}))}
+            topology = cls(**{**record, "shards": _layout(record["shards"]), **parsed})
             maps = (topology.labels, *topology.macros.values())
             is_valid = all(isinstance(value, str) for each in maps for value in each.values())
         except (TypeError, KeyError, AttributeError):

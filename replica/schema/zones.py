@@ -1,4 +1,4 @@
-"""UTC offsets of time zones.
+"""The server time zone, and UTC offsets of time zones.
 
 Uses Python's zoneinfo because Arrow has no daylight saving rules after 2037.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 import datetime
 import zoneinfo
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 
 import numpy as np
@@ -17,6 +18,16 @@ _EPOCH = datetime.datetime(1970, 1, 1)
 # No zone changes its offset elsewhere than at a whole quarter of an hour in the years that DateTime has, but for
 # Monrovia's last half minute in 1972.
 _QUARTER = 900
+
+
+@dataclass(slots=True)
+class ServerZone:
+    """The zone of a DateTime whose type names none. Change it only through `clickhouse_sim.sql.server_zone`."""
+
+    name: str = "UTC"
+
+
+SERVER_ZONE = ServerZone()
 
 
 def offsets_at_instants(instants: np.ndarray, zone: str) -> np.ndarray:

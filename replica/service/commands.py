@@ -77,7 +77,8 @@ async def execute_command(server: Components, command: Command) -> list[dict[str
     """Return the result rows. `Server.execute` decides when a command runs. Raises ClickHouseError."""
     match command:
         case _ if isinstance(command, Definition):
-            await server.ddl.create(with_release_defaults(command, server.config.settings.clickhouse_version))
+            release = server.config.settings.clickhouse_version
+            await server.ddl.create(with_release_defaults(command, release, server.config.topology().configured))
             if isinstance(command, CreateView | CreatePlainView):
                 await server.registry.load_folded_dictionaries(command, server.reads)
             return []

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from replica.api.commands import CreateTable
+from replica.api.errors import BadArguments
 from replica.metadata.settings import ServerSettings
 from replica.protocol.macros import DEFAULT_MACROS, ConfiguredNames, expanded_where_known
 from replica.protocol.topology import Topology
@@ -34,9 +36,36 @@ class ServerConfig:
 
     @property
     def macros(self) -> dict[str, str]:
+        """The macros for paths and names. See `require_confirmed_macros`."""
+        return {**self.topology().configured.unconfirmed_macros, **self.confirmed_macros}
+
+    @property
+    def confirmed_macros(self) -> dict[str, str]:
+        """The macros in system.macros."""
         own = {"shard": self.shard, "replica": self.name}
         configured = {name: expanded_where_known(value, own) for name, value in self.names.macros.items()}
         return {**DEFAULT_MACROS, **self.topology().macros.get(self.name, {}), **own, **configured}
+
+    def require_confirmed_macros(self, table: CreateTable) -> None:
+        """Raise BadArguments if a macro that is known for one server only would decide which servers are replicas.
+
+        Next to a macro that tells the shards or the replicas apart, its value decides nothing.
+        """
+        topology = self.topology()
+        has_shards = len(set(map(topology.shard_of, topology.servers))) > 1
+        unconfirmed = sorted(topology.configured.unconfirmed_macros.keys() - self.names.macros.keys())
+        for text, own, matters in (
+            (table.zookeeper_path, "shard", has_shards),
+            (table.replica_name, "replica", True),
+        ):
+            spelled = expanded_where_known(text, self.names.macros)
+            if matters and f"{{{own}}}" not in spelled:
+                for name in (each for each in unconfirmed if f"{{{each}}}" in spelled):
+                    raise BadArguments(
+                        f"The configuration has the macro {name} of one server only, and {text!r} depends on whether "
+                        f"the others share it. Give each server's macros, or add --macro {name}={{{own}}} if it "
+                        f"differs and --macro {name}={self.macros[name]} if it does not (in Python, macros=)"
+                    )
 
 
 async def load_server_uuid(environment: Environment) -> str:

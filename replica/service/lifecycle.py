@@ -107,6 +107,8 @@ class TableLifecycle:
         """Compile a new definition, and register its replica. Raises ClickHouseError."""
         table_folder(definition.database, definition.table)  # checks the name
         self._distributed.check_new(definition)
+        if isinstance(definition, CreateTable) and definition.engine is Engine.REPLICATED_MERGE_TREE:
+            self._config.require_confirmed_macros(definition)
         instance = await self._compile(definition)
         if isinstance(instance, Table):
             for column in instance.state.structure.schema.columns:
@@ -209,6 +211,7 @@ class TableLifecycle:
             table = self._registry.table(command.database, command.table)
             table.state.check_alterable()  # ClickHouse refuses any ALTER of a read-only table
             definition = await self._workers.run("compile table", partial(altered, table.definition, command))
+            self._share.table_settings(definition)  # they may conflict with the configuration
             await self._catalog.add(definition)
             await table.alter_settings(definition)
 

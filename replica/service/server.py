@@ -139,6 +139,7 @@ class Server:
             snapshots=components.reads.snapshots,
             preserves_rows=self._config.preserves_rows,
             failed=self.views.failed,
+            configured=self._config.topology().configured,
         )
         components.alters = Alters(share, self._registry)
         interserver_address = await environment.transfer.serve(self)

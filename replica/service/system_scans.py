@@ -32,7 +32,7 @@ def _asked(server: Components, paths: Sequence[str]) -> Asked:
     ]
     return Asked(
         server.config.name,
-        server.config.macros,
+        server.config.confirmed_macros,
         server.share,
         states,
         server.async_inserts,

@@ -44,7 +44,7 @@ def main(standard_path: list[str], control: int, seconds: int, memory_bytes: int
     watcher.start()  # before the restriction, which would keep it from removing the folder
     sys.modules.update(dict.fromkeys(("pyarrow", "pandas", "numpy")))  # type: ignore[arg-type]  # slow and unused
     _chdb = import_module("chdb._chdb")
-    configuration = write_configuration(scratch, Limits(seconds, memory_bytes))
+    configuration = write_configuration(scratch, Limits(seconds, memory_bytes), os.environ["TZ"])
     confine(standard_path, scratch)
     connect = partial(_chdb.connect, f"file:data?config-file={configuration.name}")
     first = connect()  # stays open, since the engine stops with its last connection

@@ -35,7 +35,7 @@ _MERGING = ("", "Replacing", "Summing", "Aggregating", "Collapsing", "VersionedC
 _ENGINES = ("Memory", "Null", "Atomic", "Alias", "Merge", "Join", "Set", *(f"{mode}MergeTree" for mode in _MERGING))
 
 
-def write_configuration(folder: Path, limits: Limits) -> Path:
+def write_configuration(folder: Path, limits: Limits, time_zone: str = "UTC") -> Path:
     """Write the files and return the main one."""
     profile = {
         "allow_python_table_function": 0,
@@ -57,7 +57,7 @@ def write_configuration(folder: Path, limits: Limits) -> Path:
     )
     server = {
         "users_config": users.name,
-        "timezone": "UTC",
+        "timezone": time_zone,
         "database_atomic_delay_before_drop_table_sec": 0,
         "max_server_memory_usage": 2 * limits.memory_bytes,
         "access_control_improvements": {"table_engines_require_grant": 1},

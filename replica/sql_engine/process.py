@@ -13,6 +13,7 @@ from contextlib import suppress
 from itertools import count
 from pathlib import Path
 
+from replica.schema.zones import SERVER_ZONE
 from replica.sql_engine.channel import Channel
 from replica.sql_engine.port import Limits
 
@@ -44,7 +45,7 @@ class EngineProcess:
                 stdout=subprocess.DEVNULL,
                 stderr=errors,
                 cwd=self.scratch,
-                env={"TZ": "UTC", "TMPDIR": str(self.scratch), "HOME": str(self.scratch), **libraries},
+                env={"TZ": SERVER_ZONE.name, "TMPDIR": str(self.scratch), "HOME": str(self.scratch), **libraries},
                 pass_fds=[theirs.fileno()],
                 start_new_session=True,
             )

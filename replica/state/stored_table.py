@@ -12,13 +12,14 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 
-from replica.api.commands import Action, CreateTable, InsertOptions
+from replica.api.commands import Action, CreateTable, Engine, InsertOptions
 from replica.api.errors import ClickHouseError, SupportIsDisabled
 from replica.api.fault_points import Point
 from replica.dedup.mode import Deduplication
 from replica.keeper.session import SessionKeeper
-from replica.metadata.settings import MergeTreeSettings, ServerSettings
+from replica.metadata.settings import SETTINGS, MergeTreeSettings, ServerSettings, shapes_definition
 from replica.metadata.table_structure import TableStructure
+from replica.protocol.configured import Configured
 from replica.protocol.log_entry import MergeType
 from replica.protocol.part_name import PartName
 from replica.protocol.part_set import PartFilter, ReadablePartSet
@@ -55,6 +56,13 @@ class ServerShare:
     snapshots: Callable[[Sequence[tuple[str, str]]], Awaitable[OtherTables]] | None = None  # for subqueries
     preserves_rows: bool = False  # see ServerConfig
     failed: dict[tuple[str, str], FailedTable] = field(default_factory=dict)  # none of them is in `tables`
+    configured: Configured = field(default_factory=Configured)
+
+    def table_settings(self, definition: CreateTable) -> MergeTreeSettings:
+        """Return a table's own settings over the configuration's. Raises as `MergeTreeSettings.from_text`."""
+        defaults = self.configured.table_defaults(is_replicated=definition.engine is Engine.REPLICATED_MERGE_TREE)
+        modelled = {name: text for name, text in defaults.items() if name in SETTINGS and not shapes_definition(name)}
+        return MergeTreeSettings.from_text({**modelled, **definition.settings})
 
 
 class StoredTable(ABC):
@@ -69,7 +77,8 @@ class StoredTable(ABC):
         self.database = definition.database
         self.name = definition.table
         self.uuid = definition.uuid
-        self.structure = structure = TableStructure.from_definition(definition)
+        structure = TableStructure.from_definition(definition)
+        self.structure = structure = replace(structure, settings=server.table_settings(definition))
         self.store = PartStore(
             self.environment.disk,
             self.environment.codec,
@@ -174,7 +183,7 @@ class StoredTable(ABC):
 
     def change_settings(self, definition: CreateTable) -> None:
         """Go at once by a definition that differs in its settings only; what sleeps by the old ones looks again."""
-        settings = MergeTreeSettings.from_text(definition.settings)
+        settings = self.server.table_settings(definition)
         self.definition = definition
         self.structure = replace(self.structure, settings=settings)
         self.store.fsync = bool(settings.fsync_after_insert)
@@ -183,6 +192,8 @@ class StoredTable(ABC):
 
     async def redefine(self, definition: CreateTable, structure: TableStructure) -> None:
         """Store an altered definition and use it, even if cancelled. The caller holds `ddl_lock`. Raises OSError."""
+
+        self.server.table_settings(definition)  # it may conflict with the configuration
 
         async def change() -> None:
             await self.server.save_definition(definition)

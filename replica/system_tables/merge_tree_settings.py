@@ -1,10 +1,8 @@
-"""system.merge_tree_settings and system.replicated_merge_tree_settings: what a table has that says nothing else.
-
-A table's own settings are in its CREATE statement. There are no server-wide overrides, so both tables show the
-defaults.
-"""
+"""system.merge_tree_settings and system.replicated_merge_tree_settings: the defaults of table settings."""
 
 from __future__ import annotations
+
+from functools import partial
 
 from replica.metadata.settings import SETTINGS
 from replica.system_tables.asked import Asked, SystemTable
@@ -26,11 +24,13 @@ _COLUMNS = Columns.parse("""
 """)
 
 
-async def _rows(asked: Asked) -> list[Row]:
+async def _rows(is_replicated: bool, asked: Asked) -> list[Row]:
+    configured = asked.share.configured.table_defaults(is_replicated=is_replicated)
     return [
         {
             "name": each.name,
-            "value": str(each.default),
+            "value": str(each.value_of(configured[each.name]) if each.name in configured else each.default),
+            "changed": int(each.name in configured),
             "default": str(each.default),
             "description": each.description,
             "readonly": int(each.readonly),
@@ -41,4 +41,5 @@ async def _rows(asked: Asked) -> list[Row]:
     ]
 
 
-MERGE_TREE_SETTINGS = SystemTable(_COLUMNS, _rows)
+MERGE_TREE_SETTINGS = SystemTable(_COLUMNS, partial(_rows, False))
+REPLICATED_MERGE_TREE_SETTINGS = SystemTable(_COLUMNS, partial(_rows, True))

@@ -7,7 +7,17 @@ from contextlib import AbstractContextManager, nullcontext
 
 from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster.cluster import Cluster
+from clickhouse_sim.cluster.folder import ClusterFolder
+from clickhouse_sim.sql.server_zone import use_server_zone
 from clickhouse_sim.sql.servers import Member, Replica
+from replica.protocol.configured import Configured
+
+
+def adopt_configuration(folder: ClusterFolder) -> Configured:
+    """Return what `--config` has set, and take the servers' time zone, because a client evaluates statements too."""
+    configured = folder.settings().topology.configured if folder.has_cluster() else Configured()
+    use_server_zone(configured.time_zone)
+    return configured
 
 
 class FlightServers:

@@ -12,7 +12,7 @@ from typing import BinaryIO
 
 import pyarrow as pa
 
-from clickhouse_sim.cli.actions.servers import FlightServers
+from clickhouse_sim.cli.actions.servers import FlightServers, adopt_configuration
 from clickhouse_sim.cli.actions.writable import blaming_the_coordinator, told_why_it_waits
 from clickhouse_sim.cli.output.listing import Listing
 from clickhouse_sim.cli.output.messages import counted, narrate, told_if_slow
@@ -29,7 +29,7 @@ from clickhouse_sim.cli.output.screen import write
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.errors import ClusterError
 from clickhouse_sim.cluster.folder import ClusterFolder
-from clickhouse_sim.sql.context import CLI
+from clickhouse_sim.sql.context import cli_profile
 from clickhouse_sim.sql.ddl.functions import stored_functions
 from clickhouse_sim.sql.dispatch import Dispatcher
 from clickhouse_sim.sql.implied import Logged, is_sharded
@@ -75,7 +75,7 @@ class SqlClient:
         self.cluster = Cluster(ClusterFolder(folder))
         self.replica = replica
         self.renderer = renderer
-        self.session = Session(CLI)
+        self.session = Session(cli_profile(adopt_configuration(self.cluster.folder)))
         self.session.context = replace(self.session.context, warn=narrate)
         self._data = data
 

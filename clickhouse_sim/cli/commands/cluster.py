@@ -48,8 +48,8 @@ _WHAT_NEXT = """Try next:
     multiple=True,
     type=click.Path(path_type=Path),
     metavar="FILE",
-    help="Take the clusters and macros from a ClickHouse XML or YAML file, or a directory of them. Its hosts are "
-    "never contacted. Repeatable.",
+    help="Take the clusters, macros, settings and profiles from a ClickHouse XML or YAML file, or a directory of "
+    "them. Its hosts are never contacted. Repeatable.",
 )
 @click.option(
     "--session-timeout",
@@ -159,7 +159,26 @@ def _layout_lines(settings: Settings) -> list[str]:
     for name, label in topology.labels.items():
         macros = {**topology.macros.get(name, {}), "shard": topology.shard_of(name), **settings.macros}
         lines.append(f"{name} stands for {label}, with {', '.join(f'{k}={v}' for k, v in sorted(macros.items()))}")
-    return lines if settings.layout else []
+    return lines + _configured_lines(settings) if settings.layout else []
+
+
+def _configured_lines(settings: Settings) -> list[str]:
+    configured = settings.topology.configured
+    profile = configured.profile_of("default")
+    applied = {
+        "Server settings": {"timezone": configured.time_zone, **configured.server, **settings.server_settings},
+        "Table settings": configured.merge_tree,
+        "Settings of replicated tables": configured.replicated_merge_tree,
+        "Default profile": profile.settings or {"": "no settings found"},
+        "Macros known for one server only": {
+            name: value for name, value in configured.unconfirmed_macros.items() if name not in settings.macros
+        },
+    }
+    return [
+        f"{title}: {', '.join(f'{name}={value}' if name else value for name, value in values.items())}"
+        for title, values in applied.items()
+        if values and settings.topology.labels
+    ]
 
 
 @click.command()

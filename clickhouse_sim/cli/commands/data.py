@@ -122,14 +122,19 @@ def insert(
 
     if str(file) == "-" and input_format is None:
         raise click.UsageError("Reading from stdin requires --input-format csv, tsv, parquet, jsonl or arrow.")
-    options = _insert_options(token, settings)
+    options = _insert_options(token, settings, folder)
     request = FileInsert(table, file, input_format, block_rows, options, header=not no_header, null_texts=null_texts)
     run_insert(request, folder, replica, renderer)
 
 
-def _insert_options(token: str, settings: tuple[str, ...]) -> InsertOptions:
+def _insert_options(token: str, settings: tuple[str, ...], folder: Path) -> InsertOptions:
     """Raises UsageError, UnknownSetting and BadArguments."""
-    from clickhouse_sim.sql.query_settings import insert_options
+    from clickhouse_sim.cli.actions.servers import adopt_configuration
+    from clickhouse_sim.cluster.folder import ClusterFolder
+    from clickhouse_sim.sql.context import cli_profile
+    from clickhouse_sim.sql.insert import options_in
+    from clickhouse_sim.sql.query_settings import checked_settings, insert_options
+    from clickhouse_sim.sql.session import ContextChange, Session
 
     named = {"insert_deduplication_token": token} if token else {}
     for setting in settings:
@@ -142,4 +147,8 @@ def _insert_options(token: str, settings: tuple[str, ...]) -> InsertOptions:
     if named.get("insert_deduplication_token") and "insert_distributed_sync" not in named:
         # In the background, a Distributed table gives all blocks one id, and keeps only the first.
         named.setdefault("distributed_foreground_insert", "1")
-    return insert_options(named)
+    options = insert_options(named)
+    profile = cli_profile(adopt_configuration(ClusterFolder(folder)))
+    if not (profile.of_user.settings or profile.of_user.has_constraints):
+        return options  # without starting the SQL engine
+    return options_in(ContextChange(settings=checked_settings(named)).applied_to(Session(profile).context))

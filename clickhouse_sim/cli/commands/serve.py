@@ -233,7 +233,7 @@ def serve_replica(
         needed = {name} if cluster_dir else {name, *peers}
         if not needed <= set(layout.servers) or not (cluster_dir or set(layout.servers) <= needed):
             raise click.UsageError("--layout must name this server and each --peer, and no other server.")
-    chosen = ServerSettings.from_text(dict(settings))
+    chosen = ServerSettings.from_text({**(layout.configured.server if layout else {}), **dict(settings)})
     by_way_of = "{}:{}".format(*proxy) if proxy else ""
     serve(
         ReplicaOptions(

@@ -25,6 +25,7 @@ from clickhouse_sim.endpoints.service import Service
 from coordinator.primitives.shielded import shielded
 from replica.api.errors import AccessDenied, ClickHouseError, as_clickhouse_error, error_class
 from replica.api.fault_points import ConnectionDropped
+from replica.protocol.configured import DEFAULT_USER
 
 _OK = "Ok.\n"
 _SPARE_THREADS = 16  # to refuse and cancel queries while the limit is reached
@@ -59,7 +60,7 @@ class _Routes:
         self._route = route
         self._guard = guard
         self._threads = threads
-        self.sessions: WeakKeyDictionary[Service, NamedSessions] = WeakKeyDictionary()
+        self.sessions: WeakKeyDictionary[Service, dict[str, NamedSessions]] = WeakKeyDictionary()  # by user
 
     def application(self) -> web.Application:
         application = web.Application(middlewares=[self._checked], client_max_size=MAX_FORM_BYTES)
@@ -107,9 +108,11 @@ class _Routes:
                 "A POST request needs Content-Length or chunked Transfer-Encoding. With curl, add -d ''"
             )
         service = await self._route()
-        sessions = self.sessions.setdefault(service, NamedSessions(profile=service.profile))
         parameters, client = Parameters(request), ClientConnection(request, service.on_loop)
-        service.credentials.require(parameters.credentials())
+        service.credentials.require(credentials := parameters.credentials())
+        login = credentials.user if credentials.user in service.profile.configured.users else DEFAULT_USER
+        profile = service.profile.for_login(login)
+        sessions = self.sessions.setdefault(service, {}).setdefault(login, NamedSessions(profile=profile))
         await (parameters.read_form() if request.content_type == "multipart/form-data" else client.start_body())
         query = HttpQuery(service, client, parameters)
 

@@ -63,7 +63,7 @@ class NativeConnection:
             raise NotImplementedInModel(
                 f"Protocol revision {hello.revision} is older than {OLDEST_REVISION}: upgrade the client, or use HTTP"
             )
-        session = Session(service.profile)
+        session = Session(service.profile.for_login(hello.credentials.user))
         Dispatcher(service.servers, session, io.BytesIO()).require_database(hello.database)
         session.context = ContextChange(hello.database).applied_to(session.context)
         channel.timeout, channel.is_authenticated = STALL_SECONDS, True

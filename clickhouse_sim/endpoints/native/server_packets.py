@@ -13,6 +13,7 @@ from clickhouse_sim.formats.native.revisions import REVISION, Since
 from clickhouse_sim.sql.progress import Summary
 from replica.api.errors import ClickHouseError
 from replica.schema import TableSchema
+from replica.schema.zones import SERVER_ZONE
 from replica.sql_engine.engine import connect
 
 PONG = varints(ServerPacket.PONG)
@@ -33,7 +34,7 @@ def hello(display_name: str, revision: int) -> bytes:
     head = varints(ServerPacket.HELLO) + strings("ClickHouse") + varints(major, minor, REVISION)
     password_rules = varints(0) if revision >= Since.PASSWORD_RULES else b""
     nonce = bytes(8) if revision >= Since.NONCE else b""  # only for a cluster's <secret>, which is not supported
-    return head + strings("UTC", display_name) + varints(patch) + password_rules + nonce
+    return head + strings(SERVER_ZONE.name, display_name) + varints(patch) + password_rules + nonce
 
 
 def data(block: Block, revision: int, compression: str = "", kind: ServerPacket = ServerPacket.DATA) -> bytes:

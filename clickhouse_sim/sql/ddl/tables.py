@@ -22,8 +22,10 @@ from replica.api.commands import (
     ColumnDefinition,
     CreateMemoryTable,
     CreateSpecialTable,
+    CreateTable,
     Definition,
     DescribeTable,
+    Engine,
     ShowCreateTable,
     TableDefinition,
 )
@@ -31,11 +33,12 @@ from replica.api.errors import BadArguments, ClickHouseError, IncorrectQuery, No
 from replica.expression.settings import is_function_setting
 from replica.metadata.clauses import column_text
 from replica.metadata.merge_patterns import merged_tables
-from replica.metadata.settings import is_table_setting
+from replica.metadata.settings import is_table_setting, shapes_definition
 from replica.metadata.shadow_table import normalised
 from replica.metadata.stored_settings import clickhouse_defaults
 from replica.metadata.table_syntax import KEYS, table_definition
-from replica.sql_engine.syntax import Node, children, parse, settings_of, string_node, to_sql, walk
+from replica.protocol.configured import Configured
+from replica.sql_engine.syntax import Node, children, parse, settings_of, string_node, string_of, to_sql, walk
 
 _LOG_ENGINES = ("Log", "TinyLog", "StripeLog")
 _VALIDATION_SETTINGS = (
@@ -85,6 +88,8 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
     definition = table_definition(tree, *context.table_of(tree))
     if not definition.columns:
         raise IncorrectQuery("A table needs a list of columns, AS another table, or AS SELECT")
+    if isinstance(definition, CreateTable):
+        definition = _as_configured(definition, storage["engine"], context.profile.configured)
     settings = validation_settings(context)
     try:
         return normalised(definition, settings=settings)
@@ -92,6 +97,20 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
         if any(name.startswith(_VALIDATION_SETTINGS) for name in settings) or not was_accepted(definition):
             raise
         return definition
+
+
+def _as_configured(definition: CreateTable, engine: Node, configured: Configured) -> CreateTable:
+    """Add the configuration's default path, and those of its table settings that shape the definition."""
+    is_replicated = definition.engine is Engine.REPLICATED_MERGE_TREE
+    if is_replicated and next(map(string_of, children(engine, "arguments")), None) is None:
+        definition = replace(
+            definition,
+            zookeeper_path=configured.replica_path or definition.zookeeper_path,
+            replica_name=configured.replica_name or definition.replica_name,
+        )
+    defaults = configured.table_defaults(is_replicated=is_replicated).items()
+    added = {name: text for name, text in defaults if shapes_definition(name) and name not in definition.settings}
+    return replace(definition, settings={**definition.settings, **added})
 
 
 def merge_table(tree: Node, context: Context) -> CreateSpecialTable:

@@ -159,6 +159,12 @@ class Mirrors:
         self._lanes: set[int] = set()
         self._queries = 0
 
+    def stop_engines(self) -> None:
+        """Stop the engines that hold a mirror. No query may be running."""
+        with self._changed:
+            while self._mirrors:
+                self._mirrors.popitem()[0].stop()
+
     @contextmanager
     def lane(self) -> Iterator[int]:
         """Yield the lowest number that no running query has. It names the query's private databases."""

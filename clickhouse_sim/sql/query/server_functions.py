@@ -161,6 +161,11 @@ def _value_of(call: Node, context: Context, source: Source) -> str:
     for row in source.scan(_MACROS, source.describe(_MACROS).schema, (), member).to_pylist():
         if row["macro"].decode() == macro:
             return str(row["substitution"].decode())
+    if macro in context.profile.configured.unconfirmed_macros:
+        raise NoElementsInConfig(
+            f"The configuration has the macro {macro} of one server only: give each server's macros, or add "
+            f"--macro {macro}=VALUE (in Python, macros=)"
+        )
     raise NoElementsInConfig(f"No macro {macro!r} in config: see system.macros")
 
 

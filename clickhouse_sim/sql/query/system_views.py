@@ -125,13 +125,24 @@ def functions_select(defined: str) -> str:
 def settings_select(context: Context) -> str:
     """Return the session's settings, without those that we set for our own use of the engine."""
     values = context.effective_settings
-    names, texts, given = (
-        f"[{', '.join(map(string_literal, each))}]" for each in (values, values.values(), context.settings)
-    )
+    names, texts, given = map(_array, (values, values.values(), context.settings))
     name = "if(alias_for = '', name, alias_for)"
     value = f"transform({name}, {names}, {texts}, default)"
     changed = f"has({given}, {name}) OR {value} != default"
-    return f"SELECT * REPLACE ({value} AS value, ({changed}) AS changed) FROM system.settings"
+    replaced = [f"{value} AS value", f"({changed}) AS changed"]
+    profile = context.profile.of_user
+    if profile.constant:
+        replaced.append(f"toUInt8(readonly OR has({_array(profile.constant)}, {name})) AS readonly")
+    for column, limits in (("min", profile.minimum), ("max", profile.maximum)):
+        if limits:
+            replaced.append(
+                f"nullIf(transform({name}, {_array(limits)}, {_array(limits.values())}, ''), '') AS {column}"
+            )
+    return f"SELECT * REPLACE ({', '.join(replaced)}) FROM system.settings"
+
+
+def _array(texts: Iterable[str]) -> str:
+    return f"[{', '.join(map(string_literal, texts))}]"
 
 
 def information_schema_select(name: TableName) -> str:

@@ -24,7 +24,7 @@ from replica.schema.types.conversions import (
 )
 from replica.schema.types.data_type import Conversion, Kind
 from replica.schema.types.numbers import Numeric
-from replica.schema.zones import offsets_at_local_times
+from replica.schema.zones import SERVER_ZONE, offsets_at_local_times
 
 _LAST_DATE = 2**16 - 1
 _LAST_SECOND = 2**32 - 1
@@ -107,7 +107,7 @@ class DateTime(Numeric):
 
     @property
     def zone(self) -> str:
-        return self.zone_name or "UTC"
+        return self.zone_name or SERVER_ZONE.name
 
     @property
     def range_text(self) -> str:

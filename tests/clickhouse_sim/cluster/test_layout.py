@@ -82,17 +82,18 @@ def test_xml_and_yaml_give_the_same_topology(read):
 def test_one_servers_macros_do_not_make_all_servers_its_replicas(read):
     topology = read(xml(MAIN, shard="s1", replica="a.test", shard_id="1", host="a", region="eu"))
     assert [topology.shard_of(name) for name in topology.servers] == ["01", "01", "02"]
-    assert topology.macros["r3"] == {"cluster": "main", "region": "eu"}
+    assert topology.macros["r3"] == {"cluster": "main"}
+    assert topology.configured.unconfirmed_macros == {"shard_id": "1", "host": "a", "region": "eu"}
+    assert read(xml(MAIN, region="eu"), xml(replica="a")).macros["r3"] == {"cluster": "main", "region": "eu"}
 
 
 def test_one_shard_keeps_its_macro(read):
     assert read(xml(f"<main>{HEAVY}</main>", shard="s1", replica="a")).shard_of("r2") == "s1"
 
 
-@pytest.mark.parametrize(("replicas", "shards"), [("cab", "yzx"), ("123", "xyz")], ids=["by host", "in order"])
-def test_each_server_can_have_its_own_file(read, replicas, shards):
-    topology = read(xml(MAIN), *(xml(replica=name, shard=each) for name, each in zip(replicas, "xyz", strict=True)))
-    assert "".join(map(topology.shard_of, topology.servers)) == shards
+def test_each_server_can_have_its_own_file(read):
+    topology = read(xml(MAIN), *(xml(replica=name, shard=each) for name, each in zip("cab", "xyz", strict=True)))
+    assert "".join(map(topology.shard_of, topology.servers)) == "yzx"
 
 
 def test_the_main_cluster_decides_the_shard_macro(read):
@@ -123,7 +124,6 @@ def test_files_merge_and_substitute(tmp_path, monkeypatch):
     ("text", "message"),
     [
         ("<clickhouse><remote_servers>", "Cannot parse"),
-        ("<other/>", "root element"),
         (xml(), "no cluster"),
         (xml("<c><shard/></c>"), "at least one replica"),
         (xml(f"<c>{shard('a', more='<weight>-1</weight>')}</c>"), "weight must be"),

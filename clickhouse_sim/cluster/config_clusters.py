@@ -1,0 +1,169 @@
+"""The topology of a user's ClickHouse configuration: its `remote_servers` (Cluster.cpp), macros and settings.
+
+Hosts in a configuration are labels. Each becomes a server named r1, r2, …, and none is contacted.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import Any
+from xml.etree.ElementTree import Element
+
+from clickhouse_sim.cluster.config_files import children_of, text_at, text_of
+from clickhouse_sim.cluster.config_macros import Described, match_servers, spread_macros
+from clickhouse_sim.cluster.config_settings import read_configured
+from clickhouse_sim.cluster.config_sources import ServerFiles, server_files
+from replica.api.errors import BadArguments
+from replica.protocol.configured import Configured
+from replica.protocol.macros import ConfiguredNames
+from replica.protocol.topology import Shard, Topology
+
+_LOOPBACK = re.compile(r"localhost|127\.[0-9.]+|::1")
+_BOOLEANS = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(("false", "no", "off", "0"), False)
+_OF_CONNECTION = ("user", "password", "secure", "compression", "bind_host", "quota_key", "proto_caps")
+_OF_REPLICA = ("host", "port", "priority", "default_database", *_OF_CONNECTION)
+_OF_SHARD = ("weight", "internal_replication", "name")
+
+
+def configured_topology(paths: Sequence[Path], names: ConfiguredNames) -> Topology:
+    """Raises BadArguments."""
+    try:
+        servers = server_files(paths)
+    except RecursionError:
+        raise BadArguments("The configuration is nested too deeply: check remote_servers and macros") from None
+    described = [_described(each) for each in servers]
+    clusters = [_clusters(each.server) for each in servers]
+    if not any(clusters):
+        raise BadArguments(
+            f"{', '.join(map(str, paths))} has no cluster in remote_servers: add the file that has one, or use the "
+            "options for shards, replicas and macros instead"
+        )
+    named = sorted({each.macros.get("cluster", "") for each in described})
+    main, topology = _topology(clusters, [names.macros.get("cluster", ""), *names.clusters, *named])
+    unconfirmed: dict[str, str] = {}
+    if len(servers) > 1:
+        own = {name: each.macros for name, each in match_servers(topology, described).items()}
+    else:
+        common, unconfirmed = spread_macros(topology, described[0].macros, servers[0].shared_macros)
+        own = dict.fromkeys(topology.servers, common)
+    macros = {
+        name: {
+            "cluster": main,
+            **{macro: value for macro, value in own[name].items() if macro != "replica" and value},
+        }
+        for name in topology.servers
+    }
+    for each in (*macros.values(), unconfirmed):
+        ConfiguredNames(tuple(topology.clusters), each)
+    configured = replace(_common_settings(servers), unconfirmed_macros=unconfirmed)
+    return replace(topology, macros=macros, configured=configured)
+
+
+def _described(files: ServerFiles) -> Described:
+    host, name, port = (
+        (files.server.findtext(tag) or "").strip() for tag in ("interserver_http_host", "display_name", "tcp_port")
+    )
+    return Described(files.title, files.macros, (host, name), port)
+
+
+def _common_settings(servers: Sequence[ServerFiles]) -> Configured:
+    complete = [each for each in servers if not each.is_partial] or servers[:1]
+    first, *others = (read_configured(each.server, each.users) for each in complete)
+    for files, other in zip(complete[1:], others, strict=True):
+        if other != first:
+            raise BadArguments(
+                f"The servers of {complete[0].title} and {files.title} differ in "
+                f"{_difference(asdict(first), asdict(other))}, which is not supported: give them the same value"
+            )
+    return first
+
+
+def _difference(first: Mapping[str, Any], second: Mapping[str, Any]) -> str:
+    name = next(key for key in (*first, *second) if first.get(key) != second.get(key))
+    inner = [each.get(name, {}) for each in (first, second)]
+    return (
+        _difference(*inner)
+        if all(isinstance(each, dict) for each in inner)
+        else name.replace("time_zone", "timezone")
+    )
+
+
+def _clusters(server: Element) -> dict[str, Element]:
+    found: dict[str, Element] = {}
+    for each in (cluster for section in server.findall("remote_servers") for cluster in children_of(section)):
+        if each.tag in found:
+            raise BadArguments(
+                f"The cluster {each.tag} appears twice. In YAML, put the list of shards under the key shard"
+            )
+        if children_of(each):
+            found[each.tag] = each
+    return found
+
+
+def _topology(clusters: Sequence[Mapping[str, Element]], preferred: Sequence[str]) -> tuple[str, Topology]:
+    """Return the name of the main cluster and the topology, given the clusters that each server knows."""
+    listed = [each for of_server in clusters for each in of_server.values()]
+    remote = [each for each in listed if not _is_local(each)]
+    if not any(each.tag in preferred and _is_local(each) for each in listed):
+        listed = remote or listed  # the others are the examples in ClickHouse's own config.xml
+    layouts: dict[str, tuple[Shard, ...]] = {}
+    for element in listed:
+        if layouts.setdefault(element.tag, shards := _shards(element)) != shards:
+            raise BadArguments(f"The servers' files describe the cluster {element.tag} differently: make them agree")
+    largest = max(remote or listed, key=lambda each: len(_hosts(layouts[each.tag]))).tag
+    main = next((name for name in preferred if name in layouts), largest)
+    labels = _hosts([*layouts[main], *(shard for each in layouts.values() for shard in each)])
+    server = {label: f"r{number}" for number, label in enumerate(labels, start=1)}
+    named = {
+        name: tuple(replace(shard, replicas=tuple(server[each] for each in shard.replicas)) for shard in layout)
+        for name, layout in layouts.items()
+    }
+    return main, Topology(named[main], named, labels={name: label for label, name in server.items()})
+
+
+def _is_local(cluster: Element) -> bool:
+    hosts = [(each.text or "").strip() for each in cluster.iter("host")]
+    return bool(hosts) and all(map(_LOOPBACK.fullmatch, hosts))
+
+
+def _hosts(layout: Sequence[Shard]) -> list[str]:
+    return list(dict.fromkeys(label for shard in layout for label in shard.replicas))
+
+
+def _shards(cluster: Element) -> tuple[Shard, ...]:
+    """Return the shards of an element of remote_servers, with `host:port` for each replica."""
+    shards: list[Shard] = []
+    for element in children_of(cluster):
+        if element.tag.startswith(("shard", "node")):
+            shards.append(_shard(element, f"shard {len(shards) + 1} of the cluster {cluster.tag}"))
+        elif element.tag == "discovery":
+            raise BadArguments(f"The cluster {cluster.tag} uses discovery, which is not supported: list its shards")
+        elif element.tag != "secret" and not (
+            element.tag == "allow_distributed_ddl_queries" and _BOOLEANS.get(text_of(element).lower())
+        ):
+            raise BadArguments(f"<{element.tag}> in the cluster {cluster.tag} is not supported: remove it")
+    if not any(each.weight for each in shards):
+        raise BadArguments(f"The cluster {cluster.tag} needs a shard with a weight above 0")
+    return tuple(shards)
+
+
+def _shard(element: Element, where: str) -> Shard:
+    is_node = element.tag.startswith("node")
+    replicas = [element] if is_node else [each for each in children_of(element) if each.tag.startswith("replica")]
+    weight, replicates = text_at(element, "weight", "1"), text_at(element, "internal_replication", "false").lower()
+    if not re.fullmatch("[0-9]{1,6}", weight) or replicates not in _BOOLEANS:
+        raise BadArguments(f"In {where}, weight must be from 0 to 999999, and internal_replication true or false")
+    if not replicas or not all(text_at(each, "host") for each in replicas):
+        raise BadArguments(f"The {where} needs at least one replica, each with a host")
+    for each in (child for parent in (element, *replicas) for child in children_of(parent)):
+        if each not in replicas and each.tag not in (*_OF_SHARD, *_OF_REPLICA):
+            raise BadArguments(f"<{each.tag}> in {where} is not supported: remove it")
+    if any(text_at(each, "default_database") for each in replicas):
+        raise BadArguments(f"default_database in {where} is not supported: give each shard its own servers")
+    if len({text_at(each, "priority", "1") for each in replicas}) > 1:
+        raise BadArguments(f"Different priorities in {where} are not supported: remove them")
+    labels = tuple(f"{text_at(each, 'host')}:{text_at(each, 'port', '9000')}" for each in replicas)
+    return Shard(labels, int(weight), _BOOLEANS[replicates])

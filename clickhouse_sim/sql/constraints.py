@@ -1,0 +1,38 @@
+"""Enforce the constraints of a user's profile on changes of settings (SettingsConstraints.cpp)."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from clickhouse_sim.sql.query_settings import amount, default_of
+from replica.api.errors import error_class
+from replica.protocol.configured import UserProfile
+
+_NUMBER = re.compile(r"(?i)[0-9]+(\.[0-9]+)?([kmgt]i?)?|true|false")
+_SWITCHES = {"false": "0", "true": "1"}
+
+
+def check_constraints(profile: UserProfile, current: Mapping[str, str], changes: Mapping[str, str]) -> None:
+    """Raise SETTING_CONSTRAINT_VIOLATION. Names are canonical. Assigning the current value is always allowed."""
+    for name, value in changes.items():
+        if name in profile.constant:
+            rule = "should not be changed"
+        elif name in profile.minimum and _number(value) < _number(profile.minimum[name]):
+            rule = f"shouldn't be less than {profile.minimum[name]}"
+        elif name in profile.maximum and _number(value) > _number(profile.maximum[name]):
+            rule = f"shouldn't be greater than {profile.maximum[name]}"
+        else:
+            continue
+        if _normal(value) != _normal(current.get(name, default_of(name))):
+            raise error_class(452, "SETTING_CONSTRAINT_VIOLATION")(
+                f"Setting {name} {rule}: see the constraints of the profile in the configuration"
+            )
+
+
+def _number(text: str) -> float:
+    return amount(_SWITCHES.get(text.lower(), text))
+
+
+def _normal(text: str) -> str | float:
+    return _number(text) if _NUMBER.fullmatch(text) else text
