@@ -9,17 +9,17 @@ from typing import Any
 import pyarrow as pa
 
 from replica.api.commands import CreatePlainView, ListParts
-from replica.api.errors import NoSuchDataPart, TooDeepRecursion
+from replica.api.errors import NoSuchColumnInTable, NoSuchDataPart, TooDeepRecursion
 from replica.api.fault_points import Point
 from replica.distributed.table import DistributedTable
 from replica.engines.replicated_merge_tree import ReplicatedTable
-from replica.engines.views import Name, Table, Views
+from replica.engines.views import Name, Table, Views, version_of
 from replica.expression.defaults import with_columns
-from replica.runtime.environment import OtherTables, Workers
+from replica.runtime.environment import OtherTables, Snapshot, Workers
 from replica.schema import TableSchema, conform
 from replica.state.listed_parts import KEY_PREFIX, listed_parts, scan_listed
 from replica.state.memory import MemoryTable
-from replica.state.scan import everything
+from replica.state.scan import Readable, everything
 from replica.state.special import Neighbours, SpecialTable
 
 
@@ -63,9 +63,11 @@ class Reads:
     async def list_parts(self, command: ListParts) -> list[dict[str, Any]]:
         table = self._with_parts((command.database, command.table))
         await table.state.reach(Point.BEFORE_READ)
+        readable: Readable = everything
         if isinstance(table, ReplicatedTable):
-            return listed_parts(table.state, await table.readable(sequential=command.sequential_consistency))
-        return listed_parts(table.state, everything)
+            readable = await table.readable(sequential=command.sequential_consistency)
+        version = version_of(table.definition, table.state.structure.schema)
+        return [row | {"version": version} for row in listed_parts(table.state, readable)]
 
     def _with_parts(self, name: Name) -> Table:
         if not isinstance(table := self._views.storage(name), Table):
@@ -74,11 +76,20 @@ class Reads:
 
     async def snapshots(self, names: Sequence[Name], trail: tuple[Name, ...] = ()) -> OtherTables:
         """Return the current rows and the schema of each table."""
-        found = {name: self._views.empty_snapshot(name) for name in names}
-        return {
-            name: empty._replace(rows=await self.scan(name, empty.rows.column_names, trail=trail))
-            for name, empty in found.items()
-        }
+        return {name: await self._snapshot(name, trail) for name in names}
+
+    async def _snapshot(self, name: Name, trail: tuple[Name, ...]) -> Snapshot:
+        """Read again if an ALTER comes between choosing the columns and scanning them."""
+        while True:
+            version, empty = self._views.version(name), self._views.empty_snapshot(name)
+            try:
+                rows = await self.scan(name, empty.rows.column_names, trail=trail)
+            except NoSuchColumnInTable:
+                if self._views.version(name) == version:
+                    raise
+            else:
+                if rows.schema == empty.rows.schema or self._views.version(name) == version:
+                    return empty._replace(rows=rows)
 
     def neighbours(self, trail: tuple[Name, ...]) -> Neighbours:
         return Neighbours(self._views.names, partial(self.snapshots, trail=trail))

@@ -42,6 +42,7 @@ from replica.schema import TableSchema
 from replica.schema.virtual_columns import PART, with_part
 from replica.state.failed import FailedTable
 from replica.state.memory import MemoryTable
+from replica.state.view_links import ViewLinks, source_of
 
 Table = ReplicatedTable | PlainTable
 Forwarder = CreateView | CreateAlias | CreateDistributed
@@ -51,6 +52,11 @@ Name = tuple[str, str]
 
 def is_parameterized(definition: Definition | None) -> bool:
     return isinstance(definition, CreatePlainView) and not definition.columns
+
+
+def version_of(definition: Definition, schema: TableSchema | None) -> str:
+    """Return a text that changes when a name gets another table, or its table other columns."""
+    return f"{definition.uuid}:{schema.version if schema else 0}"
 
 
 class Views:
@@ -74,6 +80,7 @@ class Views:
         self._schemas: dict[Name, TableSchema] = {}
         self.failed: dict[Name, FailedTable] = {}
         self.distributed: dict[Name, DistributedTable] = {}
+        self.links = ViewLinks()
 
     def __iter__(self) -> Iterator[Dependent]:
         """In order of name."""
@@ -110,12 +117,15 @@ class Views:
         """Return the definitions that can be neither read nor written, in order of name."""
         return [self.failed[name].definition for name in sorted(self.failed) if name not in self._tables]
 
+    def materialized(self) -> list[CreateView]:
+        """Return the materialized views, including those that could not be loaded."""
+        return [each for each in (*self, *self.unloaded()) if isinstance(each, CreateView)]
+
     def fed_by(self, source: Name) -> list[CreateView]:
-        """Return the materialized views on a name, including those that could not be loaded."""
+        """Return the materialized views that an insert into a name triggers."""
         if isinstance(self.get(source), CreateView):
             return []
-        views = (each for each in (*self, *self.unloaded()) if isinstance(each, CreateView))
-        return [view for view in views if (view.source_database, view.source_table) == source]
+        return [view for view in self.materialized() if source_of(view) == source and source in self.links.of(view)]
 
     def definition(self, name: Name) -> Definition:
         """Return a definition for use. Raises as `stored`, and TableIsReadOnly if it is not loaded."""
@@ -229,6 +239,10 @@ class Views:
                 f"The columns of view {'.'.join(name)} depend on its parameters: read it as {name[1]}(name = value)"
             )
         return self._memory[name].schema if name in self._memory else self._schemas[name]
+
+    def version(self, name: Name) -> str:
+        has_rows = name in self._tables or name in self._memory
+        return version_of(self.definition(name), self.schema(name) if has_rows else None)
 
     def storage_schema(self, name: Name, options: InsertOptions | None = None) -> TableSchema:
         """Return the columns of the table that receives an insert under this name."""

@@ -172,6 +172,7 @@ class TableRegistry:
                 row["copy_engine"] = Merging.of(found).copy_engine
                 row["columns"] = self.views.schema((found.database, found.table)).stored.to_text()
         row |= self.views.mirrored((command.database, command.table))
+        row["version"] = self.views.version((command.database, command.table))
         columns = [] if "is_parameterized" in row else self.describe(DescribeTable(command.database, command.table))
         select = found.select if isinstance(found, CreatePlainView) else ""
         return row | {"engine": engine_name(found), "select": select, "described": json.dumps(columns)}

@@ -32,12 +32,13 @@ class Parts:
     """The active parts of a table at one moment.
 
     `read` returns the rows of some of them, in order, or raises NoSuchDataPart if one is no longer active. The
-    mirror keeps one set of parts for each `owner` of a name.
+    mirror keeps one set of parts for each `owner` of a name. `version` is that of the definition at that moment.
     """
 
     owner: str
     listed: Sequence[Part]
     read: Callable[[Sequence[Part]], list[pa.Table]]
+    version: str = ""
 
 
 @dataclass(frozen=True)

@@ -131,9 +131,12 @@ class ClusterSource:
                 rows = replica.scan(name.database, name.table, list(schema.names), keys, enough_rows=enough_rows)
             return _split(conform(rows, schema), [each.rows for each in batch])
 
+        version = found[0]["version"] if found else ""
         if not (enough := self.enough_rows.get(name)) or not (first := _first_parts(listed, enough)):
-            return Parts(local.name, listed, read)
-        return Parts(f"{local.name} LIMIT", first, lambda batch: [read([each], each.rows)[0] for each in batch])
+            return Parts(local.name, listed, read, version)
+        return Parts(
+            f"{local.name} LIMIT", first, lambda batch: [read([each], each.rows)[0] for each in batch], version
+        )
 
     def count(self, name: TableName) -> int:
         """Return the number of rows of a MergeTree table, without reading its parts."""

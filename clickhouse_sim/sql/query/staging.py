@@ -16,9 +16,7 @@ from clickhouse_sim.sql.query.sources import ClusterSource, Source
 from clickhouse_sim.sql.query.usage import rows_for_limit
 from clickhouse_sim.sql.query_settings import select_settings
 from clickhouse_sim.sql.references import references
-from replica.api.errors import (
-    NoSuchDataPart,
-)
+from replica.api.errors import ClickHouseError, NoSuchDataPart
 from replica.protocol.quoting import backquote
 from replica.sql_engine.configuration import WITH_TABLES
 from replica.sql_engine.port import Connection
@@ -43,21 +41,23 @@ def staged(
         source = replace(source, enough_rows={each.name: rows for each in references(tree, context.database)})
     with ExitStack() as stack:
         lane = stack.enter_context(MIRRORS.lane())
-        failed: list[str] = []
+        failed: list[str] | None = None
         refused: set[str] = set()
         while True:
             plan = Plan(context, source, lane, refused, partial(staged, cancellation=cancellation))
-            sql = to_sql(plan.query(copied(tree))) + TOTALS_MARK * plan.has_totals
             try:
+                sql = to_sql(plan.query(copied(tree))) + TOTALS_MARK * plan.has_totals
                 engine = stack.enter_context(MIRRORS.holding(plan.objects, cancellation.check))
                 break
             except DefinitionRefused as refusal:
                 refused.add(refusal.definition)
-            except NoSuchDataPart:  # merged or dropped since it was listed
+            except ClickHouseError as error:
+                # Since they were listed, parts may have been merged or dropped, and columns altered.
                 keys = [each.key for each in plan.objects.values() if each.parts]
-                if keys == failed:
+                if not (isinstance(error, NoSuchDataPart) and keys != failed) and not plan.placement.is_outdated():
                     raise
                 failed = keys
+                cancellation.check()
         # One thread keeps the rows of a table in the order of their parts.
         settings = {"max_threads": "1", **settings} if plan.reads_tables else settings
         preamble = [WITH_TABLES] * bool(plan.objects)

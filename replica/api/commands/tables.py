@@ -293,7 +293,7 @@ class ListTables:
 
 @dataclass(frozen=True, slots=True)
 class ListParts:
-    """Returns one row per part that a SELECT would read now: `{name, key, rows, is_masked}`.
+    """Returns one row per part that a SELECT would read now: `{name, key, rows, is_masked, version}`.
 
     A scan whose `paths` are such keys, up to any space, returns the rows of those parts.
     """

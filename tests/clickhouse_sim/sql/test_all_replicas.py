@@ -60,3 +60,31 @@ def test_equal_tables_global_clauses_and_views_work(two):
     looked = two.sql("SELECT hostName(), s FROM clusterAllReplicas(default, looked) ORDER BY ALL")
     assert looked == [("r1", "mine"), ("r2", "")]
     assert two.sql("SELECT _table FROM clusterAllReplicas(default, merged)") == [("same",)] * 2
+
+
+def test_each_server_reads_its_own_system_tables(two):
+    two.sql("CREATE DATABASE only_second; CREATE TABLE only_second.t (k UInt8) ENGINE = Memory", "r2")
+    own = "(SELECT 0 AS zero FROM system.databases WHERE name = 'only_second')"
+    for rest in (
+        f"WHERE dummy IN {own}",
+        f"WHERE dummy IN (SELECT * FROM {own})",
+        f"WHERE dummy IN (SELECT 7 UNION ALL {own})",
+        f"AS a JOIN {own} AS b ON dummy = zero",
+        f"AS a LEFT SEMI JOIN {own} AS b ON dummy = zero",
+        "AS a, system.tables AS b WHERE b.database = 'only_second'",
+    ):
+        assert two.sql(f"SELECT hostName() FROM {ALL} {rest}") == [("r2",)], rest
+    # A tool that lists tables finds those of a database that the initiator lacks.
+    listing = """
+        WITH c AS (SELECT database AS db, count() AS n FROM clusterAllReplicas(default, system.tables) GROUP BY 1)
+        SELECT t.name, d.engine, count(DISTINCT _shard_num) > 1, any(n) > 0
+        FROM clusterAllReplicas(default, system.tables) AS t
+        JOIN system.databases AS d ON t.database = d.name LEFT JOIN c ON db = t.database
+        WHERE t.name IN ('t', 'same') GROUP BY 1, 2 ORDER BY 1
+    """
+    assert two.sql(listing) == [("same", "Atomic", 1, 1), ("t", "Atomic", 0, 1)]
+
+
+def test_a_scalar_subquery_is_evaluated_on_the_initiator(two):
+    name = "(SELECT substitution FROM system.macros WHERE macro = 'replica')"
+    assert two.sql(f"SELECT hostName(), {name} FROM {ALL} ORDER BY 1") == [("r1", "r1"), ("r2", "r1")]
