@@ -16,7 +16,7 @@ from clickhouse_sim.sql.cluster_names import use_cluster
 from clickhouse_sim.sql.columns import select_columns, with_pretty_types
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.create import DerivedCreate
-from clickhouse_sim.sql.ddl.replacement import replacement
+from clickhouse_sim.sql.ddl.replacement import dropped_on_failure, lacking, replacement
 from clickhouse_sim.sql.implied import (
     CatalogChange,
     SomeServers,
@@ -43,6 +43,7 @@ from clickhouse_sim.sql.setting_rules import for_fixed_rows
 from clickhouse_sim.sql.sharded_insert import as_one_statement, per_shard
 from clickhouse_sim.sql.show import DescribeQuery, ExistsTable, Question, ShowTables
 from clickhouse_sim.sql.statements import Parsed, Statement
+from clickhouse_sim.sql.subcolumns import with_subcolumns
 from clickhouse_sim.sql.table_statements import run_check
 from clickhouse_sim.sql.temporary.routing import SessionServers, is_temporary
 from replica.api.commands import (
@@ -71,7 +72,7 @@ from replica.sql_engine.syntax import parse
 
 Kill = KillMutations | KillQueries
 
-_FLAGS = ("result", "is_passed")
+_FLAGS = ("result", "is_passed", "is_subcolumn")
 _DESCRIBE_COLUMNS = (
     "name",
     "type",
@@ -134,6 +135,7 @@ class Dispatcher:
         elif isinstance(step, Question | Kill):
             found = self._kill(step, parsed) if isinstance(step, Kill) else self._answer(step, parsed)
             if isinstance(step, DescribeTable | DescribeQuery):
+                found = with_subcolumns(found) if parsed.context.is_on("describe_include_subcolumns") else found
                 found = with_pretty_types(found, parsed.context)
             columns = ", ".join(f"{name} {'UInt8' if name in _FLAGS else 'String'}" for name in found.columns)
             context = parsed.context if isinstance(step, ShowTables) else for_fixed_rows(parsed.context)
@@ -188,7 +190,6 @@ class Dispatcher:
             name = (definition.database, definition.table)
             fills = step.fill_select and not (definition.if_not_exists and run.has_table(replica, *name))
             selected = select_columns(step.fill_select, parsed.context, replica) if fills else []
-            replaces = definition.or_replace and run.has_table(replica, *name)
         if not fills:
             yield self._command(definition, parsed)
             return
@@ -203,11 +204,17 @@ class Dispatcher:
             source = SomeServers(self._servers, member, self._servers.members())
             with closing(run.inserted_blocks(insert, schema, source, self.data, self.cancellation, memory)) as rows:
                 blocks[member.shard] = memory.kept(rows)
-        if not replaces or is_temporary(definition) or not isinstance(definition, TableDefinition):
+        scope, new = servers.members(), lacking(definition, servers)
+        is_free = len(new) == sum(bool(each.address) for each in scope)
+        can_swap = not definition.must_exist if is_free else definition.or_replace
+        if not can_swap or is_temporary(definition) or not isinstance(definition, TableDefinition):
             yield self._command(definition, parsed)
-            yield from _fill(definition, servers, insert.options, blocks)
+            try:
+                with dropped_on_failure(definition, servers, new):
+                    yield from _fill(definition, servers, insert.options, blocks)
+            finally:
+                self._note_temporary_tables()
             return
-        scope = servers.members()
         with replacement(definition, str(self.new_uuid()), servers, scope) as temporary:
             yield from _fill(temporary, servers, insert.options, blocks)
         if parsed.context.profile.ddl_on_cluster:
@@ -254,7 +261,7 @@ class Dispatcher:
     ) -> Executed | ExecutedOnCluster:
         if is_temporary(command):
             rows = self.session.temporary.execute(command)
-            self.session.context = replace(self.session.context, temporary_tables=self.session.temporary.names)
+            self._note_temporary_tables()
             return Executed(command, rows)
         is_implied = self._implies_cluster(parsed)
         changes_catalog = parsed.context.profile.ddl_on_cluster and isinstance(command, CatalogChange)
@@ -278,6 +285,9 @@ class Dispatcher:
         if len(errors) == len(outcomes):
             raise errors[0]
         return ExecutedOnCluster(command, outcomes, [each.name for each in members if not each.address])
+
+    def _note_temporary_tables(self) -> None:
+        self.session.context = replace(self.session.context, temporary_tables=self.session.temporary.names)
 
     def _implies_cluster(self, parsed: Parsed) -> bool:
         return parsed.context.profile.ddl_on_cluster and not self.pinned

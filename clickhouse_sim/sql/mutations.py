@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from clickhouse_sim.sql import run
 from clickhouse_sim.sql.alter_partition import alter_sync
@@ -17,6 +17,7 @@ from replica.api.commands import KillMutation, KillPartMove, Mutate
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled, error_with_code
 from replica.expression.settings import is_function_setting
 from replica.mutations.commands import VALIDATION_SETTINGS, statement_of
+from replica.mutations.delete_mode import DELETE_SETTINGS
 from replica.sql_engine.syntax import Node, children, parse, parse_expressions, string_node, to_sql, walk
 from replica.storage.row_mask import ROW_EXISTS
 
@@ -81,7 +82,9 @@ def parse_delete(tree: Node, context: Context) -> Mutate:
     if not context.is_on("enable_lightweight_delete", default=True):
         raise SupportIsDisabled("Lightweight DELETE is disabled: set enable_lightweight_delete = 1")
     sync = _sync(context, "lightweight_deletes_sync", 2)
-    return _mutation([_update_action(tree)], context.table_of(tree), context, sync)
+    mutation = _mutation([_update_action(tree)], context.table_of(tree), context, sync)
+    asked = {name: text for name, text in context.settings.items() if name in DELETE_SETTINGS}
+    return replace(mutation, settings={**mutation.settings, **asked})
 
 
 def parse_update(tree: Node, context: Context) -> Mutate:

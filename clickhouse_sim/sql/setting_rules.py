@@ -23,7 +23,7 @@ _OF_READING = """
 """
 _REFUSED = {
     "INSERT": """
-        ignore_materialized_views_with_dropped_target_table insert_keeper_fault_injection_probability
+        insert_keeper_fault_injection_probability
         materialized_views_ignore_errors min_free_disk_bytes_to_perform_insert min_free_disk_ratio_to_perform_insert
         min_insert_block_size_bytes_for_materialized_views min_insert_block_size_rows_for_materialized_views
         parts_to_throw_insert wait_for_part_commit_in_dependent_materialized_views
@@ -47,12 +47,11 @@ _REFUSED = {
         alter_update_mode mutations_execute_nondeterministic_on_initiator mutations_execute_subqueries_on_initiator
     """,
     "a mutation with a subquery": f"{_OF_READING} max_bytes_to_read max_rows_to_read",
-    "DELETE": "lightweight_delete_mode",
     "a partition command": "alter_partition_verbose_result",
     "a statement with alter_sync = 2": "replication_wait_for_inactive_replica_timeout",
     "OPTIMIZE": "optimize_skip_merged_partitions",
     "DROP": "ignore_drop_queries_probability",
-    "DESCRIBE": "describe_compact_output describe_include_subcolumns describe_include_virtual_columns",
+    "DESCRIBE": "describe_compact_output describe_include_virtual_columns",
     "SHOW CREATE": """
         print_pretty_type_names show_create_query_identifier_quoting_rule show_create_query_identifier_quoting_style
         show_table_uuid_in_table_create_query_if_not_nil
@@ -82,7 +81,6 @@ _NOT_LOWERED = {
 _KINDS = {
     "AlterQuery": "ALTER",
     "CreateQuery": "CREATE",
-    "DeleteQuery": "DELETE",
     "OptimizeQuery": "OPTIMIZE",
 }
 _SET_OPERATIONS = {

@@ -1,4 +1,4 @@
-"""SHOW, DESCRIBE and EXISTS."""
+"""SHOW, DESCRIBE, EXISTS and CHECK GRANT."""
 
 from __future__ import annotations
 
@@ -62,6 +62,8 @@ def object_query_tree(sql: str) -> Node:
     canonical = formatted(sql)
     if canonical.startswith(_PROCESSES):
         return parse(f"SELECT * FROM system.processes ORDER BY elapsed DESC{canonical.removeprefix(_PROCESSES)}")
+    if canonical.startswith("CHECK GRANT "):  # grants are not enforced, so every user has every privilege
+        return parse("SELECT toUInt8(1) AS result")
     found = _ABOUT_ONE_OBJECT.fullmatch(canonical)
     if found is None:
         keywords = re.split(r"[^A-Z ]", canonical)[0].strip()

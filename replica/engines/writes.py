@@ -31,6 +31,8 @@ from replica.schema import TableSchema, conform
 from replica.state.memory import MemoryTable
 from replica.state.special import SpecialTable
 
+_IGNORE_DROPPED = "ignore_materialized_views_with_dropped_target_table"
+
 
 class Writes:
     """Methods raise UnknownTable if a target is missing, TooDeepRecursion if views form a cycle, and as the sink."""
@@ -122,7 +124,7 @@ class Writes:
             return block
         own, target = self._views.schema(name), self._views.storage_schema(name, options)
         settings = options.view_settings
-        sends_all = dict(settings).get("insert_allow_materialized_columns", "0").lower() not in ("0", "false")
+        sends_all = _is_on(options, "insert_allow_materialized_columns")
         ours, theirs = (own.stored, target.stored) if sends_all else (own.ordinary, target.ordinary)
         sent = [each for each in ours.names if each in theirs] or ours.names
         return await self._workers.run(
@@ -155,6 +157,8 @@ class Writes:
         for source in self._views.written(name, options):
             for view in self._views.fed_by(source):
                 own, target = (view.database, view.table), (view.target_database, view.target_table)
+                if self._views.find(target) is None and _is_on(options, _IGNORE_DROPPED):
+                    continue
                 onward = (*trail, ".".join(own), ".".join(target))
                 if onward[-1] in trail:
                     raise TooDeepRecursion(
@@ -187,3 +191,7 @@ class Writes:
             others=joined,
             settings=options.view_settings,
         )
+
+
+def _is_on(options: InsertOptions, setting: str) -> bool:
+    return dict(options.view_settings).get(setting, "0").lower() not in ("0", "false")

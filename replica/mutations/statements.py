@@ -7,6 +7,7 @@ from replica.api.commands import KillMutation, Mutate
 from replica.api.errors import Aborted, KeeperException, as_clickhouse_error
 from replica.mutations.commands import unknown_status
 from replica.mutations.creation import create_mutation
+from replica.mutations.delete_mode import awaited_sync
 from replica.mutations.non_replicated import create_local_mutation, remove_local_mutation
 from replica.mutations.removal import kill_mutation
 from replica.mutations.validation import checked_mutation
@@ -18,6 +19,7 @@ from replica.state.replicated import TableState
 async def mutate(table: TableState | PlainState, statement: Mutate) -> str:
     """Validate, record and wait; return the id. Raises ClickHouseError, which says if the mutation may exist."""
     table.check_alterable()
+    sync = awaited_sync(table.definition, statement)
     commands, partitions = await checked_mutation(table, statement)
 
     async def run() -> str:
@@ -25,7 +27,7 @@ async def mutate(table: TableState | PlainState, statement: Mutate) -> str:
             mutation_id = await create_mutation(table, commands, partitions)
         else:
             mutation_id = await create_local_mutation(table, commands)
-        await wait_for_mutation(table, mutation_id, statement.mutations_sync)
+        await wait_for_mutation(table, mutation_id, sync)
         return mutation_id
 
     try:

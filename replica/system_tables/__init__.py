@@ -24,6 +24,7 @@ from replica.system_tables.mutations import MUTATIONS
 from replica.system_tables.part_log import PART_LOG
 from replica.system_tables.part_moves import PART_MOVES
 from replica.system_tables.parts import PARTS
+from replica.system_tables.projections import PROJECTIONS
 from replica.system_tables.queries import PROCESSES, QUERY_LOG
 from replica.system_tables.replicas import REPLICAS
 from replica.system_tables.replicated_fetches import REPLICATED_FETCHES
@@ -58,6 +59,7 @@ SYSTEM_TABLES: dict[str, SystemTable] = {
     "part_moves_between_shards": PART_MOVES,
     "parts": PARTS,
     "processes": PROCESSES,
+    "projections": PROJECTIONS,
     "query_log": QUERY_LOG,
     "replicas": REPLICAS,
     "replicated_fetches": REPLICATED_FETCHES,

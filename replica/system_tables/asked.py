@@ -14,6 +14,7 @@ from replica.refresh.task import RefreshTask
 from replica.state.memory import MemoryTable
 from replica.state.replicated import TableState
 from replica.state.stored_table import ServerShare, StoredTable
+from replica.state.view_links import ViewLinks
 from replica.system_tables.columns import Columns, Row
 from replica.telemetry.query_log import QueryLog
 
@@ -43,6 +44,7 @@ class Asked:
     entities: Sequence[Entity] = ()
     distributed: Sequence[DistributedTable] = ()
     ddl_statements: Statements | None = None  # None without a DDL worker
+    view_links: ViewLinks = field(default_factory=ViewLinks)
 
     @property
     def replicated(self) -> list[TableState]:

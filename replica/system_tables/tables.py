@@ -24,6 +24,7 @@ _COLUMNS = Columns.parse("""
     engine String
     is_temporary UInt8
     data_paths Array(String)
+    metadata_path String
     metadata_modification_time DateTime
     metadata_version Int32
     dependencies_database Array(String)
@@ -60,7 +61,7 @@ async def _rows(asked: Asked) -> list[Row]:
     ]
     loaded = {(each.database, each.name) for each in asked.tables}
     rows += [_unloaded(each.definition) for name, each in asked.share.failed.items() if name not in loaded]
-    views = [each for each, _ in asked.dependents if isinstance(each, CreateView)]
+    views = [(each, asked.view_links.of(each)) for each, _ in asked.dependents if isinstance(each, CreateView)]
     rows = _completed(rows, asked)
     rows += [
         {"database": "system", "name": name, "table": name, "engine": system_engine(name)}
@@ -83,8 +84,8 @@ def _completed(rows: list[Row], asked: Asked) -> list[Row]:
     return [{**row, "metadata_modification_time": asked.modified.get(name, 0)} for name, row in by_name.items()]
 
 
-def _with_views(row: Row, views: list[CreateView]) -> Row:
-    fed = [view for view in views if (view.source_database, view.source_table) == (row["database"], row["name"])]
+def _with_views(row: Row, views: list[tuple[CreateView, set[tuple[str, str]]]]) -> Row:
+    fed = [view for view, linked in views if (row["database"], row["name"]) in linked]
     return {
         **row,
         "dependencies_database": [view.database for view in fed],
@@ -98,11 +99,16 @@ def _common(definition: Definition, query: str) -> Row:
         "name": definition.table,
         "uuid": definition.uuid,
         "engine": engine_name(definition),
+        "metadata_path": _metadata_path(definition),
         "create_table_query": query,
         "engine_full": engine_full(definition),
         "comment": definition.comment,
         "table": definition.table,
     }
+
+
+def _metadata_path(definition: Definition) -> str:
+    return f"metadata/{escape_for_file_name(definition.database)}/{escape_for_file_name(definition.table)}.json"
 
 
 def _merge_tree(table: StoredTable) -> Row:
@@ -156,7 +162,7 @@ async def _detached_rows(asked: Asked) -> list[Row]:
             "database": each.database,
             "table": each.table,
             "uuid": each.uuid,
-            "metadata_path": "metadata/{}/{}.json".format(*map(escape_for_file_name, (each.database, each.table))),
+            "metadata_path": _metadata_path(each),
             "is_permanently": int(is_permanent),
         }
         for each, is_permanent in asked.detached

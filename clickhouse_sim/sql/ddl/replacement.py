@@ -1,4 +1,4 @@
-"""Fill a table before it replaces another. ClickHouse: InterpreterCreateQuery.cpp, `doCreateOrReplaceTable`."""
+"""Fill a table before it gets its name. ClickHouse: InterpreterCreateQuery.cpp, `doCreateOrReplaceTable`."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from dataclasses import replace
 
 from clickhouse_sim.sql.run import has_table
 from clickhouse_sim.sql.servers import Member, Replica, Servers
-from replica.api.commands import CreateTable, DropTable, RenameTable, TableDefinition
-from replica.api.errors import ClickHouseError
+from replica.api.commands import CreateTable, Definition, DropTable, RenameTable, TableDefinition
+from replica.api.errors import ClickHouseError, TableAlreadyExists
 from replica.protocol.macros import with_names_in_path
 
 
@@ -18,7 +18,7 @@ def replacement(
     table: TableDefinition, uuid: str, servers: Servers, members: Sequence[Member]
 ) -> Iterator[TableDefinition]:
     """Create the table under a temporary name on the running members, and swap it in if the block succeeds."""
-    name = (table.database, table.table)
+    name, statement = (table.database, table.table), table
     table = with_names_in_path(table) if isinstance(table, CreateTable) else table
     table = replace(table, table=f"_tmp_replace_{uuid}", uuid=table.uuid or uuid, or_replace=False, must_exist=False)
     with ExitStack() as stack:
@@ -28,9 +28,33 @@ def replacement(
             replica.execute(table)
         yield table
         for replica in replicas:
-            replica.execute(RenameTable(table.database, table.table, *name, exchange=has_table(replica, *name)))
+            exchange = statement.or_replace and has_table(replica, *name)
+            with suppress(*[TableAlreadyExists] * statement.if_not_exists):  # another client came first
+                replica.execute(RenameTable(table.database, table.table, *name, exchange=exchange))
 
 
-def _drop(replica: Replica, table: TableDefinition) -> None:
+@contextmanager
+def dropped_on_failure(created: Definition, servers: Servers, members: Sequence[Member]) -> Iterator[None]:
+    """Drop a view or table from the members if the block, which fills it, does not finish."""
+    try:
+        yield
+    except BaseException:
+        for member in members:
+            with suppress(ClickHouseError), servers.connect(member) as replica:
+                _drop(replica, created)
+        raise
+
+
+def lacking(definition: Definition, servers: Servers) -> list[Member]:
+    """Return the running members on which the name is free."""
+
+    def lacks(member: Member) -> bool:
+        with servers.connect(member) as replica:
+            return not has_table(replica, definition.database, definition.table)
+
+    return [each for each in servers.members() if each.address and lacks(each)]
+
+
+def _drop(replica: Replica, table: Definition) -> None:
     with suppress(ClickHouseError):  # a leftover must not hide the statement's own result
         replica.execute(DropTable(table.database, table.table, if_exists=True))

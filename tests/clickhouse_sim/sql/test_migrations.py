@@ -87,7 +87,7 @@ async def test_create_if_not_exists_makes_a_script_repeatable(cluster: Cluster) 
 @pytest.mark.parametrize(
     ("setting", "statement"),
     [
-        ("describe_include_subcolumns", "DESCRIBE t"),
+        ("describe_include_virtual_columns", "DESCRIBE t"),
         ("describe_compact_output", "DESCRIBE (SELECT 1)"),
         ("show_table_uuid_in_table_create_query_if_not_nil", "SHOW CREATE t"),
     ],
@@ -108,3 +108,15 @@ async def test_a_setting_that_would_be_ignored_is_refused(cluster: Cluster) -> N
     await sql(f"SET {setting} = 0")
     with pytest.raises(NotImplementedInModel, match=setting):
         await sql(f"SET {setting} = 1")
+
+
+async def test_a_delete_as_a_lightweight_update_waits_for_no_other_replica(cluster: Cluster) -> None:
+    await cluster.start("r1", "r2")
+    await cluster.sql("""
+        CREATE TABLE t (k UInt8) ENGINE = ReplicatedMergeTree ORDER BY k
+        SETTINGS enable_block_number_column = 1, enable_block_offset_column = 1;
+        INSERT INTO t VALUES (1), (2)
+    """)
+    await cluster.stop("r2")
+    await cluster.sql("DELETE FROM t WHERE k = 1 SETTINGS lightweight_delete_mode = 'lightweight_update'")
+    assert await cluster.sql("SELECT k FROM t") == [(2,)]

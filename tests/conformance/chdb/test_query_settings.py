@@ -213,7 +213,6 @@ REFUSED = {
     "max_partition_size_to_drop = 1": "ALTER TABLE t DROP PARTITION ID 'all'",
     "session_timezone = 'Asia/Tokyo'": "ALTER TABLE t DROP PARTITION '2025-01-01 00:00:00'",
     "alter_update_mode = 'lightweight_force'": "ALTER TABLE t UPDATE v = 1 WHERE 1",
-    "lightweight_delete_mode = 'lightweight_update_force'": "DELETE FROM t WHERE 1",
     "max_partitions_to_read = 1": "ALTER TABLE t DELETE WHERE k IN (SELECT k FROM t)",
     "replication_wait_for_inactive_replica_timeout = 0": "OPTIMIZE TABLE t SETTINGS alter_sync = 2",
     "default_normal_view_sql_security = 'NONE'": "CREATE VIEW w AS SELECT 1",
