@@ -9,10 +9,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence, Set
 from dataclasses import dataclass
-from itertools import takewhile
 
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from clickhouse_sim.sql.ddl.create import DerivedCreate
+from clickhouse_sim.sql.references import table_references
 from clickhouse_sim.sql.session import ContextChange
 from clickhouse_sim.sql.statements import Parsed, Statement
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
@@ -22,6 +22,7 @@ from replica.api.commands import (
     AlterSettings,
     AlterTable,
     CreateRefreshableView,
+    CreateView,
     DatabaseCommand,
     Definition,
     DropTable,
@@ -66,7 +67,12 @@ class StoredSchema:
 
 def storable(script: Sequence[Parsed]) -> Sequence[Parsed]:
     """Return the leading statements that only change the catalog, or the session as SET and USE do."""
-    return list(takewhile(lambda each: all(map(_is_storable, each.steps)), script))
+    sources: set[tuple[str, str]] = set()
+    for position, statement in enumerate(script):
+        if not all(_is_storable(step) and not _unlinks_view(step, sources) for step in statement.steps):
+            return script[:position]
+        sources.update(*map(_view_sources, statement.steps))
+    return script
 
 
 def changes_context(statement: Parsed) -> bool:
@@ -79,6 +85,19 @@ def _is_storable(step: Statement) -> bool:
         return is_lasting and not (step.fill_select or "refresh_strategy" in step.tree)
     is_durable = isinstance(step, _Durable) and not isinstance(step, CreateRefreshableView)
     return isinstance(step, ContextChange) or (is_durable and not is_temporary(step))
+
+
+def _view_sources(step: Statement) -> Sequence[tuple[str, str]]:
+    if isinstance(step, DerivedCreate) and step.tree.get("is_materialized_view"):
+        return [(each.database, each.table) for each in table_references(step.tree["select"], step.context.database)]
+    return [(step.source_database, step.source_table)] if isinstance(step, CreateView | ModifyQuery) else []
+
+
+def _unlinks_view(step: Statement | None, sources: Set[tuple[str, str]]) -> bool:
+    """A view whose source is renamed is not fed until the next restart, and a stored schema starts with one."""
+    if not isinstance(step, RenameTable):
+        return False
+    return ((step.database, step.table) in sources and not step.exchange) or _unlinks_view(step.then, sources)
 
 
 class StartupOnUse(Startup):

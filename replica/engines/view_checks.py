@@ -33,6 +33,7 @@ from replica.protocol.quoting import did_you_mean
 from replica.runtime.environment import OtherTables, Workers, select_extras
 from replica.schema import Column, TableSchema, conform
 from replica.schema.queue_columns import with_queue_columns
+from replica.state.view_links import source_of
 
 
 async def checked(definition: Dependent, views: Views, workers: Workers) -> Dependent:
@@ -71,7 +72,7 @@ async def check_unused_by_views(source: Name, dropped: set[str], views: Views, w
             return None
 
     for view in views:
-        if isinstance(view, CreateView) and (view.source_database, view.source_table) == source:
+        if isinstance(view, CreateView) and source_of(view) == source and source in views.links.of(view):
             others = {name: views.empty_snapshot(name) for name in view.joined if views.find(name)}
             before = await workers.run("check view", partial(selected, view, others, ()))
             if before != await workers.run("check view", partial(selected, view, others, dropped)):
@@ -91,7 +92,7 @@ def _all_read(names: tuple[Name, ...], views: Views) -> list[Name]:
 
 
 async def _checked_view(view: CreateView, views: Views, workers: Workers) -> CreateView:
-    engine, source = views.engine, (view.source_database, view.source_table)
+    engine, source = views.engine, source_of(view)
     for database, table in _all_read((source, *view.joined), views):
         if database == "system":
             raise NotImplementedInModel(f"A materialized view cannot read system.{table}: copy its rows to a table")

@@ -110,6 +110,7 @@ class Alters:
         schema = await self._workers.run("compile table", partial(TableSchema.from_definitions, definition.columns))
         await self._catalog.add(definition)
         self._views.add(definition, schema)
+        self._views.links.reset(definition.uuid)
 
 
 async def _keep_local_changes(table: TableState, plan: AlterPlan) -> None:

@@ -199,6 +199,7 @@ class Ddl:
             self._drops.begin(old, replaced=True)
         else:
             await self._catalog.add(definition)
+        self._views.links.reset(definition.uuid)
         if problem := await self._lifecycle.start(definition, instance):
             raise problem
 

@@ -46,6 +46,7 @@ def _asked(server: Components, paths: Sequence[str]) -> Asked:
         databases=[each for _, each in sorted(server.registry.databases.items())],
         system_tables=SYSTEM_TABLES,
         queries=server.queries,
+        view_links=server.views.links,
         distributed=[each for _, each in sorted(server.views.distributed.items())],
         detached=[
             (each, name in server.registry.permanently_detached)

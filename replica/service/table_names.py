@@ -4,18 +4,29 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from replica.api.commands import (
     AttachTable,
+    CreatePlainView,
     CreateSpecialTable,
     CreateTable,
+    CreateView,
     Definition,
     DetachTable,
     NameCommand,
     RenameTable,
 )
-from replica.api.errors import Aborted, AccessDenied, NotImplementedInModel, TableAlreadyExists, UnknownTable
+from replica.api.errors import (
+    Aborted,
+    AccessDenied,
+    ClickHouseError,
+    NotImplementedInModel,
+    TableAlreadyExists,
+    UnknownTable,
+    error_class,
+)
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Name
 from replica.metadata.inner_table import inner_name, is_inner
@@ -27,6 +38,7 @@ from replica.service.lifecycle import TableLifecycle
 from replica.service.registry import SYSTEM_DATABASE, TableRegistry
 from replica.service.rename_journal import Moves, commit_renames, complete_renames
 from replica.state.dictionary import Dictionary
+from replica.state.view_links import source_of
 from replica.storage.file_names import table_folder
 
 log = logging.getLogger(__name__)
@@ -44,8 +56,12 @@ class TableNames:
         self._drops = drops
 
     async def execute(self, command: NameCommand) -> None:
-        """Raises ClickHouseError and OSError, with nothing changed. A table that fails to load is attached."""
+        """Raises ClickHouseError and OSError, with nothing changed.
+
+        The exceptions are a table that fails to load, which is attached, and the renames before a refused one.
+        """
         started: list[Definition] = []
+        refusal = None
         async with self._lifecycle.ddl_lock:
             match command:
                 case DetachTable():
@@ -53,10 +69,13 @@ class TableNames:
                 case AttachTable():
                     started = await self._attach(command)
                 case RenameTable():
-                    started = await self._rename(self._moves(command))
+                    steps, moves, refusal = self._valid_steps(command)
+                    started = await self._rename(moves, steps) if steps else []
         for each in started:
             if isinstance(table := self._registry.tables.get((each.database, each.table)), ReplicatedTable):
                 await table.wait_started()
+        if refusal:
+            raise refusal
 
     async def exchange_rows(self, one: Definition, other: Definition) -> None:
         """Atomically give two tables each other's rows. Raises Aborted if either no longer has that definition."""
@@ -88,33 +107,60 @@ class TableNames:
             raise UnknownTable(f"There is no detached table {'.'.join(name)}")
         await self._catalog.mark_detached(definition, detached=False)
         self._registry.permanently_detached.discard(name)
+        if isinstance(definition, CreateView):
+            self._views.links.attach(definition)
         problem = await self._lifecycle.start(definition, reread=True)
         del self._registry.detached[name]
         if problem:
             raise problem
         return [definition]
 
-    def _moves(self, first: RenameTable) -> Moves:
-        """Check the renames in order, and return their combined effect."""
+    def _valid_steps(self, first: RenameTable) -> tuple[list[RenameTable], Moves, ClickHouseError | None]:
+        """Return the renames up to the first that is refused, their combined effect, and that refusal."""
         origins = {name: name for name in self._views.names()}
+        steps: list[RenameTable] = []
+        moves: Moves = {}
         step: RenameTable | None = first
         while step is not None:
-            source, target = (step.database, step.table), (step.to_database, step.to_table)
-            if source in origins or not step.if_exists:
-                for name in (source, target) if step.exchange else (source,):
-                    self._views.check_database(name[0])
-                    if name not in origins:
-                        raise UnknownTable(f"Table {'.'.join(name)} does not exist")
-                if step.exchange:
-                    origins[source], origins[target] = origins[target], origins[source]
-                elif target in origins or target in self._registry.detached:
-                    raise TableAlreadyExists(f"Table {'.'.join(target)} already exists")
-                else:
-                    origins[target] = origins.pop(source)
+            if _names(step)[0] in origins or not step.if_exists:
+                try:
+                    origins = self._after(step, origins)
+                    moves = {old: self._renamed(old, new) for new, old in origins.items() if old != new}
+                except ClickHouseError as refusal:
+                    return steps, moves, refusal
+                steps.append(step)
             step = step.then
-        if vacated := [name for name in self._views.names() if name not in origins]:
-            self._registry.check_no_dependents(vacated)
-        return {old: self._renamed(old, new) for new, old in origins.items() if old != new}
+        return steps, moves, None
+
+    def _after(self, step: RenameTable, before: Mapping[Name, Name]) -> dict[Name, Name]:
+        """Check a rename and apply it to a mapping from each name to the one that its table has now."""
+        (source, target), origins = _names(step), dict(before)
+        for name in (source, target) if step.exchange else (source,):
+            self._views.check_database(name[0])
+            if name not in origins:
+                raise UnknownTable(f"Table {'.'.join(name)} does not exist")
+        if step.exchange:
+            origins[source], origins[target] = origins[target], origins[source]
+        elif target in origins or target in self._registry.detached:
+            raise TableAlreadyExists(f"Table {'.'.join(target)} already exists")
+        else:
+            self._registry.check_no_dependents([source])
+            origins[target] = origins.pop(source)
+        for name in (source, target) if step.exchange else (target,):
+            self._check_no_cycle(name, origins)
+        return origins
+
+    def _check_no_cycle(self, name: Name, origins: Mapping[Name, Name]) -> None:
+        """ClickHouse: DatabaseCatalog.cpp, `checkTableCanBeRenamedWithNoCyclicDependencies`."""
+        reached = [name]
+        for each in reached:
+            referenced = _referenced(self._views.stored(origins[each])) if each in origins else []
+            if name in referenced:
+                raise error_class(269, "INFINITE_LOOP")(
+                    f"Under the name {'.'.join(name)}, {'.'.join(origins[name])} would depend on itself: "
+                    "create the view again instead"
+                )
+            reached += [other for other in referenced if other not in reached]
 
     def _renamed(self, old: Name, new: Name) -> Definition:
         definition = self._own_definition(old)
@@ -137,7 +183,7 @@ class TableNames:
             raise NotImplementedInModel(f"{'.'.join(name)} belongs to a materialized view: name the view instead")
         return definition
 
-    async def _rename(self, moves: Moves) -> list[Definition]:
+    async def _rename(self, moves: Moves, steps: Sequence[RenameTable] = ()) -> list[Definition]:
         for old, new in moves.items():
             await self._drops.wait(*old)
             await self._drops.wait(new.database, new.table)
@@ -146,6 +192,9 @@ class TableNames:
         memory = dict(self._registry.memory)
         self._registry.names_are_stable.clear()
         try:
+            detached = [each for each in self._registry.detached.values() if isinstance(each, CreateView)]
+            for step in (each for each in steps if not each.exchange):
+                self._views.links.rename_table(*_names(step), (*self._views.materialized(), *detached))
             for old in moves:
                 await self._lifecycle.stop(old, "being renamed")
             await self._complete()
@@ -173,3 +222,13 @@ class TableNames:
 
 def _has_only_memory(table: Definition) -> bool:
     return not isinstance(table, CreateSpecialTable) or table.arguments.get("persistent") == "0"
+
+
+def _names(step: RenameTable) -> tuple[Name, Name]:
+    return (step.database, step.table), (step.to_database, step.to_table)
+
+
+def _referenced(definition: Definition) -> list[Name]:
+    if isinstance(definition, CreateView):
+        return [source_of(definition), (definition.target_database, definition.target_table), *definition.joined]
+    return list(definition.joined) if isinstance(definition, CreatePlainView) else []

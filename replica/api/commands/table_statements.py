@@ -24,7 +24,7 @@ class AttachTable:
 
 @dataclass(frozen=True, slots=True)
 class RenameTable:
-    """With `exchange`, the two tables swap names. The renames in `then` follow, and all take effect together."""
+    """With `exchange`, the two tables swap names. The renames in `then` follow, up to the first that fails."""
 
     database: str
     table: str

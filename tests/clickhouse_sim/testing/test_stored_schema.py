@@ -4,8 +4,11 @@ import uuid
 
 import pytest
 
+from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.statements import parse_script
 from clickhouse_sim.testing import ThrowawayCluster
 from clickhouse_sim.testing.pytest_plugin import chsim_cluster  # noqa: F401  # also without an installed entry point
+from clickhouse_sim.testing.stored_schema import storable
 from replica.api.commands import Definition
 from replica.api.errors import BadArguments, ClickHouseError
 from replica.service.server import Server
@@ -162,3 +165,13 @@ def test_a_bad_schema_is_reported_every_time(schema, tmp_path):
 def test_the_fixture_gives_each_test_the_schema_without_rows(chsim_cluster, attempt):  # noqa: F811
     chsim_cluster.sql(f"INSERT INTO events (id) VALUES ({attempt})")
     assert chsim_cluster.sql("SELECT id FROM events") == [(attempt,)]
+
+
+@pytest.mark.parametrize("storage", ["TO b", "ENGINE = Memory"])
+def test_renaming_the_source_of_a_view_is_not_stored(storage):
+    """A restart would link the view to its source again."""
+    script = f"""
+        CREATE MATERIALIZED VIEW v {storage} AS SELECT id FROM a;
+        RENAME TABLE c TO d; EXCHANGE TABLES a AND d; RENAME TABLE d TO e, a TO old; DROP TABLE old
+    """
+    assert len(storable(parse_script(script, Context()))) == 3
