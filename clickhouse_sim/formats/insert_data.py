@@ -22,13 +22,12 @@ from clickhouse_sim.formats.plain_data import plain_chunks
 from clickhouse_sim.formats.settings import engine_memory, numeric_setting
 from clickhouse_sim.formats.small_data import single_chunk
 from clickhouse_sim.formats.squashing import clickhouse_blocks
-from clickhouse_sim.formats.staging import Staging
+from clickhouse_sim.formats.staging import Staging, connect_for
 from clickhouse_sim.formats.strict import strict_blocks
 from clickhouse_sim.formats.values import ValueRows, checked_values, split_values
 from replica.api.errors import IllegalColumn, NoSuchColumnInTable, SqlSyntaxError
 from replica.runtime.insert_memory import BLOCK_COPIES, Reservation
 from replica.schema import TableSchema
-from replica.sql_engine.engine import connect
 
 _READ_BYTES = 1 << 20
 _UNCOMPRESSED_PIECES = 64  # a longer request is held compressed, here and in the engine
@@ -141,7 +140,7 @@ def _like_clickhouse(
         return
     if format.lower() == "values":
         data = [checked_values(b"".join(data))]
-    with connect() as connection:
+    with connect_for(schema) as connection:
         connection.set({**settings, **engine_memory(settings, memory)})
         staging = Staging(connection, compress=len(head) == _UNCOMPRESSED_PIECES)
         staging.load(data, format, listed, schema)

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass, field
 
 import pyarrow as pa
 
+from clickhouse_sim.formats.values import refuse_table_reads
 from replica.api.errors import MemoryLimitExceeded
 from replica.protocol.quoting import backquote, string_literal
 from replica.runtime.insert_memory import advice
 from replica.schema import Column, TableSchema
 from replica.schema.types.strings import EnumType
+from replica.sql_engine.engine import connect
 from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import assignments, create_table, select_rows, stream_rows
 
@@ -34,6 +36,18 @@ WHOLE_RESULT = {
     **dict.fromkeys(("max_rows_to_read", "max_bytes_to_read", "output_format_arrow_record_batch_size"), "0"),
 }
 """Overrides of the client's settings that would cut or reorder the parsed rows."""
+
+
+@dataclass(frozen=True)
+class SchemaWithLookups(TableSchema):
+    """A table whose defaults read dictionaries. `connect` opens a session in which those are current."""
+
+    connect: Callable[[], AbstractContextManager[Connection]] = field(kw_only=True)
+
+
+def connect_for(table: TableSchema) -> AbstractContextManager[Connection]:
+    """Open a session that can compute the defaults of a table."""
+    return table.connect() if isinstance(table, SchemaWithLookups) else connect()
 
 
 @dataclass(slots=True)
@@ -65,6 +79,9 @@ class Staging:
         settings: Mapping[str, str] | None = None,
     ) -> None:
         """Replace `TABLE` with the data. `settings` apply to this call only."""
+        if isinstance(table, SchemaWithLookups) and format.lower() == "values":
+            data = [text := b"".join(data)]
+            refuse_table_reads(text)  # this session also sees the mirror's other tables, which may be stale
         self._create(listed, table)
         changed = assignments({**(settings or {}), **_UNJOINED})
         with _advising():

@@ -27,12 +27,11 @@ from clickhouse_sim.formats.ranges import (
     unconverted,
 )
 from clickhouse_sim.formats.row_errors import is_about_data, row_error, value_error
-from clickhouse_sim.formats.staging import TABLE, Staging
+from clickhouse_sim.formats.staging import TABLE, Staging, connect_for
 from clickhouse_sim.formats.values import ValueRows
 from replica.api.errors import ClickHouseError
 from replica.protocol.quoting import string_literal
 from replica.schema import Column, Kind, TableSchema, conform, parse_type
-from replica.sql_engine.engine import connect
 from replica.sql_engine.rows import loads_from_arrow
 
 _SKIP_KEYS = "input_format_skip_unknown_fields"
@@ -60,7 +59,7 @@ class _Parser:
     @cached_property
     def _staging(self) -> Staging:
         """Connect on first use: a Parquet or Arrow file may not need the engine."""
-        connection = self._stack.enter_context(connect())
+        connection = self._stack.enter_context(connect_for(self._table))
         names = self._target.schema.names
         if len({name.lower() for name in names}) < len(names):
             connection.set({"input_format_column_name_matching_mode": "match_case"})

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 
 from clickhouse_sim.formats.batch import Batch
 from clickhouse_sim.formats.ranges import is_random
-from replica.api.errors import AccessDenied, SqlSyntaxError
+from replica.api.errors import AccessDenied, SqlSyntaxError, UnknownTable
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 from replica.sql_engine.guard import check_access
@@ -26,6 +26,7 @@ _TOKEN = re.compile(
 )
 _LONG_INTEGER = re.compile(_STRING + rb"|(?<![^\[(,])\s*(-?\d{19,})\s*(?![^\]),])", re.S)
 _IDENTIFIER_PARAMETER = re.compile(rb":\W*Identifier\W*\}")
+_READS_TABLE = re.compile(rb"select|from|(global)?(not)?(null)?in(IgnoreSet)?|(dict|joinGet|hasColumnIn)\w*", re.I)
 _EXPRESSIONS_PER_CALL = 200
 
 
@@ -79,6 +80,14 @@ def checked_values(data: bytes) -> bytes:
         for expression in parse_expressions(text.decode("utf-8", "surrogateescape")):
             check_access(expression)
     return bytes(checked)
+
+
+def refuse_table_reads(data: bytes) -> None:
+    """Raise UnknownTable if a value may read a table or a dictionary."""
+    if not _LITERALS.fullmatch(data):
+        for token in _TOKEN.finditer(data):
+            if _READS_TABLE.fullmatch(token[0].strip(b'`"')):
+                raise UnknownTable("A table or dictionary cannot be read in VALUES: use INSERT … SELECT")
 
 
 def join_values(rows: Sequence[Sequence[bytes]]) -> bytes:

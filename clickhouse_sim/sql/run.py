@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Any, BinaryIO
 
 import pyarrow as pa
 
+from clickhouse_sim.formats.staging import SchemaWithLookups
 from clickhouse_sim.sql.cancellation import Cancellation
+from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.insert import INPUT, ClientBlocks, InsertSelect, InsertStatement
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.query.result import QueryResult
@@ -21,8 +24,10 @@ from clickhouse_sim.sql.servers import OneServer, Replica, Servers
 from clickhouse_sim.sql.show import ExistsTable
 from replica.api.commands import Command, Definition, DescribeTable, ListTables, OptimizeTable, ShowCreateTable
 from replica.api.errors import ClickHouseError, TableIsReadOnly
+from replica.expression.lookups import looked_up
 from replica.runtime.insert_memory import Reservation
 from replica.schema import TableSchema
+from replica.sql_engine.port import Connection
 
 OPTIMIZE_COLUMNS = ("partition_id", "new_part", "reason")
 
@@ -62,7 +67,17 @@ def schema_of(client: Replica, database: str, table: str) -> TableSchema:
     """Return the columns of a table to insert into. Raises UnknownTable; TableIsReadOnly for a system table."""
     if database == SYSTEM:
         raise TableIsReadOnly(f"Cannot insert into system.{table}: system tables are read-only")
-    return described_schema(client, database, table)
+    schema = described_schema(client, database, table)
+    if not (read := looked_up(schema)):
+        return schema
+
+    @contextmanager
+    def connect() -> Iterator[Connection]:
+        holder = QueryResult("SELECT 1", Context(), ClusterSource(OneServer(client)))
+        with holder.staged(read) as (connection, _):
+            yield connection
+
+    return SchemaWithLookups(schema.columns, connect=connect)
 
 
 def blocks_of(statement: InsertStatement, client: Replica, stdin: BinaryIO) -> Iterator[pa.Table]:
@@ -90,7 +105,7 @@ def inserted_blocks(
         blocks = memory.kept(given.blocks(structure, data, memory))
         rows = pa.concat_tables([structure.arrow_schema.empty_table(), *blocks])
         result = replace(result, source=GivenSource({INPUT: (rows, structure)}, result.source))
-    with result.staged() as (connection, sql):
+    with result.staged(looked_up(schema)) as (connection, sql):
         settings, strict = engine_settings(context.effective_settings), context.profile.strict_input
         yield from selected_blocks(
             connection, sql, schema, statement.listed(schema), settings, strict=strict, memory=memory

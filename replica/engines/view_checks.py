@@ -15,6 +15,7 @@ from replica.api.commands import (
     CreatePlainView,
     CreateRefreshableView,
     CreateView,
+    Definition,
     Dependent,
 )
 from replica.api.errors import (
@@ -27,6 +28,9 @@ from replica.api.errors import (
 )
 from replica.engines.refresh_target import check_target
 from replica.engines.views import Name, Views
+from replica.expression.defaults import with_columns
+from replica.expression.lookups import looked_up, looked_up_by
+from replica.insert.dependents import lookups_in
 from replica.metadata.clauses import engine_name
 from replica.metadata.table_structure import compile_schema
 from replica.protocol.quoting import did_you_mean
@@ -56,6 +60,19 @@ async def checked(definition: Dependent, views: Views, workers: Workers) -> Depe
         case CreateAlias(), CreateView() | CreatePlainView():
             raise NotImplementedInModel(f"{'.'.join(target)} is a view, but an Alias must refer to a table")
     return definition
+
+
+async def check_lookups(definition: Definition, views: Views, workers: Workers) -> None:
+    """Try the defaults that read a dictionary or a Join table, without loading it. Raises ClickHouseError."""
+    columns = () if isinstance(definition, CreateAlias) else definition.columns
+    if not (reading := [each.name for each in columns if looked_up_by(each.default or "")]):
+        return
+    schema = TableSchema.from_definitions(columns)
+    others = {name: views.empty_snapshot(name) for name in looked_up(schema) if views.find(name)}
+    for name in reading:
+        rows = schema.arrow_schema.empty_table().drop_columns([name])
+        job = partial(with_columns, rows, schema, (name,), (), lookups_in(views.engine, others))
+        await workers.run("compile table", job)
 
 
 async def check_unused_by_views(source: Name, dropped: set[str], views: Views, workers: Workers) -> None:

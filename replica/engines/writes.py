@@ -23,7 +23,8 @@ from replica.engines.reads import Reads
 from replica.engines.views import Name, Table, Views
 from replica.expression import complete
 from replica.expression.conversion import converted_insert
-from replica.insert.dependents import Dependent, Passage, Route, Sharded
+from replica.expression.lookups import looked_up
+from replica.insert.dependents import Dependent, Passage, Route, Sharded, lookups_in
 from replica.insert.memory_sink import insert_into_memory, prepare_for_views
 from replica.insert.sink import push_to_views
 from replica.runtime.environment import OtherTables, Snapshot, Workers
@@ -127,18 +128,22 @@ class Writes:
         sends_all = _is_on(options, "insert_allow_materialized_columns")
         ours, theirs = (own.stored, target.stored) if sends_all else (own.ordinary, target.ordinary)
         sent = [each for each in ours.names if each in theirs] or ours.names
+        read = looked_up(own)
+        lookups = lookups_in(self._views.engine, await self._reads.snapshots(read)) if read else None
         return await self._workers.run(
-            "prepare insert", lambda: complete(conform(block, own), own, settings).select(sent)
+            "prepare insert", lambda: complete(conform(block, own), own, settings, lookups).select(sent)
         )
 
     async def _route(self, name: Name, options: InsertOptions) -> Route:
         definition = self._views.get(name)
         joined: dict[Name, Snapshot] = {}
         while True:  # until a pass needs no reads, so that the route is that of one moment
-            wanted: list[Name] = []
+            read = looked_up(self._views.storage_schema(name, options))
+            wanted = [each for each in read if each not in joined]
             dependents = tuple(self._behind(name, (), (".".join(name),), joined, wanted, options))
             if not wanted:
-                return Route(dependents, definition.uuid) if isinstance(definition, CreateView) else Route(dependents)
+                route = Route(dependents, lookups=lookups_in(self._views.engine, joined) if read else None)
+                return replace(route, source_id=definition.uuid) if isinstance(definition, CreateView) else route
             joined.update(await self._reads.snapshots(wanted))
 
     def _behind(
@@ -152,7 +157,7 @@ class Writes:
     ) -> Iterator[Dependent]:
         """Yield the targets of the views on a name and on those it forwards to, each before its own dependents.
 
-        Tables that a view reads and `joined` lacks are added to `wanted`.
+        Tables that a view or its target's defaults read and `joined` lacks are added to `wanted`.
         """
         for source in self._views.written(name, options):
             for view in self._views.fed_by(source):
@@ -166,8 +171,8 @@ class Writes:
                         "Drop one of the views"
                     )
                 table = self._receiver(own, options)
-                wanted += [each for each in view.joined if each not in joined]
                 further = (*passages, self._passage(view, source, joined, options))
+                wanted += [n for n in (*view.joined, *looked_up(further[-1].target_schema)) if n not in joined]
                 if isinstance(table, DistributedTable):
                     schema = further[-1].target_schema
                     sink = DistributedSink(table, schema, replace(options, statement_id=""), {})

@@ -9,6 +9,7 @@ from replica.api.errors import UnsupportedMethod, ViolatedConstraint
 from replica.expression.compile import compile_expression
 from replica.expression.defaults import complete, with_columns
 from replica.expression.engine_evaluator import evaluate_in_engine
+from replica.expression.lookups import Lookups
 from replica.expression.settings import Settings, function_settings, needs_engine
 from replica.protocol.quoting import abbreviated, backquote
 from replica.schema.table import Column, TableSchema
@@ -17,20 +18,22 @@ from replica.schema.types import parse_type
 _RESULT = parse_type("Nullable(UInt8)")
 
 
-def rows_to_store(block: pa.Table, schema: TableSchema, settings: Settings = ()) -> pa.Table:
+def rows_to_store(
+    block: pa.Table, schema: TableSchema, settings: Settings = (), lookups: Lookups | None = None
+) -> pa.Table:
     """Complete a conformed block as `complete` does, and check the table's constraints.
 
     Call it once per block, because defaults such as now() change. Raises ViolatedConstraint for a row whose check is
     not 1, and UnsupportedMethod for a check that is not of type UInt8.
     """
     settings = function_settings(settings)
-    block = with_columns(block, schema, schema.stored.names, settings)
+    block = with_columns(block, schema, schema.stored.names, settings, lookups)
     for name, text in schema.constraints:
         check = compile_expression(text, schema)
         if check.type.base not in ("UInt8", "Bool"):
             raise UnsupportedMethod(f"Constraint {backquote(name)} must return UInt8, not {check.type}")
         columns = tuple(sorted(check.columns))
-        block = with_columns(block, schema, columns, settings)
+        block = with_columns(block, schema, columns, settings, lookups)
         if settings and (check.uses_engine or needs_engine(settings)):
             (values,) = evaluate_in_engine([Column("", _RESULT, text)], block, schema, settings)
         else:

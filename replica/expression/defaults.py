@@ -13,6 +13,7 @@ from replica.api.errors import ClickHouseError, CyclicAliases, ValueIsOutOfRange
 from replica.expression.compile import compile_expression
 from replica.expression.compiled import Expression
 from replica.expression.engine_evaluator import evaluate_in_engine
+from replica.expression.lookups import Lookups, looked_up_by
 from replica.expression.settings import Settings, function_settings, needs_engine
 from replica.expression.vector import Vector
 from replica.schema.conform import conform
@@ -37,21 +38,29 @@ class _Default:
         return frozenset() if self.expression is None else self.expression.columns
 
 
-def complete(block: pa.Table, schema: TableSchema, settings: Settings = ()) -> pa.Table:
+def complete(
+    block: pa.Table, schema: TableSchema, settings: Settings = (), lookups: Lookups | None = None
+) -> pa.Table:
     """Return a conformed block with exactly the stored columns, in the table's order. Raises as `with_columns`.
 
     Hash the block first: block ids cover the columns that the INSERT listed.
     """
     stored = schema.stored
-    block = with_columns(block, schema, stored.names, settings)
+    block = with_columns(block, schema, stored.names, settings, lookups)
     return pa.table([block.column(name) for name in stored.names], schema=stored.arrow_schema)
 
 
-def with_columns(block: pa.Table, schema: TableSchema, names: tuple[str, ...], settings: Settings = ()) -> pa.Table:
+def with_columns(
+    block: pa.Table,
+    schema: TableSchema,
+    names: tuple[str, ...],
+    settings: Settings = (),
+    lookups: Lookups | None = None,
+) -> pa.Table:
     """Append the named columns that a block lacks, and the columns that their defaults read.
 
-    `settings` are those of the INSERT. Raises CyclicAliases if defaults depend on each other, and the errors of their
-    expressions.
+    `settings` and `lookups` are those of the INSERT. Raises CyclicAliases if defaults depend on each other, and the
+    errors of their expressions.
     """
     present = frozenset(block.column_names)
     if present.issuperset(names):
@@ -65,7 +74,8 @@ def with_columns(block: pa.Table, schema: TableSchema, names: tuple[str, ...], s
             elif each not in batch:
                 block = block.append_column(each.column.name, _default_values(block, each.column, each.expression))
         if batch:
-            for each, values in zip(batch, _engine_values(block, schema, batch, settings, present), strict=True):
+            computed = _engine_values(block, schema, batch, settings, present, lookups)
+            for each, values in zip(batch, computed, strict=True):
                 block = block.append_column(each.column.name, values)
     return block
 
@@ -76,7 +86,8 @@ def check_defaults(schema: TableSchema) -> TableSchema:
     # Casts of other columns are not tried: stored tables may have one that fails only when an INSERT needs it.
     _stages(schema, frozenset(), schema.names)
     defaults = [_default(column, schema) for column in schema.columns]
-    with_columns(_ONE_ROW, schema, tuple(each.column.name for each in defaults if each.expression and not each.needs))
+    constants = [each.column for each in defaults if each.expression and not each.needs]
+    with_columns(_ONE_ROW, schema, tuple(each.name for each in constants if not looked_up_by(each.default or "")))
     return replace(schema, columns=tuple(each.column for each in defaults))
 
 
@@ -123,12 +134,17 @@ def _arrow_can_cast(expression: Expression, column: Column) -> bool:
 
 
 def _engine_values(
-    block: pa.Table, schema: TableSchema, batch: list[_Default], settings: Settings, present: frozenset[str]
+    block: pa.Table,
+    schema: TableSchema,
+    batch: list[_Default],
+    settings: Settings,
+    present: frozenset[str],
+    lookups: Lookups | None,
 ) -> list[pa.ChunkedArray]:
     inputs = block.select(sorted({name for each in batch for name in each.needs}))
     computed = [name for name in inputs.column_names if name not in present and schema.column(name).default]
     try:
-        return evaluate_in_engine([each.column for each in batch], inputs, schema, settings, computed)
+        return evaluate_in_engine([each.column for each in batch], inputs, schema, settings, computed, lookups)
     except ClickHouseError as problem:
         names = " or ".join(repr(each.column.name) for each in batch)
         raise type(problem)(f"{problem.message}: in the default of column {names}") from None

@@ -11,6 +11,7 @@ import pyarrow as pa
 
 from replica.api.errors import Aborted, BadArguments, ClickHouseError, IllegalColumn, SqlSyntaxError, TimeoutExceeded
 from replica.expression.compiled import Expression, Modulo
+from replica.expression.lookups import BLOCK, Lookups, looked_up_by, not_at_insert
 from replica.expression.settings import Settings
 from replica.expression.vector import Vector
 from replica.protocol.quoting import abbreviated, backquote, string_literal
@@ -33,9 +34,8 @@ from replica.sql_engine.rows import (
 )
 from replica.sql_engine.syntax import Node, children, name_parts, parse_expressions, subtrees, to_sql, walk
 
-_TABLE = "__block"
 _ROW = Column("__row", parse_type("UInt8"))  # gives a block without other columns its length
-_SCOPE = re.compile(rf"[:.]? [Ii]n scope \(?SELECT .* FROM {_TABLE}\)?", re.DOTALL)
+_SCOPE = re.compile(rf"[:.]? [Ii]n scope \(?SELECT .* FROM {BLOCK}\)?", re.DOTALL)
 
 
 def list_elements(text: str) -> list[str]:
@@ -65,7 +65,9 @@ def compile_in_engine(text: str, schema: TableSchema, modulo: Modulo = Modulo.MO
         if call["name"] == Modulo.MODERN.value or call["name"].lower() == "mod":
             call["name"] = modulo.value
     sql, columns = to_sql(tree), _columns_read(tree, schema)
-    type_text = _type_of(sql, _inputs(schema, columns))
+    # The type of a lookup depends on the dictionary, which a table must be able to load without.
+    has_lookups = bool(looked_up_by(sql))
+    type_text = NULL_TYPE.text if has_lookups else _type_of(sql, _inputs(schema, columns))
     # The type of `[]` or NULL has no layout of its own.
     data_type = parse_type(re.sub(r"\bNothing(?=[,)])", "UInt8", type_text))
 
@@ -79,7 +81,8 @@ def compile_in_engine(text: str, schema: TableSchema, modulo: Modulo = Modulo.MO
         columns,
         compute,
         of_dictionary=isinstance(data_type, LowCardinality),
-        deterministic=non_deterministic_functions().isdisjoint(call["name"].lower() for call in calls),
+        deterministic=not has_lookups
+        and non_deterministic_functions().isdisjoint(call["name"].lower() for call in calls),
         uses_engine=True,
     )
 
@@ -88,8 +91,8 @@ def compile_in_engine(text: str, schema: TableSchema, modulo: Modulo = Modulo.MO
 def _type_of(sql: str, inputs: TableSchema) -> str:
     """Cached by the columns that are read, so that an ALTER of other columns costs no round trips."""
     with _session(inputs) as connection:
-        ((_, type_text),) = describe(connection, f"SELECT {sql} FROM {_TABLE}")
-        describe(connection, f"SELECT 1 FROM {_TABLE} WHERE ignore({sql})")  # refuses aggregates and windows
+        ((_, type_text),) = describe(connection, f"SELECT {sql} FROM {BLOCK}")
+        describe(connection, f"SELECT 1 FROM {BLOCK} WHERE ignore({sql})")  # refuses aggregates and windows
     return type_text
 
 
@@ -99,6 +102,7 @@ def evaluate_in_engine(
     schema: TableSchema,
     settings: Settings = (),
     computed: Collection[str] = (),
+    lookups: Lookups | None = None,
 ) -> list[pa.ChunkedArray]:
     """Compute the (already compiled) defaults of columns, cast to their types, in one query over a block.
 
@@ -111,16 +115,21 @@ def evaluate_in_engine(
     )
     inputs = _inputs(schema, frozenset(block.column_names))
     rows = pa.table([*block.columns, pa.repeat(_ROW.type.default, block.num_rows)], [*block.column_names, _ROW.name])
-    if not settings and (values := _in_one_query(select, rows, inputs, results)):
+    reading = next((each.default for each in wanted if looked_up_by(each.default or "")), None)
+    if not (settings or reading) and (values := _in_one_query(select, rows, inputs, results)):
         return list(values.columns)
-    source = _TABLE
+    source = BLOCK
     if zone := dict(settings).get("session_timezone"):
         times = [backquote(each.name) for each in inputs.columns if each.name in computed and _lacks_zone(each)]
         if replaced := ", ".join(f"toTimeZone({name}, {string_literal(zone)}) AS {name}" for name in times):
-            source = f"(SELECT * REPLACE ({replaced}) FROM {_TABLE})"
+            source = f"(SELECT * REPLACE ({replaced}) FROM {BLOCK})"
+    if reading:
+        if lookups is None:
+            raise not_at_insert(reading)
+        return list(lookups(f"SELECT {select} FROM {source}", rows, inputs, results, settings).columns)
     with _session(inputs) as connection:
         connection.set({"max_threads": "1"})
-        insert_rows(connection, _TABLE, rows, inputs)
+        insert_rows(connection, BLOCK, rows, inputs)
         connection.set(dict(settings))  # only now, because the columns keep the server's time zone
         return list(select_rows(connection, f"SELECT {select} FROM {source}", results).columns)
 
@@ -131,7 +140,7 @@ def _in_one_query(select: str, rows: pa.Table, inputs: TableSchema, results: Tab
         return None
     try:
         with connect() as connection:
-            return select_inline(connection, f"SELECT {select} FROM {source} AS {_TABLE}", results)
+            return select_inline(connection, f"SELECT {select} FROM {source} AS {BLOCK}", results)
     except (Aborted, TimeoutExceeded):
         raise
     except ClickHouseError:
@@ -151,7 +160,7 @@ def _inputs(schema: TableSchema, names: frozenset[str]) -> TableSchema:
 def _session(inputs: TableSchema) -> Iterator[Connection]:
     try:
         with connect() as connection:
-            create_table(connection, _TABLE, column_list(inputs))
+            create_table(connection, BLOCK, column_list(inputs))
             yield connection
     except ClickHouseError as problem:
         raise type(problem)(_SCOPE.sub("", problem.message)) from None

@@ -14,11 +14,23 @@ import pyarrow as pa
 from replica.api.commands import BlockOutcome
 from replica.api.errors import ClickHouseError
 from replica.expression import rows_to_store
+from replica.expression.lookups import BLOCK, Lookups
+from replica.expression.settings import Settings
 from replica.metadata.table_structure import TableStructure
 from replica.runtime.environment import OtherTables, QueryEngine, Workers, select_extras
 from replica.schema import TableSchema, conform
 from replica.state.memory import MemoryTable
 from replica.state.stored_table import StoredTable
+
+
+def lookups_in(engine: QueryEngine, others: OtherTables) -> Lookups:
+    """Return the evaluator of defaults that read the dictionaries and Join tables among `others`."""
+
+    def run(select: str, rows: pa.Table, schema: TableSchema, results: TableSchema, settings: Settings) -> pa.Table:
+        extras = select_extras(others, settings)
+        return conform(engine.select(select, ("default", BLOCK), rows, schema, results, **extras), results)
+
+    return run
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +63,10 @@ class Passage:
             # A recreated target may have fewer columns. Omit the extra ones, unless none would remain.
             kept = [name for name in selected.column_names if name in self.target_schema] or selected.column_names
             return rows_to_store(
-                conform(selected.select(kept), self.target_schema), self.target_schema, self.settings
+                conform(selected.select(kept), self.target_schema),
+                self.target_schema,
+                self.settings,
+                lookups_in(self.engine, self.others),
             )
         except ClickHouseError as problem:
             raise type(problem)(f"{problem.message}: while pushing to view {self.view}") from problem
@@ -88,6 +103,7 @@ class Route:
 
     dependents: tuple[Dependent, ...] = ()
     source_id: str = "empty"
+    lookups: Lookups | None = None  # for the defaults of the table itself
 
     @property
     def stored_targets(self) -> list[StoredTable]:

@@ -66,6 +66,6 @@ async def prepare_for_views(
         info = DeduplicationInfo(conform(block, schema), schema, tokens, is_async=is_async)
         if has_legacy and not tokens[0].by_user:
             info.source_parts = [info.data_hash(0)]  # legacy ids hash the source's parts, and there are none
-        return info, rows_to_store(info.block, schema, options.view_settings)
+        return info, rows_to_store(info.block, schema, options.view_settings, route.lookups)
 
     return await workers.run("prepare insert", prepare)

@@ -20,6 +20,7 @@ from replica.dedup.chunk_number import chunk_number
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken, ViewStep
 from replica.expression import rows_to_store
+from replica.expression.lookups import Lookups
 from replica.expression.settings import Settings
 from replica.insert.batch_outcomes import shares_of
 from replica.insert.dependents import DIRECT, Dependent, Route, Sharded
@@ -106,6 +107,7 @@ async def insert_tokens(
         optimize=options.optimize_on_insert,
         memory_mib=table.server.settings.max_insert_memory_mib,
         settings=options.view_settings,
+        lookups=route.lookups,
     )
     prepared = await environment.workers.run("prepare insert", job)
     if prepared.computations:
@@ -151,6 +153,7 @@ def prepare_block(
     optimize: bool = True,
     memory_mib: float = math.inf,
     settings: Settings = (),
+    lookups: Lookups | None = None,
 ) -> PreparedBlock:
     """Return the block's unnamed parts, one per partition. A pure worker job.
 
@@ -160,7 +163,7 @@ def prepare_block(
     listed = conform(block, structure.schema)
     version = structure.settings.insert_deduplication_version
     info = DeduplicationInfo(listed, structure.schema, tokens, version, is_async=is_async)
-    stored = rows_to_store(listed, structure.schema, settings)
+    stored = rows_to_store(listed, structure.schema, settings, lookups)
     if stored.num_columns > listed.num_columns:
         require_memory(BLOCK_COPIES * stored.nbytes, memory_mib)
     recipe = Recipe.of_table(structure, codec, optimize=optimize, settings=settings)

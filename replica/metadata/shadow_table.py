@@ -12,6 +12,7 @@ from typing import TypeVar, cast
 from replica.api.commands import CreateMemoryTable, CreateSpecialTable, CreateTable, Engine, TableDefinition
 from replica.api.errors import NotImplementedInModel
 from replica.metadata.clauses import comment_clause, elements_text, engine_full
+from replica.metadata.masked_lookups import MaskedLookups
 from replica.metadata.settings import SETTINGS, MergeTreeSettings
 from replica.metadata.stored_settings import UNCHECKED
 from replica.metadata.table_syntax import table_definition
@@ -75,6 +76,8 @@ def _executed(
 ) -> tuple[TableDefinition, tuple[str, ...]]:
     """The session is fresh and sees no tables, so the arguments are all that the engine has."""
     trees, settings = list(map(parse, statements)), dict(changed)
+    check_access(trees[0])
+    masked = MaskedLookups(trees[0])
     _refuse_lookups([node for tree in trees for node in walk(tree)])
     with connect() as connection:
         for tree in trees:
@@ -87,6 +90,7 @@ def _executed(
         shown = parse(connection.query(f"SHOW CREATE TEMPORARY TABLE {SHADOW}", "RawBLOB").text)
         commands = json.loads(connection.query(_MUTATION, "JSONCompactEachRow").text)[0] if trees[1:] else []
     _unmark_moves(shown)
+    masked.restore(shown, is_altered=bool(trees[1:]))
     return table_definition(shown, "", SHADOW), tuple(commands)
 
 
@@ -106,7 +110,7 @@ def _local(definition: TableDefinition) -> TableDefinition:
 
 
 def _refuse_lookups(nodes: list[Node]) -> None:
-    """Defaults and keys are evaluated without the server's tables, and the engine may hold stale copies of them."""
+    """Each replica would evaluate these over stored rows, with its own tables."""
     calls = [(node, children(node, "arguments")) for node in nodes if node["type"] == "Function"]
     local = {node["name"] for node in nodes if node["type"] == "ColumnDeclaration"}
     local |= {node["alias"] for node in nodes if "alias" in node}
@@ -115,8 +119,8 @@ def _refuse_lookups(nodes: list[Node]) -> None:
         is_in = re.fullmatch(r"(?i)(global)?(not)?(null)?in", call["name"]) and len(given) == 2
         if is_lookup(call) or (is_in and given[1]["type"] == "Identifier" and given[1]["name"] not in local):
             raise NotImplementedInModel(
-                f"{to_sql(call)} is not supported here: a column, key, TTL or constraint cannot read another table "
-                "or a dictionary. Compute the value in a materialized view or in INSERT … SELECT"
+                f"{to_sql(call)} is not supported here: an ALIAS, key, TTL, constraint or ALTER cannot read another "
+                "table or a dictionary. Use dictGet or joinGet in a default of CREATE TABLE, or a materialized view"
             )
 
 

@@ -11,6 +11,7 @@ from dataclasses import replace
 from replica.api.commands import CreateTable, Engine, Mutate, TableDefinition
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled, TooManyMutations
 from replica.expression.engine_evaluator import non_deterministic_functions
+from replica.expression.lookups import looked_up
 from replica.expression.settings import is_function_setting
 from replica.metadata.shadow_table import normalised
 from replica.mutations.commands import (
@@ -55,8 +56,10 @@ async def checked_mutation(table: StoredTable, statement: Mutate) -> tuple[str, 
     def job() -> list[str] | None:
         partitions = [command.partition_ids(structure.partition_key) for command in commands]
         check_commands(definition, statement, commands)
+        validates = _is_on(statement.settings.get("validate_mutation_query", "1"))
+        has_lookups = bool(looked_up(structure.schema))  # a command that would compute one again raises
         for command in commands:
-            if command.has_subquery and _is_on(statement.settings.get("validate_mutation_query", "1")):
+            if has_lookups or (command.has_subquery and validates):
                 mutator.apply(command, structure.schema.stored.arrow_schema.empty_table())
         return sorted({each for ids in partitions for each in ids}) if all(partitions) else None
 

@@ -27,7 +27,7 @@ from replica.api.errors import (
     error_class,
 )
 from replica.background.attach import take_force_flag
-from replica.engines.view_checks import checked
+from replica.engines.view_checks import check_lookups, checked
 from replica.engines.views import Name, Table
 from replica.metadata.clauses import engine_name
 from replica.metadata.inner_table import inner_name, is_inner, with_inner_name
@@ -124,6 +124,7 @@ class Ddl:
                 definition = with_inner_name(definition)
             if isinstance(definition, Dependent):
                 definition = await checked(definition, self._views, self._environment.workers)
+            await check_lookups(definition, self._views, self._environment.workers)
             try:
                 if isinstance(definition, CreateView) and definition.inner is not None:
                     await self._add(definition.inner, self._existing(definition.inner))

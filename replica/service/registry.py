@@ -36,6 +36,7 @@ from replica.api.errors import (
 from replica.engines.reads import Reads
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Forwarder, Name, Table, Views
+from replica.expression.lookups import looked_up
 from replica.metadata.clauses import comment_clause, described_column, engine_name, words
 from replica.metadata.create_statement import canonical, create_table_query
 from replica.metadata.create_view import create_dependent_query
@@ -89,15 +90,20 @@ class TableRegistry:
         return table
 
     def check_no_dependents(self, names: list[Name]) -> None:
-        """Raise HAVE_DEPENDENT_OBJECTS if a dictionary that is not among the names reads one of them."""
-        for table in (each for name, each in sorted(self.memory.items()) if name not in names):
-            if isinstance(table, Dictionary) and (
-                read := [each for each in table.definition.joined if each in names]
-            ):
+        """Raise HAVE_DEPENDENT_OBJECTS if a dictionary or a default outside the names reads one of them."""
+        for name in (each for each in self.views.names() if each not in names):
+            if isinstance(table := self.memory.get(name), Dictionary):
+                read, kind = list(table.definition.joined), "dictionary"
+            else:
+                read, kind = looked_up(self.views.schema(name)) if self._has_defaults(name) else [], "table"
+            if needed := [each for each in read if each in names]:
                 raise error_class(630, "HAVE_DEPENDENT_OBJECTS")(
-                    f"Cannot drop or rename {'.'.join(read[0])}, because some tables depend on it: "
-                    f"{table.full_name}. Drop that dictionary first"
+                    f"Cannot drop or rename {'.'.join(needed[0])}, because some tables depend on it: "
+                    f"{'.'.join(name)}. Drop that {kind} first"
                 )
+
+    def _has_defaults(self, name: Name) -> bool:
+        return name in self.tables or name in self.memory or isinstance(self.views.get(name), CreateDistributed)
 
     async def reload_dictionaries(self, command: ReloadDictionaries, reads: Reads) -> None:
         """Also reloads the dictionaries that they read. Raises the first error, after trying each."""

@@ -12,14 +12,14 @@ from clickhouse_sim.sql.ddl.refresh import with_refresh
 from clickhouse_sim.sql.ddl.special import merged_columns
 from clickhouse_sim.sql.ddl.tables import copy_structure, merge_table, parse_table, set_columns
 from clickhouse_sim.sql.ddl.views import apply_aliases, parse_materialized_view, parse_plain_view, target_of
-from clickhouse_sim.sql.references import Reference, identifier, qualify, references
+from clickhouse_sim.sql.references import Reference, identifier, is_lookup_call, qualify, references
 from clickhouse_sim.sql.servers import Replica
 from clickhouse_sim.sql.setting_rules import refuse_settings
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
 from replica.api.commands import CreateDatabase, CreateDistributed, CreateView, Definition, ListTables
 from replica.api.errors import IncorrectQuery, NotImplementedInModel, UnknownDatabaseEngine
 from replica.metadata.table_syntax import comment_of
-from replica.sql_engine.syntax import Node, children, copied, name_parts, to_sql
+from replica.sql_engine.syntax import Node, children, copied, name_parts, to_sql, walk
 
 _UNSUPPORTED = {
     "is_window_view": "WINDOW VIEW is not supported: use a materialized view",
@@ -68,6 +68,9 @@ def parse_create(tree: Node, context: Context) -> Definition | CreateDatabase | 
         return _database(tree)
     if name_at(tree, "database") == TEMPORARY_DATABASE:
         _set_temporary_engine(tree, context)
+    for column in children(tree.get("columns_list", {}), "columns"):
+        if any(map(is_lookup_call, walk(default := column.get("default_expression", {})))):
+            qualify(default, context.database)
     if tree.get("is_dictionary"):
         return _with_options(parse_dictionary(tree, context), tree)
     is_merge = tree.get("storage", {}).get("engine", {}).get("name") == "Merge"

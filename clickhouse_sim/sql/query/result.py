@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -41,10 +41,10 @@ class QueryResult:
         """Return a new syntax tree of the query."""
         return parse(self.select) if isinstance(self.select, str) else copied(self.select)
 
-    def staged(self) -> AbstractContextManager[tuple[Connection, str]]:
-        """Yield a connection that holds the query's tables, and the SQL to run on it."""
+    def staged(self, looked_up: Sequence[tuple[str, str]] = ()) -> AbstractContextManager[tuple[Connection, str]]:
+        """Yield a connection that holds the query's tables and the `looked_up` dictionaries, and the query's SQL."""
         tree = parse(self.select) if isinstance(self.select, str) else self.select
-        return staged(tree, self.context, self.source, self.cancellation)
+        return staged(tree, self.context, self.source, self.cancellation, looked_up)
 
     def answer(self) -> Answer:
         with self.staged() as (connection, sql):

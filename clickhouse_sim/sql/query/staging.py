@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
@@ -11,11 +11,12 @@ from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.mirror.cache import MIRRORS
 from clickhouse_sim.sql.mirror.part_folders import DefinitionRefused
+from clickhouse_sim.sql.query.placement import Use
 from clickhouse_sim.sql.query.plan import Plan
 from clickhouse_sim.sql.query.sources import ClusterSource, Source
 from clickhouse_sim.sql.query.usage import rows_for_limit
 from clickhouse_sim.sql.query_settings import select_settings
-from clickhouse_sim.sql.references import references
+from clickhouse_sim.sql.references import TableName, references
 from replica.api.errors import ClickHouseError, NoSuchDataPart
 from replica.protocol.quoting import backquote
 from replica.sql_engine.configuration import WITH_TABLES
@@ -33,7 +34,11 @@ TOTALS_MARK = " /* totals */"
 
 @contextmanager
 def staged(
-    tree: Node, context: Context, source: Source, cancellation: Cancellation
+    tree: Node,
+    context: Context,
+    source: Source,
+    cancellation: Cancellation,
+    looked_up: Sequence[tuple[str, str]] = (),
 ) -> Iterator[tuple[Connection, str]]:
     """Yield a session that holds the query's tables, and the SQL to run on it. Raises ClickHouseError."""
     settings = select_settings(context.effective_settings)
@@ -47,6 +52,8 @@ def staged(
             plan = Plan(context, source, lane, refused, partial(staged, cancellation=cancellation))
             try:
                 sql = to_sql(plan.query(copied(tree))) + TOTALS_MARK * plan.has_totals
+                for name in looked_up:
+                    plan.placement.place_looked_up("dictGet", TableName(*name), Use({}))
                 engine = stack.enter_context(MIRRORS.holding(plan.objects, cancellation.check))
                 break
             except DefinitionRefused as refusal:
