@@ -55,7 +55,7 @@ def _assign(interface: Interface, files: Sequence[Path]) -> None:
         raise ClusterError(
             f"{interface.variable} must be the first replica's port, or 0 for any free ports, not {text!r}"
         )
-    wanted = {port: file for port, file in enumerate(files, int(text)) if int(text) and not _recorded(file)}
+    wanted = {port: file for port, file in enumerate(files, int(text)) if int(text) and not recorded_port(file)}
     free = list(filter(_is_free, wanted))
     for port in free:
         if len(free) == len(wanted) or port == int(text):
@@ -64,7 +64,7 @@ def _assign(interface: Interface, files: Sequence[Path]) -> None:
 
 def listen_on_own_port(folder: Path, interface: Interface = HTTP) -> socket.socket:
     """Listen on loopback, on the recorded port if it is free and otherwise on a new one. Raises ClusterError."""
-    recorded = _recorded(interface.file(folder))
+    recorded = recorded_port(interface.file(folder))
     for port in filter(None, (recorded, *_candidates(1))):
         with suppress(ClusterError):
             listener = listen(LOOPBACK, port)
@@ -102,7 +102,8 @@ def _is_free(port: int) -> bool:
     return False
 
 
-def _recorded(file: Path) -> int:
+def recorded_port(file: Path) -> int:
+    """Return the port in a file of `Interface.file`, or 0."""
     try:
         port = int(file.read_text())
     except (OSError, ValueError):

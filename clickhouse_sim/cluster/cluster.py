@@ -8,6 +8,7 @@ from signal import SIGINT, SIGTERM
 from types import MappingProxyType
 
 from clickhouse_sim.cluster import layout, runtime, zookeeper
+from clickhouse_sim.cluster.client_ports import NATIVE, recorded_port
 from clickhouse_sim.cluster.coordination import (
     Coordination,
     EmbeddedCoordinator,
@@ -27,7 +28,7 @@ from clickhouse_sim.cluster.process_runtime import (
 )
 from clickhouse_sim.cluster.runtime import Condition, MemberState, Runtime
 from clickhouse_sim.cluster.secret_check import record_secret, require_recorded_secret
-from clickhouse_sim.cluster.settings import COORDINATOR, ZOOKEEPER, Backend, Settings
+from clickhouse_sim.cluster.settings import COORDINATOR, LOOPBACK, ZOOKEEPER, Backend, Settings
 from clickhouse_sim.terminal.interrupts import signals_held
 from coordinator.api import CoordinationError
 from replica.protocol.macros import DEFAULT_MACROS, ConfiguredNames
@@ -258,6 +259,11 @@ class Cluster:
         """Return a member's state. Raises UnknownMember."""
         self.folder.require_member(name)
         return self._runtime(self.folder.settings()).state(name)
+
+    def native_address(self, name: str) -> str:
+        """Return where a replica speaks the native protocol, or will when it starts again; empty if unknown."""
+        port = recorded_port(NATIVE.file(self.folder.data(name)))
+        return self.member(name).native or (f"{LOOPBACK}:{port}" if port else "")
 
     def log(self, name: str, lines: int, *, follow: bool = False) -> Iterator[str]:
         """Yield the last lines of a member's log, and with `follow` the lines that it adds.

@@ -19,6 +19,7 @@ from clickhouse_sim.sql.query_settings import amount, checked_settings, setting_
 from replica.api.errors import BadArguments, ClickHouseError
 from replica.metadata.settings import MergeTreeSettings, ServerSettings
 from replica.protocol.configured import Configured
+from replica.schema.zones import canonical_zone
 from replica.sql_engine.engine import connect
 
 _SERVER_SETTINGS = frozenset(each.name for each in fields(ServerSettings))
@@ -33,7 +34,6 @@ _READ_BY_NAME = (
     *("default_profile", "default_replica_path", "default_replica_name", "insert_deduplication_version"),
     *_OF_SERVER,
 )
-_UTC = re.compile(r"(Etc/)?(UTC|UCT|Universal|Zulu)")
 
 _WITHOUT_EFFECT = re.compile(
     r"""
@@ -137,7 +137,7 @@ def _values(section: Element | None) -> dict[str, str]:
 
 
 def _time_zone(name: str) -> str:
-    if _UTC.fullmatch(name):
+    if canonical_zone(name) == "UTC":
         return "UTC"
     try:
         zoneinfo.ZoneInfo(name)

@@ -22,7 +22,7 @@ from clickhouse_sim.daemons.process_host import ProcessHost
 from clickhouse_sim.daemons.process_log import log_to_stderr
 from clickhouse_sim.endpoints.http.listener import HttpListener
 from clickhouse_sim.endpoints.native.listener import NativeListener
-from clickhouse_sim.endpoints.peers import listed_peers, peers_in_folder
+from clickhouse_sim.endpoints.peers import asked_native, listed_peers, native_in_folder, peers_in_folder
 from clickhouse_sim.endpoints.running_queries import RunningQueries
 from clickhouse_sim.endpoints.servers import EndpointServers, LocalReplica
 from clickhouse_sim.endpoints.service import Service
@@ -136,7 +136,13 @@ async def _serve(options: ReplicaOptions) -> None:
     environment = replace(environment, merge_workers=merge_workers, fault_points=injector)
     topology = _topology(options)
     config = ServerConfig(
-        options.name, options.shard, port, options.settings, names=options.names, topology=lambda: topology
+        options.name,
+        options.shard,
+        port,
+        options.settings,
+        names=options.names,
+        topology=lambda: topology,
+        native_port=int(native.address.rpartition(":")[2]),
     )
     server = Server(environment, config)
     endpoint = Endpoint(server, host, port, secret)
@@ -218,7 +224,8 @@ def _peer_addresses(options: ReplicaOptions) -> Callable[[], dict[str, str]]:
 def _service(options: ReplicaOptions, server: Server, endpoint: Endpoint, port: int) -> Service:
     name, peers = options.name, _peer_addresses(options)
     member = Member(name, options.peers.get(name, f"{options.listen[0]}:{port}"), options.shard)
-    servers = EndpointServers(member, LocalReplica(server, endpoint.answer), peers, options.topology)
+    native = partial(native_in_folder, options.cluster_folder) if options.cluster_folder else asked_native
+    servers = EndpointServers(member, LocalReplica(server, endpoint.answer), peers, options.topology, native)
     queries = RunningQueries(options.settings.max_concurrent_queries, server.queries)
     return Service(
         servers,

@@ -6,6 +6,7 @@ import itertools
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Protocol, TypeVar
 
 import pyarrow as pa
@@ -74,12 +75,16 @@ class _LocalSink:
 
 @dataclass(frozen=True, slots=True)
 class EndpointServers:
-    """See `Servers`. `peers` returns each server's name and Flight address, which is empty if it is unreachable."""
+    """See `Servers`. `peers` returns each server's name and Flight address, which is empty if it is unreachable.
+
+    `native` returns the native address of a server, given its name and Flight address.
+    """
 
     member: Member
     replica: Replica
     peers: Callable[[], dict[str, str]]
     topology: Topology | None = None
+    native: Callable[[str, str], str] = lambda name, address: ""
 
     def local(self) -> Member:
         return self.member
@@ -87,7 +92,10 @@ class EndpointServers:
     def members(self) -> Sequence[Member]:
         addresses = {**self.peers(), self.member.name: self.member.address}
         shard_of = self.topology.shard_of if self.topology else lambda name: self.member.shard
-        return [Member(name, address, shard_of(name)) for name, address in addresses.items()]
+        return [
+            Member(name, address, shard_of(name), partial(self.native, name, address))
+            for name, address in addresses.items()
+        ]
 
     def connect(self, member: Member) -> AbstractContextManager[Replica]:
         if member.name == self.member.name:

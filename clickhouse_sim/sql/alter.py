@@ -9,7 +9,7 @@ from itertools import groupby
 from clickhouse_sim.sql.alter_partition import alter_sync, parse_partition_action
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.refresh import parse_refresh
-from clickhouse_sim.sql.ddl.tables import apply_column_settings, validation_settings
+from clickhouse_sim.sql.ddl.tables import apply_column_settings, refuse_session_zone, validation_settings
 from clickhouse_sim.sql.ddl.views import source_tables
 from clickhouse_sim.sql.mutations import parse_mutation
 from clickhouse_sim.sql.references import qualify
@@ -22,6 +22,7 @@ from replica.metadata.alter_actions import (
     parse_actions,
     settings_change,
 )
+from replica.metadata.table_syntax import text_at
 from replica.mutations.commands import is_mutation
 from replica.sql_engine.syntax import Node, children, to_sql
 
@@ -66,7 +67,9 @@ def parse_definition_change(
     """Return the commands for consecutive actions that change a definition."""
     if len(actions) == 1 and changes_settings(actions[0]):
         return [settings_change(actions[0], *name)]
-    apply_column_settings([each["col_decl"] for each in actions if "col_decl" in each], context)
+    columns = [each["col_decl"] for each in actions if "col_decl" in each]
+    apply_column_settings(columns, context)
+    refuse_session_zone(((each["name"], text_at(each, "data_type")) for each in columns), context)
     command = AlterTable(*name, tuple(map(to_sql, actions)), validation_settings(context), alter_sync(context))
     unlogged = [each for each in actions if changes_settings(each) or each["command_type"] == "MODIFY_COMMENT"]
     if context.profile.ddl_on_cluster and unlogged and not all(map(is_local, actions)):

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 import pyarrow as pa
@@ -41,11 +41,15 @@ class Replica(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A server of the cluster. `address` is the `host:port` of its Flight endpoint, empty if it is not running."""
+    """A server of the cluster. `address` is the `host:port` of its Flight endpoint, empty if it is not running.
+
+    `native` looks up the `host:port` of its native protocol, which is empty if it is not known.
+    """
 
     name: str
     address: str = ""
     shard: str = "01"
+    native: Callable[[], str] = field(default=str, compare=False, repr=False)
 
     @property
     def host(self) -> str:

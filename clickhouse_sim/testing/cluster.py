@@ -256,7 +256,14 @@ class ThrowawayCluster:
     def _new_replicas(self, make_server: ServerFactory, stored: StoredState | None) -> ReplicaSet:
         return self._run(
             lambda: ReplicaSet(
-                list(self.urls), self._settings, self._workers, make_server, self._names, self.topology, stored
+                list(self.urls),
+                self._settings,
+                self._workers,
+                make_server,
+                self._names,
+                self.topology,
+                stored,
+                self.native_ports,
             )
         )
 

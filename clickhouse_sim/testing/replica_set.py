@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from clickhouse_sim.cluster.settings import LOOPBACK
@@ -54,7 +55,9 @@ class ReplicaSet:
         configured: ConfiguredNames | None = None,
         topology: Topology | None = None,
         stored: StoredState | None = None,
+        native_ports: Mapping[str, int] | None = None,
     ) -> None:
+        self._native_ports = native_ports or {}
         self.names = names
         self.topology = topology or Topology.one_shard(names)
         self.primary = names[0]
@@ -77,6 +80,9 @@ class ReplicaSet:
         if (host := self.running.get(self._known(name or self.primary))) is None:
             raise ConnectionDropped(f"{name} is not running" if name else "No replica is running")
         return host
+
+    def native_address(self, name: str) -> str:
+        return f"{LOOPBACK}:{port}" if (port := self._native_ports.get(name)) else ""
 
     def fail_over(self) -> None:
         position = self.names.index(self.primary) + 1
@@ -230,7 +236,11 @@ class HostServers:
 
     def members(self) -> Sequence[Member]:
         running, topology = self.replicas.running, self.replicas.topology
-        return [Member(n, f"{LOOPBACK}:0" * (n in running), topology.shard_of(n)) for n in self.replicas.names]
+        native = self.replicas.native_address
+        return [
+            Member(name, f"{LOOPBACK}:0" * (name in running), topology.shard_of(name), partial(native, name))
+            for name in self.replicas.names
+        ]
 
     def connect(self, member: Member) -> AbstractContextManager[Replica]:
         host = self.host if member.name == self.host.name else self.replicas.host(member.name)

@@ -11,17 +11,21 @@ from replica.api.errors import ClickHouseError, SizesOfArraysDontMatch
 from replica.expression.compile import compile_expression
 from replica.expression.defaults import with_columns
 from replica.expression.engine_evaluator import evaluate_in_engine
+from replica.expression.settings import Settings
 from replica.protocol.quoting import backquote, string_literal
 from replica.schema.table import Column, TableSchema
 
 
-def converted(rows: pa.Table, old: TableSchema, new: TableSchema, names: Sequence[str]) -> pa.Table:
+def converted(
+    rows: pa.Table, old: TableSchema, new: TableSchema, names: Sequence[str], settings: Settings = ()
+) -> pa.Table:
     """Return the named columns of `new`, given rows with columns of `old`.
 
     Columns are matched by id and cast to their new type; missing ones get their default. Only the columns that are
-    needed are converted. May call the SQL engine, and raises its errors.
+    needed are converted. `settings` are those of the query that reads the rows. May call the SQL engine, and raises
+    its errors.
     """
-    conversion = _Conversion(rows, old, new)
+    conversion = _Conversion(rows, old, new, settings)
     for name in names:
         conversion.add(name)
     if not names:
@@ -37,7 +41,8 @@ def converted_insert(block: pa.Table, old: TableSchema, new: TableSchema) -> pa.
 
 
 class _Conversion:
-    def __init__(self, rows: pa.Table, old: TableSchema, new: TableSchema) -> None:
+    def __init__(self, rows: pa.Table, old: TableSchema, new: TableSchema, settings: Settings) -> None:
+        self._settings = settings
         by_id = {old.column_id(name): old.column(name) for name in rows.column_names}
         held = (each.name for each in new.columns if each.default_kind != "ALIAS")
         self._sources = {name: by_id[key] for name in held if (key := new.column_id(name)) in by_id}
@@ -80,7 +85,7 @@ class _Conversion:
         if column.default is not None:
             for name in sorted(compile_expression(column.default, self._new).columns):
                 self.add(name)
-        return with_columns(self.block, self._new, (column.name,))[column.name]
+        return with_columns(self.block, self._new, (column.name,), self._settings)[column.name]
 
     def _computed(
         self, column: Column, sql: str, source: Column, filler: pa.ChunkedArray | None = None

@@ -101,6 +101,8 @@ def evaluate_date(arguments: tuple[Vector, ...], result: DataType) -> Vector:
     """The day on which the moment falls; of a String, the day that it spells."""
     (argument,) = arguments
     days = _spelled_days(argument.values) if argument.type.kind is Kind.STRING else _days(argument)
+    if argument.type.kind is Kind.DATETIME:
+        days = np.maximum(days, 0)  # west of Greenwich, the first hours of DateTime are in 1969
     return Vector(result, days.astype(np.uint16), argument.nulls)
 
 

@@ -26,6 +26,18 @@ class ServerZone:
 
     name: str = "UTC"
 
+    def is_named(self, zone: str) -> bool:
+        return canonical_zone(zone) == self.name
+
+    def date_of(self, seconds: float) -> datetime.date:
+        zone = datetime.UTC if self.name == "UTC" else zoneinfo.ZoneInfo(self.name)
+        return datetime.datetime.fromtimestamp(seconds, zone).date()
+
+
+def canonical_zone(zone: str) -> str:
+    """Return `UTC` for its other names."""
+    return "UTC" if zone.removeprefix("Etc/") in ("UTC", "UCT", "Universal", "Zulu") else zone
+
 
 SERVER_ZONE = ServerZone()
 

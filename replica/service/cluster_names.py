@@ -41,7 +41,8 @@ class ClusterNames:
 
     def describe(self, text: str) -> dict[str, Any]:
         """See `DescribeCluster`. Raises BadArguments for an unknown macro."""
-        return self._row(expanded(text, self._macros))
+        port = self._config.native_port
+        return self._row(expanded(text, self._macros)) | ({"native_port": port} if port else {})
 
     def layout(self, text: str) -> tuple[Shard, ...]:
         """Return the shards of a cluster name, which may contain macros. Raises BadArguments for an unknown macro."""

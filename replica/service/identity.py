@@ -33,6 +33,7 @@ class ServerConfig:
     preserves_rows: bool = False
     names: ConfiguredNames = field(default_factory=ConfiguredNames)
     topology: Callable[[], Topology] = Topology
+    native_port: int = 0
 
     @property
     def macros(self) -> dict[str, str]:

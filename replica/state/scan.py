@@ -8,6 +8,7 @@ from typing import TypeVar
 import pyarrow as pa
 
 from replica.api.errors import NoSuchDataPart
+from replica.expression.settings import Settings
 from replica.protocol.part_name import PartName
 from replica.runtime.environment import PartFiles
 from replica.schema import Column, TableSchema
@@ -29,7 +30,11 @@ def everything(parts: Sequence[PartName]) -> Sequence[PartName]:
 
 
 async def scan_parts(
-    table: StoredTable, columns: list[str] | None, readable: Readable = everything, enough_rows: int | None = None
+    table: StoredTable,
+    columns: list[str] | None,
+    readable: Readable = everything,
+    enough_rows: int | None = None,
+    settings: Settings = (),
 ) -> pa.Table:
     """Return the rows of the active parts in order of part name; by default, of all stored columns.
 
@@ -38,6 +43,7 @@ async def scan_parts(
     ChecksumDoesntMatch and NoSuchDataPart.
 
     Reading stops at the end of a batch once there are `enough_rows`. Counting reads parts only if one has a mask.
+    `settings` apply to the defaults of columns that a part lacks.
     """
     if columns == []:
         if any(part.has_mask for part in table.store.active_parts()):
@@ -58,7 +64,7 @@ async def scan_parts(
         # Masked rows are removed last, because they count in `_part_offset`.
         hides = is_masked(content, current) and MASK not in added
         wanted = [*read, ROW_EXISTS] if hides or MASK in added else read or stored.names[:1]
-        batches = batches_as_current(content, current, table.environment.codec, wanted, BATCH_ROWS)
+        batches = batches_as_current(content, current, table.environment.codec, wanted, BATCH_ROWS, settings)
         rows = pa.concat_tables(_until(None if hides else enough_rows, batches, len))
         for column in virtual:
             rows = rows.append_column(

@@ -11,6 +11,7 @@ import pyarrow as pa
 
 from replica.api.errors import Aborted
 from replica.expression.conversion import converted
+from replica.expression.settings import Settings
 from replica.runtime.environment import PartCodec, PartFiles
 from replica.schema import TableSchema
 from replica.storage.part_files import BATCH_ROWS, claimed_rows, part_schema, read_batches, read_part
@@ -37,7 +38,12 @@ def read_with_mask(part: PartFiles, schema: TableSchema, codec: PartCodec) -> pa
 
 
 def batches_as_current(
-    part: PartFiles, schema: TableSchema, codec: PartCodec, names: Sequence[str], max_rows: int
+    part: PartFiles,
+    schema: TableSchema,
+    codec: PartCodec,
+    names: Sequence[str],
+    max_rows: int,
+    settings: Settings = (),
 ) -> Iterator[pa.Table]:
     """Yield the named columns in batches. Raises as `read_batches` and `converted`."""
     written = part_schema(part)
@@ -45,7 +51,7 @@ def batches_as_current(
     if written.layout in (schema.layout, with_mask(schema).layout):
         read = [name for name in read if name in names or (name == ROW_EXISTS and name not in schema)] or read[:1]
     for rows in read_batches(part, codec, read, max_rows):
-        yield _as_current(rows, written, schema, names)
+        yield _as_current(rows, written, schema, names, settings)
 
 
 def is_masked(part: PartFiles, schema: TableSchema) -> bool:
@@ -69,8 +75,12 @@ def check_rewritable(part: PartFiles, schema: TableSchema) -> None:
         )
 
 
-def _as_current(rows: pa.Table, written: TableSchema, schema: TableSchema, names: Sequence[str]) -> pa.Table:
+def _as_current(
+    rows: pa.Table, written: TableSchema, schema: TableSchema, names: Sequence[str], settings: Settings = ()
+) -> pa.Table:
     if ROW_EXISTS in names:
         schema = with_mask(schema)
     rows = existing(rows, schema)
-    return rows.select(names) if written.layout == schema.layout else converted(rows, written, schema, names)
+    return (
+        rows.select(names) if written.layout == schema.layout else converted(rows, written, schema, names, settings)
+    )

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import datetime
-
 from replica.async_insert.buffers import Buffer
 from replica.async_insert.queue import FlushedInsert
+from replica.schema.zones import SERVER_ZONE
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
 
@@ -69,7 +68,7 @@ def _insert(each: FlushedInsert, server_name: str) -> Row:
     shape, insert = each.shape, each.insert
     return {
         "hostname": server_name,
-        "event_date": datetime.datetime.fromtimestamp(insert.came, datetime.UTC).date(),
+        "event_date": SERVER_ZONE.date_of(insert.came),
         "event_time": int(insert.came),
         "event_time_microseconds": round(insert.came * 1_000_000),
         "query": shape.query,

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import datetime
-
+from replica.schema.zones import SERVER_ZONE
 from replica.storage.file_names import table_folder
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
@@ -62,7 +61,7 @@ def _row(event: PartEvent, server_name: str) -> Row:
         "event_type": str(event.type),
         "merge_reason": f"{event.merge_type!s}Merge" if is_merge else "NotAMerge",
         "merge_algorithm": "Horizontal" if event.type is PartEventType.MERGE_PARTS else "Undecided",
-        "event_date": datetime.datetime.fromtimestamp(event.time, datetime.UTC).date(),
+        "event_date": SERVER_ZONE.date_of(event.time),
         "event_time": int(event.time),
         "event_time_microseconds": int(event.time * 1_000_000),
         "duration_ms": max(0, int(event.duration_seconds * 1000)),

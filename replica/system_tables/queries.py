@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import datetime
-
+from replica.schema.zones import SERVER_ZONE
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
 from replica.telemetry.query_log import Entry
@@ -87,7 +86,7 @@ async def _query_log(asked: Asked) -> list[Row]:
             **_common(each),
             "hostname": asked.server_name,
             "type": each.query.type,
-            "event_date": datetime.datetime.fromtimestamp(each.time, datetime.UTC).date(),
+            "event_date": SERVER_ZONE.date_of(each.time),
             "event_time": int(each.time),
             "event_time_microseconds": int(each.time * 1e6),
             "query_start_time": int(each.started),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import datetime
 from collections.abc import Iterator
 from typing import Any
 
@@ -24,6 +23,7 @@ from coordinator.api import (
     Set,
     Stat,
 )
+from replica.schema.zones import SERVER_ZONE
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
 from replica.telemetry.zookeeper_log import Children, Exists, Failure, Get, Message, MessageType, Multi, Outcome, Sync
@@ -91,7 +91,7 @@ def _of_the_message(message: Message) -> dict[str, Any]:
     """What the rows of a multi have in common."""
     return {
         "type": str(message.type),
-        "event_date": datetime.datetime.fromtimestamp(message.time, datetime.UTC).date(),
+        "event_date": SERVER_ZONE.date_of(message.time),
         "event_time": int(message.time * 1_000_000),
         "session_id": message.session_id,
         "duration_microseconds": max(0, int(message.duration_seconds * 1_000_000)),

@@ -4,6 +4,7 @@ import io
 from contextlib import closing
 
 import pytest
+from clickhouse_driver import Client
 from prompt_toolkit.application import create_app_session
 from prompt_toolkit.input import create_pipe_input
 from prompt_toolkit.output import DummyOutput
@@ -178,6 +179,11 @@ def test_every_system_table_can_be_read(send):
         send("SELECT host_name, is_local, is_active FROM system.clusters WHERE cluster = 'default'", "r2")
         == "r1\t0\t1\nr2\t1\t1\nr3\t0\t0\n"
     )
+    listed = "SELECT host_name, host_address, port FROM system.clusters WHERE cluster = 'default' AND is_active"
+    for name, host, port in map(str.split, send(listed).splitlines()):
+        with Client(host, int(port)) as client:
+            assert client.execute("SELECT hostName()") == [(name,)]
+            assert (name, host, int(port)) in client.execute(listed)
     for name in send("SHOW TABLES FROM system").split():
         where = " WHERE path = '/' || ''" * (name == "zookeeper")
         header = send(f"SELECT * FROM system.{name}{where} LIMIT 9 FORMAT TSVWithNames").splitlines()[0]

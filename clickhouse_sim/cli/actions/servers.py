@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
+from functools import partial
 
 from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster.cluster import Cluster
@@ -30,7 +31,7 @@ class FlightServers:
         self._cluster = cluster
         name, address = cluster.chosen_replica(replica)
         self._topology = cluster.folder.settings().topology
-        self._local = Member(name, address, self._topology.shard_of(name))
+        self._local = self._member(name, address)
         self._clients: dict[str, EndpointClient] = {}
 
     def local(self) -> Member:
@@ -38,7 +39,10 @@ class FlightServers:
 
     def members(self) -> Sequence[Member]:
         running = {**self._cluster.living_replicas(), self._local.name: self._local.address}
-        return [Member(name, running.get(name, ""), self._topology.shard_of(name)) for name in self._topology.servers]
+        return [self._member(name, running.get(name, "")) for name in self._topology.servers]
+
+    def _member(self, name: str, address: str) -> Member:
+        return Member(name, address, self._topology.shard_of(name), partial(self._cluster.native_address, name))
 
     def connect(self, member: Member) -> AbstractContextManager[Replica]:
         if member.address not in self._clients:

@@ -38,6 +38,9 @@ from replica.metadata.shadow_table import normalised
 from replica.metadata.stored_settings import clickhouse_defaults
 from replica.metadata.table_syntax import KEYS, table_definition
 from replica.protocol.configured import Configured
+from replica.schema import DataType, parse_type
+from replica.schema.types.moments import DateTime
+from replica.schema.zones import SERVER_ZONE
 from replica.sql_engine.syntax import Node, children, parse, settings_of, string_node, string_of, to_sql, walk
 
 _LOG_ENGINES = ("Log", "TinyLog", "StripeLog")
@@ -92,11 +95,32 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
         definition = _as_configured(definition, storage["engine"], context.profile.configured)
     settings = validation_settings(context)
     try:
-        return normalised(definition, settings=settings)
+        definition = normalised(definition, settings=settings)
     except ClickHouseError:
         if any(name.startswith(_VALIDATION_SETTINGS) for name in settings) or not was_accepted(definition):
             raise
-        return definition
+    refuse_session_zone(((each.name, each.type) for each in definition.columns), context)
+    return definition
+
+
+def refuse_session_zone(columns: Iterable[tuple[str, str]], context: Context) -> None:
+    """Refuse a new column, given by its name and type, that would take its time zone from the session.
+
+    In ClickHouse such a column has that zone only on one server, and only until the table is loaded again.
+    """
+    if (zone := context.settings.get("session_timezone", "")) and not SERVER_ZONE.is_named(zone):
+        for name, type_text in columns:
+            if "DateTime" in type_text and _lacks_zone(parse_type(type_text)):
+                raise NotImplementedInModel(
+                    f"Setting session_timezone is not supported for the new column {name}, which ClickHouse would "
+                    f"keep in {zone} until the next restart: name the zone in its type, as in DateTime('{zone}'), "
+                    "or add SETTINGS session_timezone = ''"
+                )
+
+
+def _lacks_zone(data_type: DataType) -> bool:
+    value = data_type.value_type
+    return value.zone_name is None if isinstance(value, DateTime) else any(map(_lacks_zone, value.nested))
 
 
 def _as_configured(definition: CreateTable, engine: Node, configured: Configured) -> CreateTable:

@@ -100,10 +100,12 @@ def clusters_select(servers: Servers) -> str:
     local, members = servers.local().name, {each.name: each for each in servers.members()}
     with servers.connect(servers.local()) as replica:
         clusters = replica.execute(ListClusters())
+    addresses = {name: each.native().rpartition(":") for name, each in members.items()}
+    native = {name: (host.strip("[]"), int(port or 0)) for name, (host, _, port) in addresses.items()}
     rows = [
         (
             *(cluster["name"], shard_number, shard.weight, int(shard.internal_replication), number),
-            *(each.name, each.host, each.port, int(each.name == local)),
+            *(each.name, *native.get(each.name, ("", 0)), int(each.name == local)),
             *("default", "", 0, 0, 0, int(bool(each.address))),
         )
         for cluster in clusters

@@ -18,7 +18,7 @@ class ListClusters:
 class DescribeCluster:
     """Return one row: the `name` with its macros expanded, and its `shards`, each with the fields of a `Shard`.
 
-    There are no shards if the server has not been given a topology.
+    There are no shards if the server has not been given a topology. `native_port` is there if it listens on one.
     """
 
     name: str

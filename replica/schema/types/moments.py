@@ -120,11 +120,17 @@ class DateTime(Numeric):
     def conversion(self, source: pa.DataType) -> Conversion | None:
         if is_text(source):
             return lambda values: self._checked(_spelled_instants(text_of(values), self.arrow, self.zone))
+        if pa.types.is_date(source) and self.zone != "UTC":
+            return self._midnights
         if pa.types.is_timestamp(source) or pa.types.is_date(source):
             return lambda values: self._checked(pc.cast(values, self.arrow))
         if pa.types.is_integer(source):
             return lambda values: self._checked(pc.cast(pc.cast(values, pa.int64()), self.arrow))
         return None
+
+    def _midnights(self, days: pa.Array) -> pa.Array:
+        seconds = _spelled_instants(pc.cast(days, pa.large_string()), pa.timestamp("s", "UTC"), self.zone)
+        return self._checked(pc.cast(seconds, self.arrow))
 
     def _checked(self, instants: pa.Array) -> pa.Array:
         within(pc.cast(instants, pa.int64()), 0, _LAST_SECOND)

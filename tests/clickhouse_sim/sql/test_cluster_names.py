@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from click.testing import CliRunner
+from clickhouse_driver import Client
 
 from clickhouse_sim.cli.commands.cluster import up
 from clickhouse_sim.cli.commands.verify import options_of, verify
@@ -86,3 +87,14 @@ def test_up_refuses_bad_names_and_a_changed_macro(tmp_path, option, message):
 def test_verify_repeats_a_run_with_them():
     with verify.make_context("verify", ["--no-config", "--cluster", "main", "--macro", "a=b", "true"]) as context:
         assert "--cluster main --macro a=b" in options_of(context).repeat_command("", 0)
+
+
+def test_a_native_client_can_connect_to_each_listed_address(chsim_cluster):
+    listed = "SELECT host_name, host_address, port FROM system.clusters WHERE cluster = 'default'"
+    rows = chsim_cluster.sql(listed)
+    for name, host, port in rows:
+        with Client(host, port) as client:
+            assert (client.execute("SELECT hostName()"), client.execute(listed)) == ([(name,)], rows)
+    chsim_cluster.kill("r3")
+    assert chsim_cluster.sql(listed) == rows
+    assert len(rows) == 3

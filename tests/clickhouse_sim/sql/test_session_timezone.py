@@ -1,0 +1,59 @@
+"""`session_timezone` in the definitions and defaults of tables. The expected values are chdb's."""
+
+from datetime import date
+
+import pyarrow as pa
+import pytest
+
+from clickhouse_sim.testing import ThrowawayCluster
+from replica.api.errors import NotImplementedInModel
+from replica.expression import compile_expression
+from replica.expression.dates import OF_DAYS
+from replica.expression.engine_evaluator import compile_in_engine
+from replica.schema import Column, TableSchema, conform, parse_type
+
+TOKYO = "SET session_timezone = 'Asia/Tokyo'"
+
+
+@pytest.fixture(scope="module")
+def server():
+    with ThrowawayCluster(1) as cluster:
+        cluster.sql("CREATE TABLE existing (k UInt8) ENGINE = MergeTree ORDER BY k")
+        yield cluster
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "CREATE TABLE t (c DateTime) ENGINE = MergeTree PARTITION BY toDate(c) ORDER BY c",
+        "CREATE TABLE t (c Array(Nullable(DateTime64(3)))) ENGINE = Memory",
+        "CREATE TABLE t (c DEFAULT now()) ENGINE = Memory",
+        "CREATE TABLE t ENGINE = Memory AS SELECT now() AS c",
+        "ALTER TABLE existing ADD COLUMN c DateTime",
+    ],
+)
+def test_a_column_cannot_take_the_sessions_zone(server, sql):
+    with pytest.raises(NotImplementedInModel, match="session_timezone is not supported for the new column c"):
+        server.sql(f"{TOKYO}; {sql}")
+
+
+def test_a_column_with_a_certain_zone_is_created(server):
+    server.sql(f"{TOKYO}; CREATE TABLE named (c DateTime('Asia/Tokyo'), d Date) ENGINE = Memory")
+    server.sql(f"{TOKYO}; CREATE TABLE unset (c DateTime) ENGINE = Memory SETTINGS session_timezone = ''")
+    server.sql("SET session_timezone = 'Etc/UTC'; CREATE TABLE same (c DateTime) ENGINE = Memory")
+    for table, hour in (("named", 9), ("unset", 0), ("same", 0)):
+        assert server.sql(f"INSERT INTO {table} (c) VALUES (0); SELECT toHour(c) FROM {table}") == [(hour,)]
+
+
+@pytest.mark.parametrize("function", ["toDate", *(each.name for each in OF_DAYS)])
+def test_keys_agree_with_the_engine_on_the_day_before_1970(function):
+    schema = TableSchema((Column("t", parse_type("DateTime('America/New_York')")),))
+    block, text = conform(pa.table({"t": [0, 17_999, 18_000]}), schema), f"{function}(t)"
+    expected = compile_in_engine(text, schema).compute(block)
+    assert compile_expression(text, schema).compute(block).values.tolist() == expected.values.tolist()
+
+
+@pytest.mark.parametrize("type_text", ["DateTime('Asia/Tokyo')", "DateTime64(3, 'Asia/Tokyo')"])
+def test_a_date_is_midnight_in_the_columns_zone(type_text):
+    schema = TableSchema((Column("t", parse_type(type_text)),))
+    assert conform(pa.table({"t": [date(1970, 1, 2)]}), schema)["t"][0].as_py().timestamp() == 15 * 3600
