@@ -11,14 +11,16 @@ from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query.readable_tables import typed_rows
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.query.sources import GivenSource, Source
+from clickhouse_sim.sql.query.sources import ClusterSource, GivenSource, Source
 from clickhouse_sim.sql.query.usage import mentioned_names, needed_columns, takes_all_columns
+from clickhouse_sim.sql.query_settings import view_settings
 from clickhouse_sim.sql.references import TableName, references, table_references
 from clickhouse_sim.sql.result_values import Answer
 from clickhouse_sim.sql.session import parse_change
 from clickhouse_sim.sql.setting_rules import refuse_settings
 from clickhouse_sim.sql.znode_paths import ZOOKEEPER, path_expressions
 from replica.api.errors import NotImplementedInModel, SqlSyntaxError
+from replica.expression.settings import function_settings
 from replica.schema import TableSchema, readable
 from replica.sql_engine.syntax import Node, children, parse, string_of, to_sql, walk
 
@@ -49,6 +51,8 @@ class Query:
     _tree: Node | None = field(default=None, init=False, repr=False, compare=False)
 
     def result(self, source: Source, cancellation: Cancellation | None = None) -> QueryResult:
+        if isinstance(source, ClusterSource):
+            source = replace(source, settings=function_settings(view_settings(self.context.changed_settings)))
         return QueryResult(self._tree or self.sql, self.context, source, cancellation or Cancellation())
 
     def needed(self, schema: TableSchema) -> list[str]:

@@ -15,6 +15,7 @@ from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query_settings import amount, default_of, require_default
 from replica.api.errors import NotImplementedInModel
 from replica.metadata.table_syntax import KEYS
+from replica.schema.zones import SERVER_ZONE
 from replica.sql_engine.syntax import Node, children, copied, settings_of, string_of, to_sql, walk
 
 _OF_READING = """
@@ -125,7 +126,7 @@ def apply_statement_settings(tree: Node, context: Context) -> None:
             _keep_column_names(node, renamed)
         elif node["type"] == "Function" and node["name"] in renamed:
             node.update(name=renamed[node["name"]], is_operator=False)
-        elif node["type"] == "Partition" and settings.get("session_timezone", "") not in ("", "UTC"):
+        elif node["type"] == "Partition" and not SERVER_ZONE.is_named(settings.get("session_timezone", "")):
             _refuse_local_time(node)
         _name_set_operations(node, context)
 

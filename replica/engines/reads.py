@@ -67,7 +67,7 @@ class Reads:
         if isinstance(table, ReplicatedTable):
             readable = await table.readable(sequential=command.sequential_consistency)
         version = version_of(table.definition, table.state.structure.schema)
-        return [row | {"version": version} for row in listed_parts(table.state, readable)]
+        return [row | {"version": version} for row in listed_parts(table.state, readable, command.settings)]
 
     def _with_parts(self, name: Name) -> Table:
         if not isinstance(table := self._views.storage(name), Table):

@@ -27,7 +27,8 @@ class ServerZone:
     name: str = "UTC"
 
     def is_named(self, zone: str) -> bool:
-        return canonical_zone(zone) == self.name
+        """Return whether a value of `session_timezone` means this zone. The empty one does."""
+        return not zone or canonical_zone(zone) == self.name
 
     def date_of(self, seconds: float) -> datetime.date:
         zone = datetime.UTC if self.name == "UTC" else zoneinfo.ZoneInfo(self.name)

@@ -6,12 +6,13 @@ from collections.abc import Sequence
 from functools import lru_cache
 from itertools import count
 from typing import Any
-from urllib.parse import unquote
+from urllib.parse import parse_qsl, unquote, urlencode
 
 import pyarrow as pa
 
 from replica.api.errors import NoSuchDataPart
 from replica.expression import compile_expression
+from replica.expression.settings import Settings
 from replica.protocol.part_name import PartName
 from replica.state.scan import Readable, scan_parts
 from replica.state.stored_table import StoredTable
@@ -23,12 +24,17 @@ KEY_PREFIX = "part:"
 _reads = count()
 
 
-def listed_parts(table: StoredTable, readable: Readable) -> list[dict[str, Any]]:
+def listed_parts(table: StoredTable, readable: Readable, settings: Settings = ()) -> list[dict[str, Any]]:
     """Return the rows of `ListParts`."""
     active = {part.name: part for part in table.store.active_parts()}
     parts = (active[name] for name in readable(list(active)))
     return [
-        {"name": str(p.name), "key": _key(table, p) + _variant(table, p), "rows": p.rows, "is_masked": p.has_mask}
+        {
+            "name": str(p.name),
+            "key": _key(table, p) + _variant(table, p, settings),
+            "rows": p.rows,
+            "is_masked": p.has_mask,
+        }
         | ({"uuid": p.uuid} if p.uuid else {})
         for p in parts
     ]
@@ -38,6 +44,8 @@ async def scan_listed(
     table: StoredTable, keys: Sequence[str], columns: list[str] | None, enough_rows: int | None
 ) -> pa.Table:
     """As `scan_parts`, for the parts with these keys. Raises NoSuchDataPart unless all are still active."""
+    query = max((key.partition("?")[2] for key in keys), default="")
+    keys = [key.partition("?")[0] for key in keys]
 
     def listed(_: Sequence[PartName]) -> list[PartName]:
         active = {_key(table, part): part.name for part in table.store.active_parts()}
@@ -45,17 +53,21 @@ async def scan_listed(
             raise NoSuchDataPart(f"The parts of {table.full_name} have changed since they were listed: try again")
         return [active[key] for key in keys]
 
-    return await scan_parts(table, columns, listed, enough_rows)
+    return await scan_parts(table, columns, listed, enough_rows, tuple(parse_qsl(query, keep_blank_values=True)))
 
 
-def _variant(table: StoredTable, part: StoredPart) -> str:
-    """Return a new suffix if each read of the part computes other defaults, such as now(). A scan takes no suffix."""
+def _variant(table: StoredTable, part: StoredPart, settings: Settings) -> str:
+    """Return what tells apart the reads of a part that lacks columns with defaults.
+
+    `?` and the settings stay in the key of a scan. A space and a new number follow for defaults such as now().
+    """
     schema = table.structure.schema
     if part.metadata_version == table.definition.metadata_version:
         return ""
     stored = _stored_columns(part.checksums)
-    defaults = (each.default for each in schema.stored.columns if each.default and each.name not in stored)
-    return "" if all(compile_expression(each, schema).deterministic for each in defaults) else f" {next(_reads)}"
+    defaults = [each.default for each in schema.stored.columns if each.default and each.name not in stored]
+    is_stable = all(compile_expression(each, schema).deterministic for each in defaults)
+    return (f"?{urlencode(settings)}" if defaults and settings else "") + ("" if is_stable else f" {next(_reads)}")
 
 
 @lru_cache(maxsize=4096)

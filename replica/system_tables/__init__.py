@@ -17,7 +17,7 @@ from replica.system_tables.distribution_queue import DISTRIBUTION_QUEUE
 from replica.system_tables.entities import ENTITY_TABLES
 from replica.system_tables.events import EVENTS
 from replica.system_tables.macros import MACROS
-from replica.system_tables.merge_tree_settings import MERGE_TREE_SETTINGS
+from replica.system_tables.merge_tree_settings import MERGE_TREE_SETTINGS, REPLICATED_MERGE_TREE_SETTINGS
 from replica.system_tables.merges import MERGES
 from replica.system_tables.metrics import METRICS
 from replica.system_tables.mutations import MUTATIONS
@@ -63,7 +63,7 @@ SYSTEM_TABLES: dict[str, SystemTable] = {
     "query_log": QUERY_LOG,
     "replicas": REPLICAS,
     "replicated_fetches": REPLICATED_FETCHES,
-    "replicated_merge_tree_settings": MERGE_TREE_SETTINGS,
+    "replicated_merge_tree_settings": REPLICATED_MERGE_TREE_SETTINGS,
     "replication_queue": REPLICATION_QUEUE,
     "tables": TABLES,
     "view_refreshes": VIEW_REFRESHES,

@@ -108,7 +108,7 @@ def refuse_session_zone(columns: Iterable[tuple[str, str]], context: Context) ->
 
     In ClickHouse such a column has that zone only on one server, and only until the table is loaded again.
     """
-    if (zone := context.settings.get("session_timezone", "")) and not SERVER_ZONE.is_named(zone):
+    if not SERVER_ZONE.is_named(zone := context.settings.get("session_timezone", "")):
         for name, type_text in columns:
             if "DateTime" in type_text and _lacks_zone(parse_type(type_text)):
                 raise NotImplementedInModel(

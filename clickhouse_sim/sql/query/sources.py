@@ -18,6 +18,7 @@ from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.servers import Member, Replica, Servers
 from replica.api.commands import ColumnDefinition, DescribeStorage, DescribeTable, ListParts
 from replica.api.errors import NotImplementedInModel, UnknownTable
+from replica.expression.settings import Settings
 from replica.protocol.part_name import PartName
 from replica.schema import TableSchema, conform
 from replica.schema.queue_columns import with_queue_columns
@@ -85,6 +86,7 @@ class ClusterSource:
     enough_rows: Mapping[TableName, int] = field(default_factory=dict)
     has_rows: bool = True
     shard: tuple[int, int] | None = None
+    settings: Settings = ()  # for the defaults of columns that a part lacks
 
     def describe(self, name: TableName) -> Storage:
         local = self.servers.local()
@@ -117,7 +119,9 @@ class ClusterSource:
         local, found = self.servers.local(), []
         if self.has_rows:
             with self.servers.connect(local) as replica:
-                found = replica.execute(ListParts(name.database, name.table, self.sequential_consistency))
+                found = replica.execute(
+                    ListParts(name.database, name.table, self.sequential_consistency, self.settings)
+                )
         listed = [
             Part(PartName.parse(r["name"]), r["key"], r["rows"], r["is_masked"], r.get("uuid", ""))
             for r in found

@@ -295,12 +295,14 @@ class ListTables:
 class ListParts:
     """Returns one row per part that a SELECT would read now: `{name, key, rows, is_masked, version}`.
 
-    A scan whose `paths` are such keys, up to any space, returns the rows of those parts.
+    A scan whose `paths` are such keys, up to any space, returns the rows of those parts. It computes the defaults of
+    columns that a part lacks under `settings`.
     """
 
     database: str
     table: str
     sequential_consistency: bool = False
+    settings: tuple[tuple[str, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -250,7 +250,7 @@ class TestAConfiguredCluster:
         shown = (
             "SELECT value, changed FROM system.{}merge_tree_settings WHERE name = 'replicated_deduplication_window'"
         )
-        assert cluster.sql(shown.format("")) == [("5", 1)]
+        assert [cluster.sql(shown.format(each)) for each in ("", "replicated_")] == [[("5", 1)], [("0", 1)]]
 
     def test_partitions_defaults_and_input_use_the_time_zone(self, cluster):
         cluster.sql(

@@ -45,6 +45,21 @@ def test_a_column_with_a_certain_zone_is_created(server):
         assert server.sql(f"INSERT INTO {table} (c) VALUES (0); SELECT toHour(c) FROM {table}") == [(hour,)]
 
 
+def test_defaults_on_an_old_part_use_the_settings_of_the_query(server):
+    server.sql(
+        "CREATE TABLE old (k UInt8, t DateTime) ENGINE = MergeTree ORDER BY k; INSERT INTO old VALUES (1, 72000);"
+        "ALTER TABLE old ADD COLUMN own UInt8 DEFAULT toHour(t), "
+        "ADD COLUMN hour UInt8 DEFAULT toHour(toDateTime(k)), ADD COLUMN z DateTime DEFAULT '2025-01-01 00:00:00';"
+        "CREATE TABLE everywhere AS old ENGINE = Distributed(default, default, old)"
+    )
+    for table in ("old", "everywhere"):
+        select = f"SELECT own, hour, toUInt32(z) FROM {table}"
+        assert server.sql(f"{TOKYO}; {select}") == [(20, 9, 1735657200)]
+        assert server.sql(select) == [(20, 0, 1735689600)]
+        assert server.sql(f"{select} LIMIT 1 SETTINGS session_timezone = 'Asia/Dubai'") == [(20, 4, 1735675200)]
+    assert server.sql(f"{TOKYO}; OPTIMIZE TABLE old FINAL; SELECT hour FROM old") == [(0,)]
+
+
 @pytest.mark.parametrize("function", ["toDate", *(each.name for each in OF_DAYS)])
 def test_keys_agree_with_the_engine_on_the_day_before_1970(function):
     schema = TableSchema((Column("t", parse_type("DateTime('America/New_York')")),))
