@@ -8,7 +8,7 @@ from statistics import median
 from benchmarks.processes import NotMeasured
 from benchmarks.report import Row, compared
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
-from clickhouse_sim.inspector.sources.snapshot import NO_STAT, Node, Snapshot
+from clickhouse_sim.inspector.sources.snapshot import NO_STAT, Node, ServerReport, Snapshot
 from clickhouse_sim.simulation.rehearsal.rehearsal import Verdict, rehearsals_of
 from coordinator.api import Create
 from replica.protocol.log_entry import EntryType, LogEntry
@@ -56,5 +56,7 @@ def _stalled_table(count: int) -> Snapshot:
     stat = NO_STAT._replace(ctime=(_NOW - 7200) * 1000, mtime=(_NOW - 7200) * 1000)
     snapshot = Snapshot(_NOW, {path: Node(data, stat) for path, data in values.items()}, [table.root])
     snapshot.nodes[r2.is_active].stat = stat._replace(ephemeral_owner=1)
+    on_disk = [{"database": "db", "table": "t", "parts": [str(PartName.inserted("all", n)) for n in range(count)]}]
+    snapshot.servers = [ServerReport("r1", is_down=True, on_disk=on_disk)]
     snapshot.link()
     return snapshot

@@ -67,3 +67,4 @@ def test_a_killed_replica_is_reported_before_its_session_expires(cluster):
         ("replica-inactive", "r2")
     ]
     assert chsim("queue", table, "--replica", "r2", "--dir", folder).stderr.startswith("Not all replicas are active")
+    assert chsim("rehearse", table, "--seeds", 1, "--dir", folder).exit_code == 0  # the disk of r2 is read

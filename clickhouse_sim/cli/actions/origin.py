@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from pathlib import Path
+from urllib.parse import unquote
 
 import click
 
@@ -27,6 +28,7 @@ from clickhouse_sim.inspector.sources.snapshot_file import load
 from clickhouse_sim.inspector.sources.source import LiveSource, RecordedSource, Source
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
 from replica.api.errors import ClickHouseError, UnknownTable
+from replica.protocol.part_name import PartName
 
 _SERVERS_AT_ONCE = 16
 
@@ -122,6 +124,20 @@ def _local_tables(address: str) -> dict[str, list[Row]]:
     return tables
 
 
+def _stored_tables(root: Path) -> list[Row]:
+    """Return `ServerReport.on_disk`. A table whose files cannot be listed, as in a container, is left out."""
+    tables = []
+    for folder in sorted(root.glob("data/*/*")):
+        stem = root / "metadata" / folder.relative_to(root / "data")
+        with suppress(OSError):
+            if Path(f"{stem}.json").exists() and not Path(f"{stem}.detached").exists():
+                parts = sorted(each.name for each in folder.iterdir() if PartName.try_parse(each.name))
+                tables.append(
+                    {"database": unquote(folder.parent.name), "table": unquote(folder.name), "parts": parts}
+                )
+    return tables
+
+
 def _local_reports(cluster: Cluster) -> list[ServerReport]:
     living = cluster.living_replicas()
     settings, reports = cluster.folder.settings(), []
@@ -132,5 +148,9 @@ def _local_reports(cluster: Cluster) -> list[ServerReport]:
             reports.append(ServerReport(name, error=error.message))
     may_queue = len(settings.topology.shards) > 1 or any(each.rows.get("distribution_queue") for each in reports)
     unknown = "it is not running, and its send queues may hold acknowledged rows." * may_queue
-    down = [ServerReport(name, error=unknown, is_down=True) for name in settings.replica_names if name not in living]
+    down = [
+        ServerReport(name, error=unknown, is_down=True, on_disk=_stored_tables(cluster.folder.data(name) / "data"))
+        for name in settings.replica_names
+        if name not in living
+    ]
     return [*down, *reports]

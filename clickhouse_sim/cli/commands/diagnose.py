@@ -120,7 +120,7 @@ def rehearse(
 
     Loads the table into the simulator with placeholder parts, runs it without and with the intervention, and reports
     which block ranges are lost or duplicated. The cluster is only read. Exits with 0 if the table is cured with
-    nothing lost or duplicated, 1 if not, and 3 if there is no verdict.
+    nothing lost or duplicated, 1 if not, and 3 if there is no verdict or the cure depends on an unknown fact.
     """
     from clickhouse_sim.cli.actions.rehearse import Request, run_rehearsal
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from dataclasses import asdict
+from dataclasses import asdict, replace
 
 from clickhouse_sim.cli.output.messages import counted
 from clickhouse_sim.cli.output.screen import write
@@ -27,9 +27,14 @@ def headline(report: Report) -> str:
 def summary(report: Report) -> str:
     if report.verdict is Verdict.NONE or report.with_steps is None:
         return " ".join(report.reasons)
+    if report.verdict is Verdict.INCONCLUSIVE:
+        failed = (each for each in report.other_cases if not each.is_cured)
+        queries = (f"To find out, run on {each.fact.replica}: {each.query}" for each in failed)
+        cases = (f"{reason}\n  {query}" for reason, query in zip(report.reasons, queries, strict=True))
+        return "\n".join(["The cure depends on what the snapshot does not show.", *cases])
     if report.verdict is Verdict.CURED:
-        condition = ", if what is assumed above is true" * bool(report.with_steps.assumptions)
-        return f"Nothing is lost or duplicated with {counted(report.seeds, 'seed')}{condition}."
+        others = "".join(f", also if {each.otherwise}" for each in report.other_cases)
+        return f"The steps lose and duplicate nothing with {counted(report.seeds, 'seed')}{others}."
     outcome = report.with_steps.outcome
     if report.verdict is Verdict.NOT_CURED:
         return f"The table still has {listed(outcome.problems) or 'pending work or replicas that differ'}."
@@ -47,6 +52,9 @@ def print_rehearsal(report: Report, *, as_json: bool) -> None:
     if report.with_steps:
         lines += ["", "Intervention:", *(f"  {n}. {step_text(each)}" for n, each in enumerate(report.steps, 1))]
         lines += ["", "With it:", *_run(report.with_steps)]
+    for each in report.other_cases:
+        if not each.is_cured:
+            lines += ["", f"With it, if {each.otherwise}:", *_run(replace(each.run, assumptions=[]))]
     write(printable("\n".join([*lines, "", f"{headline(report)}. {summary(report)}", ""])))
 
 
@@ -72,6 +80,16 @@ def _document(report: Report) -> dict[str, object]:
         "steps": list(map(asdict, report.steps)),
         "without_intervention": run(report.without),
         "with_intervention": run(report.with_steps),
+        "unknown_facts": [
+            {
+                **asdict(each.fact),
+                "assumed": each.assumed,
+                "query": each.query,
+                "is_cured_otherwise": each.is_cured,
+                "otherwise": run(replace(each.run, assumptions=[])),
+            }
+            for each in report.other_cases
+        ],
     }
 
 

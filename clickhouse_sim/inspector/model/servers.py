@@ -9,6 +9,7 @@ from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.model.table import Absence, Replica, ServerState, Table
 from clickhouse_sim.inspector.sources.discovery import TableName, is_below, is_named
 from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
+from replica.protocol.part_set import PartSet
 
 
 def server_states(report: ServerReport) -> Iterator[ServerState]:
@@ -62,7 +63,11 @@ def attach_servers(tables: list[Table], reports: list[ServerReport]) -> None:
         by_path[_path(state), state.status["replica_name"]] = state
         # A chsim server that cannot read a table's definition knows neither its path nor its replica name.
         by_name[state.table_name, state.status["replica_name"] or state.server].append(state)
-    down = {report.name for report in reports if report.is_down}
+    down = {
+        report.name: {(row["database"], row["table"]): row["parts"] for row in report.on_disk}
+        for report in reports
+        if report.is_down
+    }
     running = {report.name: report for report in reports if not report.is_down and not report.error}
     paths = {table.path for table in tables}
     for table in tables:
@@ -77,6 +82,8 @@ def attach_servers(tables: list[Table], reports: list[ServerReport]) -> None:
                 replica.table_name = replica.server.table_name
             elif replica.name in down and table.is_chsim(replica):
                 replica.is_active = False
+                if replica.table_name and (names := down[replica.name].get(replica.table_name)) is not None:
+                    replica.on_disk = _outermost(names)
             elif replica.name in running and table.is_chsim(replica):
                 replica.is_detached = replica.is_active is False
                 replica.absence = without_definition(replica, running[replica.name])
@@ -93,6 +100,14 @@ def without_definition(replica: Replica, report: ServerReport) -> Absence | None
         f"The server of {replica.name} runs, but has no definition of the table, neither attached nor detached."
     )
     return Absence("table-definition-missing", evidence)
+
+
+def _outermost(names: list[str]) -> PartSet:
+    parts = PartSet()
+    for part in sorted(filter(None, map(decode_part, names)), key=lambda each: (-each.level, -each.mutation)):
+        if not parts.intersecting(part):
+            parts.add(part)
+    return parts
 
 
 def _path(state: ServerState) -> str:

@@ -55,6 +55,7 @@ class Replica:
     """`registered` maps all parts to their znode paths, including outdated ones; `parts` has the active ones.
 
     `uncopied` are the log entries from `log_pointer` on. `is_complete` is false if any of this could not be read.
+    `on_disk` has the parts of a stopped replica, if its disk was read and it will attach the table.
     """
 
     name: str
@@ -75,6 +76,7 @@ class Replica:
     intersections: list[tuple[PartName, PartName]] = field(default_factory=list)
     is_complete: bool = True
     server: ServerState | None = None
+    on_disk: PartSet | None = None
 
     @property
     def is_running(self) -> bool:

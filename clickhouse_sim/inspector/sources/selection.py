@@ -36,4 +36,5 @@ def _reduced(server: ServerReport, names: Container[object]) -> ServerReport:
     if "merges" in kept:  # TTL merges of all tables share the server's slots
         others = (row for row in server.rows["merges"] if (row["database"], row["table"]) not in names)
         kept["merges"] += [row | dict.fromkeys(("database", "table", "result_part_name"), "") for row in others]
-    return replace(server, rows=kept)
+    on_disk = [row for row in server.on_disk if (row["database"], row["table"]) in names]
+    return replace(server, rows=kept, on_disk=on_disk)

@@ -43,12 +43,18 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class ServerReport:
-    """One server's rows by system table, or the error that prevented reading them."""
+    """One server's rows by system table, or the error that prevented reading them.
+
+    `unread` has the system tables that exist but could not be read, each with the reason. `on_disk` has the tables
+    that a stopped member of the local cluster will attach, each with `database`, `table` and `parts`.
+    """
 
     name: str
     rows: dict[str, list[Row]] = field(default_factory=dict)
     error: str = ""
     is_down: bool = False  # known only for members of the local cluster
+    unread: dict[str, str] = field(default_factory=dict)
+    on_disk: list[Row] = field(default_factory=list)
 
 
 @dataclass(slots=True)

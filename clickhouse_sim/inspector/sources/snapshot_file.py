@@ -111,6 +111,11 @@ def _own(header: Row, content: Iterable[Any]) -> Snapshot:
                 server_report(str(each["name"]), each["rows"]),
                 error=str(each["error"]),
                 is_down=bool(each["is_down"]),
+                unread={table: str(reason) for table, reason in each.get("unread", {}).items()},
+                on_disk=[
+                    {"database": str(row["database"]), "table": str(row["table"]), "parts": [*map(str, row["parts"])]}
+                    for row in each.get("on_disk", ())
+                ],
             )
             for each in header["servers"]
         ],

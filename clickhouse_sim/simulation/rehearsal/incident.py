@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from clickhouse_sim.inspector.diagnosis.causes import Verdict
+from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS, Verdict
 from clickhouse_sim.inspector.diagnosis.mutations import lock_cause
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import with_full_range
 from clickhouse_sim.inspector.diagnosis.waits import Waits
@@ -15,6 +15,7 @@ from clickhouse_sim.inspector.sources.capture import ID_DIRECTORIES
 from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import child_of, name_of, parent_of
 from clickhouse_sim.simulation.rehearsal.blocks import COLUMN, Blocks
+from clickhouse_sim.simulation.rehearsal.facts import Fact, Unknown
 from clickhouse_sim.simulation.rehearsal.obstacles import ON_DISK, failures_of, stops_of
 from clickhouse_sim.simulation.world.clock import EPOCH
 from coordinator.api import Create
@@ -42,14 +43,15 @@ class Incident:
     except what an entry drops or a quorum has rejected. `stored` has the rows that some replica has in its table.
     """
 
-    def __init__(self, waits: Waits, other_parts: Iterable[PartName] = ()) -> None:
-        """`other_parts` are named by statements, and may come from a backup."""
+    def __init__(self, waits: Waits, other_parts: Iterable[PartName] = (), false_fact: Fact | None = None) -> None:
+        """`other_parts` are named by statements, and may come from a backup. `false_fact` is taken to be false."""
         self.waits = waits
+        self.false_fact = false_fact
         self.table = table = waits.table
         self.paths = TableZnodes(table.path)
         self.name: TableName = table.table_name or (DEFAULT_DATABASE, name_of(table.path))
         self._followers = _followers(table)
-        self._late = {each.name: _late_inserts(each) for each in table.replicas}
+        self._late = {each.name: _late_inserts(table, each) for each in table.replicas}
         # A file may lack the stat fields.
         alters = (version for queue in waits.queues.values() for version in queue.alters)
         versions = (each.metadata_version or 0 for each in table.replicas if not table.node("metadata").stat.mzxid)
@@ -69,16 +71,25 @@ class Incident:
         named = [*other_parts, *(part for entry in entries for part in (*entry.source_parts, *_made(entry)))]
         for each in table.replicas:
             named += (*each.registered, *self.disks[each.name], *self.detached[each.name].values())
+        if false_fact and false_fact.kind is Unknown.OLD_DETACHED_PARTS:
+            older = _strangers(named, false_fact.subject)
+            self.detached.setdefault(false_fact.replica, {}).update((str(part), part) for part in older)
+            named += older
         self.blocks = Blocks(named, entries, self._structure.schema)
         self.stops = stops_of(self.waits)
         self.failures = failures_of(self.waits, self.blocks)
-        self.stored = self._rows(part for disk in self.disks.values() for part in disk)
+        self.absent = {each.name: waits.disks[each].absent for each in table.replicas}
+        self.stored = self._stored()
         self.expected = self._expected()
+        if false_fact and false_fact.kind in (Unknown.LOADED_PARTS, Unknown.STORED_PARTS):
+            self._empty_disk(next(each for each in table.replicas if each.name == false_fact.replica))
         self.znodes = dict(self._znodes())
         for name, part in ((name, part) for name, parts in self._late.items() for part in parts):
             header = self.blocks.image(part).header.to_bytes()
             self.znodes[self.paths.replica(name).part(str(part))] = _EMPTY._replace(data=header)
         self._add_optional_znodes()
+        for each in table.replicas:  # DROP TABLE would leave the znodes of a replica that another server created
+            self.znodes.pop(self.paths.replica(each.name).creator_info, None)
 
     def definition(self, replica: str) -> CreateTable:
         """A replica that is not in the snapshot gets the shared metadata version."""
@@ -104,6 +115,21 @@ class Incident:
 
     def _rows(self, parts: Iterable[PartName]) -> set[int]:
         return {row for part in set(parts) for row in self.blocks.rows(part)}
+
+    def _stored(self) -> set[int]:
+        return self._rows(part for disk in self.disks.values() for part in disk)
+
+    def _empty_disk(self, replica: Replica) -> None:
+        """A running replica answers for the rows that only it has: without them, no step could be the cause.
+
+        Nothing checks the disk of a stopped replica, so its rows remain expected.
+        """
+        if replica.is_working:
+            self.absent[replica.name] = self.disks[replica.name]
+        self.disks[replica.name], self.unregistered[replica.name] = set(), set()
+        before, self.stored = self.stored, self._stored()
+        if replica.is_running:
+            self.expected -= before - self.stored
 
     def _expected(self) -> set[int]:
         # A lost replica has missed entries, which may have dropped its parts.
@@ -244,9 +270,28 @@ def _followers(table: Table) -> set[str]:
     }
 
 
-def _late_inserts(replica: Replica) -> set[PartName]:
-    """Return the parts that the replica committed after its parts were listed, and before the log was read."""
-    own = (each for each in _decoded(replica.uncopied) if each.source_replica == replica.name)
+def _strangers(parts: Iterable[PartName], partition: str) -> list[PartName]:
+    """Return a part that overlaps none of `parts`, in the partition or, for "", in each of theirs."""
+    ends = {partition: 0} if partition else {}
+    for part in parts:
+        if partition in ("", part.partition_id):
+            ends[part.partition_id] = max(ends.get(part.partition_id, 0), part.max_block, part.mutation)
+    return [PartName.inserted(name, end + 1) for name, end in (ends or {"all": 0}).items()]
+
+
+def _late_inserts(table: Table, replica: Replica) -> set[PartName]:
+    """Return the parts that the replica committed after its parts were listed, and before the log was read.
+
+    One transaction creates the log entry and the part's znode, so their zxids give the order of events.
+    """
+    listed_at = table.node(f"replicas/{replica.name}/parts").stat.pzxid
+
+    def is_late(entry: DecodedEntry) -> bool:
+        if created := table.node(f"log/{entry.znode}").stat.czxid:
+            return created > listed_at and table.age(entry.time) < STUCK_AFTER_SECONDS
+        return entry.time >= table.snapshot.time and not table.snapshot.is_time_estimated
+
+    own = (each for each in _decoded(filter(is_late, replica.uncopied)) if each.source_replica == replica.name)
     added = (part for each in own if each.type not in MERGE_TYPES for part in _made(each))
     return {part for part in added if not replica.has(part)} if replica.is_working else set()
 
@@ -255,6 +300,8 @@ def _disk(waits: Waits, replica: Replica) -> set[PartName]:
     """Without the server's rows, a replica has the parts that it has registered."""
     if replica.server and replica.server.parts is not None and not replica.is_working:
         return set(replica.server.parts)  # nothing changes between the reads
+    if replica.on_disk is not None:
+        return {part for part in replica.registered if replica.on_disk.containing(part)}
     absent = PartSet(waits.disks[replica].absent)
     return {part for part in replica.registered if not absent.containing(part)}
 

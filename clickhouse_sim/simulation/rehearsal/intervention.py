@@ -10,11 +10,13 @@ from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import mutation_label
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.sources.discovery import is_below
+from clickhouse_sim.simulation.rehearsal.facts import Fact, Unknown
 from clickhouse_sim.simulation.rehearsal.outcome import Outcome
 from clickhouse_sim.simulation.rehearsal.stage import Stage
 from clickhouse_sim.simulation.rehearsal.statements import Identifiers, NotRehearsed, PlaceholderLink
 from clickhouse_sim.sql.session import Session
 from replica.api import commands
+from replica.api.errors import MetadataMismatch
 from replica.protocol.part_name import PartName
 from replica.storage.file_names import DETACHED, MERGE_PREFIX
 
@@ -22,13 +24,18 @@ _PART_ZNODE = re.compile(r"(.*/replicas/[^/]+/parts)/([^/]+)(?:/columns|/checksu
 
 
 class Intervention:
-    """`assumptions` are facts that the result depends on and the snapshot does not show. `doubts` rule out a cure."""
+    """`facts` are what the steps rely on and the snapshot does not show. `doubts` rule out a cure.
+
+    `assumptions` say why a failure is taken to persist.
+    """
 
     def __init__(self, stage: Stage) -> None:
+        self.facts: list[Fact] = []
         self.assumptions: list[str] = []
         self.doubts: list[str] = []
         self._stage = stage
         self._world, self._incident, self._failures = stage.world, stage.incident, stage.failures
+        self._replicas = {each.name: each for each in stage.incident.table.replicas}
         self._killed: set[str] = set()
         self._attached: set[str] = set()
         self._refusals: list[NotRehearsed] = []
@@ -47,14 +54,14 @@ class Intervention:
             case Action.START if name not in self._world.images:
                 raise NotRehearsed(f"{name} is not a replica of this table")
             case Action.START if not is_running:
-                self.assumptions.append(f"{name} is stopped, and has not detached or dropped the table.")
+                if not (self._replicas[name].is_running or self._replicas[name].on_disk is not None):
+                    self.facts += [Fact(Unknown.TABLE_AT_START, name), Fact(Unknown.STORED_PARTS, name)]
                 self._restarted(name)
                 self._stage.start(name)
                 await self._stage.wait_for_tables()
             case Action.STOP if is_running:
                 await self._world.stop(name)
-                session = next(each.session for each in self._incident.table.replicas if each.name == name)
-                if holder := self._stage.lock_holders.pop(session, None):
+                if holder := self._stage.lock_holders.pop(self._replicas[name].session, None):
                     await holder.close()
             case Action.SET_ZNODE if found := _PART_ZNODE.fullmatch(step.target):
                 # Old releases need children of the znode, and may use the month syntax. The model takes neither.
@@ -66,7 +73,6 @@ class Intervention:
             case Action.REMOVE_PART:
                 self._world.images[name].remove(f"{self._stage.folder}/{decode_part(step.target)}")
             case Action.REPAIR:
-                self.assumptions.append(f"This step removes the cause: {step.value}")
                 self._failures.lift(lambda each: each.replica == name and each.kind == step.target)
             case Action.WAIT:
                 await self._stage.settle()
@@ -84,10 +90,10 @@ class Intervention:
         match command:
             case commands.RestartReplica() | commands.DetachTable() | commands.DropTable():
                 self._restarted(replica)
-            case commands.CreateTable():
-                self.assumptions.append("CREATE TABLE has the table's columns, keys, path and replica name.")
+            case commands.CreateTable() if not self._holds(Fact(Unknown.DEFINITION, replica)):
+                raise MetadataMismatch("The definition differs from that in ZooKeeper")
             case commands.AttachPartition():
-                self._prepare_attach(replica, command.part)
+                self._prepare_attach(replica, command)
                 self._check_mutations(replica, command)
                 self._check_identical(command)
             case commands.KillMutation(mutation_id=killed):
@@ -112,10 +118,12 @@ class Intervention:
         if (dropped := sorted(unfinished - self._killed)) and not any(each.mutations for each in model.tables):
             self.doubts.append(f"Mutation {dropped[0]} is discarded, and may not have finished.")
 
+    def _holds(self, fact: Fact) -> bool:
+        """Note that the steps rely on the fact, and return whether it is true in this run."""
+        self.facts.append(fact)
+        return fact != self._incident.false_fact
+
     def _restarted(self, replica: str) -> None:
-        known = next((each for each in self._incident.table.replicas if each.name == replica), None)
-        if known and not (known.server and known.server.parts is not None):
-            self.assumptions.append(f"The disk of {replica} has the parts that it has registered, and no others.")
         for each in self._failures.lift(lambda each: each.may_end_with_restart_of(replica)):
             self.doubts.append(f"The snapshot does not show whether a restart of {replica} ends {each.kind}.")
 
@@ -130,19 +138,13 @@ class Intervention:
             elif len(each.mutations) > 1:
                 self.doubts.append(f"The snapshot does not show which of {', '.join(each.mutations)} fails.")
 
-    def _prepare_attach(self, replica: str, name: str) -> None:
-        if part := PartName.try_parse(name):
-            if not self._world.images[replica].exists(f"{self._stage.folder}/{DETACHED}/{name}"):
-                self.assumptions.append(f"{name} is in detached/ on {replica}, with the rows of its block numbers.")
-                self._stage.write_part(replica, f"{DETACHED}/{name}", part)
-        elif not any(
-            each.name == replica and each.server and each.server.detached is not None
-            for each in self._incident.table.replicas
-        ):
-            self.assumptions.append(
-                f"detached/ on {replica} has no older part of the partition. The snapshot does not list it, and "
-                "ATTACH PARTITION would add such a part too."
-            )
+    def _prepare_attach(self, replica: str, command: commands.AttachPartition) -> None:
+        if part := PartName.try_parse(command.part):
+            is_there = self._world.images[replica].exists(f"{self._stage.folder}/{DETACHED}/{part}")
+            if not is_there and self._holds(Fact(Unknown.PART_TO_ATTACH, replica, command.part)):
+                self._stage.write_part(replica, f"{DETACHED}/{part}", part)
+        elif not ((server := self._replicas[replica].server) and server.detached is not None):
+            self.facts.append(Fact(Unknown.OLD_DETACHED_PARTS, replica, command.partition_id))
 
     def _check_identical(self, command: commands.AttachPartition) -> None:
         """Real parts with equal content have different placeholders, so the model does not deduplicate them."""

@@ -2,6 +2,8 @@
 
 A cure counts only if the run without it shows every symptom of the real table. Otherwise the model lacks a cause,
 such as state in a server's memory, and loading the snapshot would be mistaken for the cure.
+
+A cure must also hold whatever the snapshot does not show, so it is repeated with each such fact taken to be false.
 """
 
 from __future__ import annotations
@@ -25,6 +27,7 @@ from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_part
 from clickhouse_sim.inspector.model.shards import has_pinned_parts, unfinished_moves
 from clickhouse_sim.simulation.harness.recording import Recording
+from clickhouse_sim.simulation.rehearsal.facts import Fact, Unknown
 from clickhouse_sim.simulation.rehearsal.incident import Incident
 from clickhouse_sim.simulation.rehearsal.intervention import Intervention
 from clickhouse_sim.simulation.rehearsal.outcome import Outcome, diagnose, outcome_of
@@ -49,11 +52,12 @@ class Verdict(StrEnum):
     HARMFUL = "rows-lost-or-duplicated"
     NOT_CURED = "not-cured"
     NONE = "no-verdict"
+    INCONCLUSIVE = "inconclusive"
     CURED = "cured"
 
     @property
     def exit_code(self) -> int:
-        return {Verdict.CURED: 0, Verdict.NONE: 3}.get(self, 1)
+        return {Verdict.CURED: 0, Verdict.NONE: 3, Verdict.INCONCLUSIVE: 3}.get(self, 1)
 
 
 @dataclass(slots=True)
@@ -66,6 +70,7 @@ class Run:
     assumptions: list[str]
     doubts: list[str]
     is_complete: bool  # false if the model could not execute the intervention, or has not reproduced the incident
+    facts: list[Fact] = field(default_factory=list)
 
     @property
     def verdict(self) -> Verdict:
@@ -78,9 +83,21 @@ class Run:
         return Verdict.NONE if self.doubts else Verdict.CURED
 
 
+@dataclass(frozen=True, slots=True)
+class OtherCase:
+    """The worst run of a cure with one unknown fact taken to be false. The texts are those of `Fact.texts`."""
+
+    fact: Fact
+    assumed: str
+    otherwise: str
+    query: str
+    run: Run
+    is_cured: bool
+
+
 @dataclass(slots=True)
 class Report:
-    """`reasons` say why there is no verdict. `without` and `with_steps` are the worst runs."""
+    """`reasons` explain a missing or inconclusive verdict. `without` and `with_steps` are the worst runs."""
 
     table: str
     zookeeper_path: str
@@ -91,6 +108,7 @@ class Report:
     is_reproduced: bool = False
     without: Run | None = None
     with_steps: Run | None = None
+    other_cases: list[OtherCase] = field(default_factory=list)
 
 
 class Rehearsal:
@@ -129,12 +147,38 @@ class Rehearsal:
         if not report.steps:
             report.reasons = report.reasons or ["There is no safe remedy to propose. Give statements with --sql."]
             return
-        runs = (self._play(incident, report.steps, seed) for seed in seeds)
+        runs = [self._play(incident, report.steps, seed) for seed in seeds]
         report.with_steps = worst = min(runs, key=lambda each: list(Verdict).index(each.verdict))
         if report.is_reproduced:
             report.verdict = worst.verdict
         if worst.verdict is Verdict.NONE:
             report.reasons = _unique([*report.reasons, *worst.doubts])
+        if report.verdict is Verdict.CURED:
+            facts = dict.fromkeys([*(fact for each in runs for fact in each.facts), *self._unread_disks()])
+            report.other_cases = [self._other_case(fact, report.steps, seeds) for fact in facts]
+            failed = [each for each in report.other_cases if not each.is_cured]
+            worst.assumptions = [each.assumed for each in failed]
+            report.reasons = [" ".join([f"It is no cure if {each.otherwise}.", *each.run.doubts]) for each in failed]
+            report.verdict = Verdict.INCONCLUSIVE if failed else Verdict.CURED
+
+    def _unread_disks(self) -> Iterator[Fact]:
+        """Any step that removes a copy of a part relies on the other copies."""
+        holders = [each for each in self.waits.table.replicas if each.registered]
+        for each in holders if len(holders) > 1 else ():
+            if each.is_running and not (each.server and each.server.parts is not None):
+                yield Fact(Unknown.LOADED_PARTS, each.name)
+
+    def _other_case(self, fact: Fact, steps: Sequence[Step], seeds: range) -> OtherCase:
+        incident = self._incident(steps, fact)
+        for seed in seeds:
+            found = self._play(incident, steps, seed)
+            if fact.kind is Unknown.LOADED_PARTS:  # the steps are not meant to cure this second fault as well
+                is_cured = found.is_complete and found.verdict is not Verdict.HARMFUL
+            else:
+                is_cured = found.verdict is Verdict.CURED
+            if not is_cured:
+                break
+        return OtherCase(fact, *fact.texts(incident.table, incident.name), found, is_cured)
 
     def record(self, report: Report) -> Recording:
         """Repeat the report's last run for a timeline."""
@@ -143,9 +187,9 @@ class Rehearsal:
         self._play(incident, report.steps or None, chosen.seed if chosen else 1, recording)
         return recording
 
-    def _incident(self, steps: Sequence[Step]) -> Incident:
+    def _incident(self, steps: Sequence[Step], false_fact: Fact | None = None) -> Incident:
         words = (word for step in steps if step.action is Action.SQL for word in re.findall(r"[\w-]+", step.value))
-        return Incident(self.waits, [part for word in words if (part := decode_part(word))])
+        return Incident(self.waits, [part for word in words if (part := decode_part(word))], false_fact)
 
     def _unloadable(self) -> Iterator[str]:
         table = self.waits.table
@@ -212,7 +256,9 @@ class Rehearsal:
         if stage.is_restless:
             obstacles.append("The table was still changing after a simulated day.")
         doubts = _unique([*obstacles, *intervention.doubts])
-        return Run(seed, outcome, failed, _unique(intervention.assumptions), doubts, not obstacles)
+        assumptions = [each.texts(incident.table, incident.name)[0] for each in intervention.facts]
+        assumptions += intervention.assumptions
+        return Run(seed, outcome, failed, _unique(assumptions), doubts, not obstacles, intervention.facts)
 
     def _difference(self, model: Diagnosis, findings: list[Finding], outcome: Outcome) -> str:
         """Return why a run without intervention does not show the real table's stall; "" if it does."""

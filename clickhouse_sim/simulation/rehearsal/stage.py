@@ -14,6 +14,7 @@ from clickhouse_sim.simulation.harness.client import SimulatedClient
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.rehearsal.blocks import rows_in
+from clickhouse_sim.simulation.rehearsal.facts import Fact, Unknown
 from clickhouse_sim.simulation.rehearsal.incident import Incident
 from clickhouse_sim.simulation.rehearsal.obstacles import FailingDisk, Failures
 from clickhouse_sim.simulation.world.disk import SimulatedDisk
@@ -123,11 +124,10 @@ class Stage(SimulatedCluster):
         """Loading is a restart that the real server has not had, so undo what it has reset."""
         for queued in state.queue:
             queued.num_tries = _TRIES_AT_LONGEST_BACKOFF  # the quick first retries are long past
-        disk = self.incident.waits.disks[replica]
         for part in sorted(self.incident.unregistered[replica.name]):
             with suppress(NoNode):
                 await self.session.delete(state.znodes.part(str(part)))
-        for stored in filter(None, map(state.store.get, sorted(disk.absent))):
+        for stored in filter(None, map(state.store.get, sorted(self.incident.absent[replica.name]))):
             await state.store.detach(stored, "absent")
             self.world.images[replica.name].remove(f"{self.folder}/{DETACHED}/absent_{stored.name}")
         if (version := replica.metadata_version) not in (None, self.incident.versions[replica.name]):
@@ -137,7 +137,6 @@ class Stage(SimulatedCluster):
     async def _fill_disk(self, replica: Replica) -> None:
         """A working replica starts with a disk that matches its znodes; `_restore_memory` then separates them."""
         incident, name, image = self.incident, replica.name, self.world.images[replica.name]
-        disk = incident.waits.disks[replica]
         for part in sorted(incident.unregistered[name]):
             await self.set_znode(
                 incident.paths.replica(name).part(str(part)), incident.blocks.image(part).header.to_bytes()
@@ -146,10 +145,10 @@ class Stage(SimulatedCluster):
         if incident.name[0] != DEFAULT_DATABASE:
             await catalog.add(commands.CreateDatabase(incident.name[0]))
         await catalog.add(incident.definition(name))
-        if replica.is_detached:
+        if replica.is_detached or incident.false_fact == Fact(Unknown.TABLE_AT_START, name):
             await catalog.mark_detached(incident.definition(name), detached=True)
         image.make_folder(f"{self.folder}/{DETACHED}")
-        for part in sorted(incident.disks[name] | disk.absent):
+        for part in sorted(incident.disks[name] | incident.absent[name]):
             self.write_part(name, str(part), part)
         for folder, part in incident.detached[name].items():
             self.write_part(name, f"{DETACHED}/{folder}", part)

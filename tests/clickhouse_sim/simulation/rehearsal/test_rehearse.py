@@ -4,7 +4,9 @@ import json
 
 import pytest
 
+from clickhouse_sim.inspector.sources.snapshot import ServerReport, Snapshot
 from clickhouse_sim.inspector.sources.snapshot_file import save
+from replica.protocol.znodes import Host
 from tests.support.inspected import HEAD, Tree, alter, chsim, get, header, merge, mutate
 from tests.support.paths import ROOT
 
@@ -15,12 +17,15 @@ FETCHES_STOPPED = {
     "last_postpone_time": "2023-11-14 22:10:00",
 }
 
+R1_IS_INTACT = {("table-at-start", "r1"), ("stored-parts", "r1")}
+REATTACH = "ALTER TABLE solo DETACH PARTITION tuple(); ALTER TABLE solo ATTACH PARTITION {}"
+
 
 @pytest.fixture
 def rehearse(tmp_path):
     def run(source, *arguments):
-        if isinstance(source, Tree):
-            snapshot, source = source.snapshot(), tmp_path / "snapshot.jsonl"
+        if isinstance(source, Tree | Snapshot):
+            snapshot, source = source.snapshot() if isinstance(source, Tree) else source, tmp_path / "snapshot.jsonl"
             save(snapshot, source)
         result = chsim("rehearse", "--snapshot", source, "--seeds", 1, "--format", "json", *arguments)
         report = json.loads(result.stdout)
@@ -34,6 +39,13 @@ def ranges(report, kind, run="with_intervention"):
     return [(each["partition"], each["first_block"], each["last_block"]) for each in report[run][kind]]
 
 
+def conditions(report):
+    """Return the unknown facts without which the steps are no cure."""
+    found = {(each["kind"], each["replica"]) for each in report["unknown_facts"] if not each["is_cured_otherwise"]}
+    assert (report["verdict"], report["exit_code"]) == (("inconclusive", 3) if found else ("cured", 0))
+    return found
+
+
 def stranded(*parts):
     tree = Tree().parts("r1", *parts).stop("r1")
     for part in parts:
@@ -41,9 +53,10 @@ def stranded(*parts):
     return tree
 
 
-def test_starting_the_replica_is_the_default_and_cures(rehearse):
+def test_starting_the_replica_is_the_default_and_cures_if_it_is_intact(rehearse):
     report = rehearse(stranded("all_1_1_0"))
-    assert (report["verdict"], report["exit_code"]) == ("cured", 0)
+    assert conditions(report) == R1_IS_INTACT
+    assert ranges(report["unknown_facts"][1], "lost", "otherwise") == [("all", 1, 1)]
     assert [(each["action"], each["replica"]) for each in report["steps"]] == [("start", "r1")]
     assert ranges(report, "unavailable", "without_intervention") == [("all", 1, 1)]
     assert not report["without_intervention"]["queues_drain"]
@@ -60,7 +73,59 @@ def test_dropping_the_replica_loses_exactly_its_blocks(rehearse):
 def test_a_replica_that_stays_inactive_is_not_a_cure(rehearse):
     report = rehearse(stranded("all_1_1_0"), "--sql", "SYSTEM RESTART REPLICA t")
     assert (report["verdict"], report["exit_code"], ranges(report, "lost")) == ("not-cured", 1, [])
-    assert rehearse(stranded("all_1_1_0"), "--sql", "SYSTEM SYNC REPLICA t", "--start", "r1")["verdict"] == "cured"
+
+
+@pytest.mark.parametrize(("on_disk", "lost"), [(["all_0_0_0", "all_1_1_0"], []), (["all_0_0_0"], [("all", 1, 1)])])
+def test_the_disk_of_a_stopped_local_replica_is_known(rehearse, on_disk, lost):
+    tree = stranded("all_1_1_0").put("replicas/r1/host", Host("r1", 9009, 9000, "db", "t").to_text())
+    snapshot = tree.snapshot()
+    snapshot.servers = [
+        ServerReport("r1", is_down=True, on_disk=[{"database": "db", "table": "t", "parts": on_disk}])
+    ]
+    report = rehearse(snapshot, "--sql", "SYSTEM SYNC REPLICA t", "--start", "r1")
+    assert (report["exit_code"], ranges(report, "lost")) == (len(lost), lost)
+
+
+def test_a_disk_matters_only_if_no_other_replica_has_its_rows(rehearse):
+    drop = ("--sql", "SYSTEM DROP REPLICA 'r1'")
+    assert conditions(rehearse(Tree().stop("r1"))) == {("table-at-start", "r1")}
+    assert conditions(rehearse(Tree().stop("r1"), *drop)) == {("loaded-parts", "r2")}
+    assert not conditions(
+        rehearse(Tree().stop("r1").report("r2", "parts", name="all_0_0_0", active=1, rows=1), *drop)
+    )
+    assert not conditions(rehearse(Tree(replicas=("r1", "r2", "r3")).stop("r1"), *drop))
+
+
+@pytest.mark.parametrize("partition", ["tuple()", "ALL"])
+def test_a_cure_that_needs_an_empty_detached_directory_is_inconclusive(rehearse, partition):
+    case, sql = CASES / "real-lost-merge-sources-present.jsonl.gz", REATTACH.format(partition)
+    report = rehearse(case, "--sql", sql)
+    assert conditions(report) == {("old-detached-parts", "r1")}
+    (fact,) = report["unknown_facts"]
+    assert "system.detached_parts WHERE database = 's' AND table = 'solo'" in fact["query"]
+    assert fact["otherwise"]["added"]
+    clear = "ALTER TABLE solo DROP DETACHED PARTITION tuple() SETTINGS allow_drop_detached = 1"
+    report = rehearse(case, "--sql", f"{clear}; {sql}")
+    assert (conditions(report), report["with_intervention"]["assumptions"]) == (set(), [])
+
+
+def test_the_terminal_shows_the_other_case_and_the_query():
+    result = chsim("rehearse", "--snapshot", CASES / "real-lost-merge-sources-present.jsonl.gz", "--seeds", 1)
+    assert (result.exit_code, "CURED" in result.stdout) == (3, False)
+    assert all(each in result.stdout for each in ("INCONCLUSIVE", "Added:", "run on r1: SELECT name, reason FROM"))
+
+
+def test_a_listed_detached_directory_settles_the_cure(rehearse):
+    tree = Tree(replicas=("r1",)).parts("r1", "all_1_1_0").queue("r1", get("all_0_1_1"))
+    assert not conditions(rehearse(tree.report("r1", "detached_parts", name="7_0_0_0", partition_id="7")))
+
+
+def test_a_part_to_attach_and_a_definition_are_unknown(rehearse):
+    tree = Tree().behind(**FETCHES_STOPPED)
+    create = "CREATE TABLE t (k UInt64) ENGINE = ReplicatedMergeTree('/tables/01/t', '{replica}') ORDER BY k"
+    assert conditions(rehearse(tree, "--sql", f"DROP TABLE t SYNC; {create}")) >= {("definition", "r2")}
+    sql = "SYSTEM DROP REPLICA 'r1'; ALTER TABLE t ATTACH PART 'all_1_1_0'"
+    assert conditions(rehearse(stranded("all_1_1_0"), "--sql", sql)) >= {("part-to-attach", "r2")}
 
 
 def test_a_part_from_a_backup_duplicates_the_rows_that_detach_and_attach_keep(rehearse):
@@ -68,7 +133,6 @@ def test_a_part_from_a_backup_duplicates_the_rows_that_detach_and_attach_keep(re
     report = rehearse(case, "--sql", "ALTER TABLE solo ATTACH PART 'all_0_2_1'")
     assert (report["exit_code"], ranges(report, "duplicated")) == (1, [("all", 0, 2)])
     assert not report["with_intervention"]["queues_drain"]
-    assert rehearse(case)["verdict"] == "cured"
     report = rehearse(case, "--sql", "ALTER TABLE solo DETACH PARTITION tuple()")
     assert report["with_intervention"]["lost"][0]["note"] == "only in detached/ on r1"
 
@@ -89,7 +153,7 @@ def test_rows_of_a_pending_drop_and_unused_numbers_are_not_lost(rehearse):
     tree.queue("r1", f"{HEAD}drop\n1_0_1_999999999_999999999\n").queue(
         "r1", merge("all_0_0_0", "all_5_5_0", "all_0_5_1")
     )
-    assert rehearse(tree)["verdict"] == "cured"
+    assert conditions(rehearse(tree)) == R1_IS_INTACT
 
 
 def test_a_statement_that_fails_is_not_a_cure(rehearse):
@@ -157,7 +221,8 @@ def test_kill_mutation_selects_by_the_real_command(rehearse, where, verdict):
 def test_an_alter_and_its_mutation_run_when_the_replica_returns(rehearse):
     tree = stranded("all_1_1_0").mutation(alter_version=1).queue("r1", alter(1)).stop("r2").queue("r2", alter(1))
     report = rehearse(tree)
-    assert (report["without_intervention"]["mutations_finish"], report["verdict"]) == (False, "cured")
+    assert not report["without_intervention"]["mutations_finish"]
+    assert conditions(report) == {*R1_IS_INTACT, ("table-at-start", "r2")}
 
 
 def test_attaching_again_is_no_cure_for_a_mutation(rehearse):
@@ -195,6 +260,17 @@ def test_an_insert_between_the_reads_of_parts_and_log_is_not_lost(rehearse):
     assert rehearse(tree.put("log/log-0000000000", get("all_2_2_0")))["verdict"] == "cured"
 
 
+@pytest.mark.parametrize(
+    ("age", "created", "is_lost"), [(7200, 0, True), (7200, 9, True), (1, 3, True), (1, 0, True), (1, 9, False)]
+)
+def test_an_entry_from_before_the_read_of_the_parts_does_not_hide_a_lost_part(rehearse, age, created, is_lost):
+    tree = Tree().behind(**FETCHES_STOPPED).put("replicas/r1/parts", pzxid=5)
+    tree.age = age
+    report = rehearse(tree.put("log/log-0000000000", get("all_2_2_0"), czxid=created))
+    assert ranges(report, "lost") == [("all", 2, 2)] * is_lost
+    assert (report["exit_code"] != 0) == is_lost
+
+
 def test_a_replica_that_may_not_lead_refuses_partition_commands(rehearse):
     tree = Tree().behind(**FETCHES_STOPPED)
     tree.servers["r2"]["replicas"][0]["is_leader"] = 0
@@ -213,7 +289,7 @@ def test_a_running_server_without_the_table_is_known_by_its_other_tables(rehears
 
 def test_the_exception_of_a_source_that_went_offline_is_not_imposed(rehearse):
     tree = Tree().behind(last_exception="Connection refused", **FAILED).stop("r1")
-    assert rehearse(tree)["verdict"] == "cured"
+    assert conditions(rehearse(tree)) == R1_IS_INTACT
 
 
 def test_a_fetch_that_a_stop_has_cancelled_is_not_a_failure(rehearse):
@@ -230,7 +306,9 @@ def test_a_mutation_that_has_just_begun_to_fail_keeps_failing(rehearse):
 
 
 def test_steps_and_entries_of_old_releases_are_translated(rehearse):
-    assert rehearse(CASES / "reported/truncate-offline.jsonl.gz")["verdict"] == "cured"
+    assert {kind for kind, _ in conditions(rehearse(CASES / "reported/truncate-offline.jsonl.gz"))} == {
+        "table-at-start"
+    }
     tree = Tree().put("replicas/r1/parts/all_1_1_0").put("block_numbers/all", cversion=4)
     tree.put("replicas/r1/parts/all_1_1_0/columns", "c").put("replicas/r1/parts/all_1_1_0/checksums", "s")
     report = rehearse(tree)

@@ -1,0 +1,84 @@
+"""The facts that a cure can depend on and that a snapshot does not show."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+from clickhouse_sim.inspector.model.table import Table
+from replica.protocol.quoting import string_literal
+from replica.storage.file_names import escape_for_file_name
+
+
+class Unknown(StrEnum):
+    """The values are those of the output."""
+
+    OLD_DETACHED_PARTS = "old-detached-parts"
+    PART_TO_ATTACH = "part-to-attach"
+    LOADED_PARTS = "loaded-parts"  # of a running replica
+    STORED_PARTS = "stored-parts"  # of a stopped one
+    TABLE_AT_START = "table-at-start"
+    DEFINITION = "definition"
+
+
+# What the first run assumes, the other case, and what tells them apart.
+_TEXTS = {
+    Unknown.OLD_DETACHED_PARTS: (
+        "detached/ on {replica} has no older part of {partition}.",
+        "detached/ on {replica} has an older part of {partition}",
+        "SELECT name, reason FROM system.detached_parts WHERE {where}{in_partition}",
+    ),
+    Unknown.PART_TO_ATTACH: (
+        "{subject} is in detached/ on {replica}, with the rows of its block numbers.",
+        "{subject} is not in detached/ on {replica}",
+        "SELECT name FROM system.detached_parts WHERE {where} AND name = {literal}",
+    ),
+    Unknown.LOADED_PARTS: (
+        "{replica} has the parts that it has registered.",
+        "{replica} lacks parts that it has registered",
+        "SELECT name FROM system.zookeeper WHERE path = {parts} "
+        "AND name NOT IN (SELECT name FROM system.parts WHERE {where})",
+    ),
+    Unknown.STORED_PARTS: (
+        "The disk of {replica} still has the parts that it has registered.",
+        "the disk of {replica} has lost its parts",
+        "ls /var/lib/clickhouse/data/{folder}/",
+    ),
+    Unknown.TABLE_AT_START: (
+        "The server of {replica} is stopped, and attaches the table when it starts.",
+        "{replica} has detached or dropped the table",
+        "SELECT is_readonly, zookeeper_exception FROM system.replicas WHERE {where}",
+    ),
+    Unknown.DEFINITION: (
+        "CREATE TABLE on {replica} has the table's columns, keys, path and replica name.",
+        "CREATE TABLE on {replica} differs from the table in ZooKeeper",
+        "SELECT name, value FROM system.zookeeper WHERE path = {path} AND name IN ('columns', 'metadata')",
+    ),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Fact:
+    """`subject` is a part name or a partition id, where "" stands for all partitions."""
+
+    kind: Unknown
+    replica: str
+    subject: str = ""
+
+    def texts(self, table: Table, default_name: tuple[str, str]) -> tuple[str, str, str]:
+        """Return the assumption as a sentence, the other case as a clause, and the query to run on the replica."""
+        own = next((each.table_name for each in table.replicas if each.name == self.replica), None)
+        name = own or default_name
+        values = {
+            "replica": self.replica,
+            "subject": self.subject,
+            "literal": string_literal(self.subject),
+            "partition": f"partition {self.subject}" if self.subject else "any partition",
+            "in_partition": f" AND partition_id = {string_literal(self.subject)}" * bool(self.subject),
+            "where": f"database = {string_literal(name[0])} AND table = {string_literal(name[1])}",
+            "path": string_literal(table.path),
+            "parts": string_literal(f"{table.path}/replicas/{self.replica}/parts"),
+            "folder": "/".join(map(escape_for_file_name, name)),
+        }
+        assumed, otherwise, query = (each.format_map(values) for each in _TEXTS[self.kind])
+        return assumed, otherwise, query
