@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from clickhouse_sim.inspector.diagnosis.wording import listed
+from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Replica, ServerState, Table
+from replica.protocol.log_entry import MERGE_TYPES
 from replica.protocol.part_name import PartName
 
 STUCK_AFTER_SECONDS = 300.0
@@ -40,7 +42,8 @@ class Cause:
     """The root of a wait. `kind` is a key of remedies/*.toml, and `replica` is where to act.
 
     `chain` has the clauses that lead from the waiting entry to the root, and `depth` their number before shortening.
-    `mutation` is the id of the mutation to cancel. `values` fill in the remedy.
+    `mutation` is the id of the mutation to cancel. `values` fill in the remedy. `server_text` is the postpone reason
+    or exception behind the cause. `others` are further causes, each of which would block the entry alone.
     """
 
     kind: str
@@ -51,19 +54,54 @@ class Cause:
     depth: int = 0
     mutation: str = ""
     values: Mapping[str, object] = field(default_factory=dict, hash=False)
+    server_text: str = ""
+    others: tuple[Cause, ...] = ()
+    part: PartName | None = None  # set by `needing`
+
+    @property
+    def each(self) -> tuple[Cause, ...]:
+        """This cause and its `others`, as separate causes."""
+        return (replace(self, others=()), *self.others) if self.others else (self,)
+
+    @property
+    def summary(self) -> tuple[tuple[str, str, Verdict], ...]:
+        """Equal for causes that are reported together."""
+        return tuple((each.kind, each.replica, each.verdict) for each in (self, *self.others))
+
+    def together_with(self, causes: Iterable[Cause | None]) -> Cause:
+        """Add those of `causes` that are stuck, once for each kind and replica."""
+        found = {(each.kind, each.replica): each for each in self.each}
+        for each in (each for cause in causes if cause for each in cause.each):
+            if each.verdict is Verdict.STUCK:
+                found.setdefault((each.kind, each.replica), each)
+        return replace(self, others=tuple(found.values())[1:]) if len(found) > 1 else self
 
     def through(self, clause: str) -> Cause:
         rest = self.chain
         if len(rest) >= _LONGEST_CHAIN:
             rest = ("leads through other entries to one", rest[-1])
-        return replace(self, chain=(clause, *rest), depth=self.depth + 1)
+        others = tuple(each.through(clause) for each in self.others)
+        return replace(self, chain=(clause, *rest), depth=self.depth + 1, others=others)
+
+    def needing(self, part: PartName) -> Cause:
+        """Return the cause for an entry that needs a part which is missing for this reason."""
+        return replace(self.through(f"needs part {part}"), part=part)
 
     def sentence(self, subject: str) -> str:
         return f"{', which '.join([subject, *self.chain])}. {self.root}"
 
 
+Follow = Callable[[Replica, DecodedEntry], Cause]
+"""Returns the cause of an entry in a replica's queue."""
+
+
 def worst(causes: list[Cause]) -> Cause:
-    return min(causes, key=lambda cause: cause.verdict.rank)
+    """Return the worst cause, together with the others."""
+    return min(causes, key=lambda cause: cause.verdict.rank).together_with(causes)
+
+
+def is_late(table: Table, entry: DecodedEntry, stuck_after: float) -> bool:
+    return table.age(entry.time) >= stuck_after * (MERGE_PATIENCE if entry.type in MERGE_TYPES else 1)
 
 
 def stuck_if(condition: bool) -> Verdict:

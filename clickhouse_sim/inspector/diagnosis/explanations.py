@@ -60,12 +60,13 @@ _EVERYTHING = Question()
 
 
 def explain(waits: Waits, question: Question = _EVERYTHING) -> list[Explanation]:
-    """Return the explanations, the worst first."""
+    """Return the explanations, the worst first. An entry with several causes is in the explanation of each."""
     groups: dict[tuple[Replica, str, str], list[_Wait]] = defaultdict(list)
     for replica in waits.table.replicas:
         if question.replica in (None, replica.name):
             for subject, cause in _waits(waits, replica, question):
-                groups[replica, cause.kind, cause.replica].append((subject, cause))
+                for each in cause.each:
+                    groups[replica, each.kind, each.replica].append((subject, each))
     found = (_explanation(waits.table, replica, group) for (replica, _, _), group in groups.items())
     return sorted(found, key=lambda each: each.verdict.rank)
 

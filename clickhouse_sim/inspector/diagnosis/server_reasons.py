@@ -23,6 +23,8 @@ STUCK_TRIES = 10
 _PROGRESS_PATIENCE = 6
 INTERSECTS = r"Part \S+( \(state \w+\))? intersects "
 
+_TTL_SLOTS = re.compile(r"already executing, maximum ([0-9]+)")
+
 _STOPPED = {
     "fetches-stopped": "fetches are cancelled|Fetching of part was cancelled",
     "merges-stopped": "merges and mutations are cancelled",
@@ -65,6 +67,11 @@ def latest_reason(row: Row) -> tuple[str, bool]:
     return exception, bool(exception)
 
 
+def lacks_source(cause: Cause) -> bool:
+    """Whether the server says that it found no replica to fetch from."""
+    return NO_SOURCE in cause.server_text
+
+
 def own_failure(row: Row) -> str:
     """Return the entry's exception, unless it only reflects SYSTEM STOP, a limit or a missing source."""
     text, is_exception = latest_reason(row)
@@ -83,23 +90,24 @@ def reported_cause(replica: str, entry_type: str, row: Row, is_overdue: bool) ->
         return Cause("executing", Verdict.WAITING, replica, f"{replica} is executing it.")
     if not text:
         return None
+    root = f"{replica} reports: {shown}."
     if stopped or throttled:
-        return Cause(stopped or throttled, stuck_if(bool(stopped)), replica, f"{replica} reports: {shown}.")
+        return Cause(stopped or throttled, stuck_if(bool(stopped)), replica, root, server_text=text)
     if is_exception:
         is_mutating = entry_type == "MUTATE_PART" and NO_SOURCE not in text
         other = "entry-cannot-succeed" if _PERMANENT.search(text) else "entry-failing"
         kind = _kind(_FAILING, text) or ("mutation-failing" if is_mutating else other)
         root = f"{replica} made {counted(row['num_tries'], 'attempt')} and got: {shown}."
-        return Cause(kind, stuck_if(keeps_failing or is_overdue), replica, root)
+        return Cause(kind, stuck_if(keeps_failing or is_overdue), replica, root, server_text=text)
     kind = "postponed"
     if "greater than the current maximum" in text:
         kind = "mutation-too-large" if entry_type == "MUTATE_PART" else "merge-too-large"
-    return Cause(kind, stuck_if(is_overdue), replica, f"{replica} reports: {shown}.")
+    return Cause(kind, stuck_if(is_overdue), replica, root, server_text=text)
 
 
 def ttl_pool_cause(table: Table, replica: Replica, cause: Cause) -> Cause:
     """Refine an overdue wait for a slot that nothing will free. The counter is server-wide (MergeList.h)."""
-    if cause.root.endswith("maximum 0."):
+    if (slots := _TTL_SLOTS.search(cause.server_text)) and int(slots[1]) == 0:
         return replace(cause, kind="ttl-merges-disabled", verdict=Verdict.STUCK)
     reports = (each for each in table.snapshot.servers if replica.server and each.name == replica.server.server)
     merges = next((each.rows.get("merges") for each in reports), None)

@@ -8,12 +8,12 @@ ClickHouse: StorageReplicatedMergeTree.cpp (`tryCreateZeroCopyExclusiveLock`, `l
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 
-from clickhouse_sim.inspector.diagnosis.causes import MERGE_PATIENCE, Cause, Verdict, stuck_if
+from clickhouse_sim.inspector.diagnosis.causes import MERGE_PATIENCE, Cause, Follow, Verdict, stuck_if
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
-from clickhouse_sim.inspector.diagnosis.server_reasons import NO_SOURCE
+from clickhouse_sim.inspector.diagnosis.server_reasons import lacks_source
 from clickhouse_sim.inspector.diagnosis.wording import duration, label, listed
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Replica, Table
@@ -60,11 +60,11 @@ class ZeroCopyLocks:
         replica: Replica,
         entry: DecodedEntry,
         reported: Cause | None,
-        follow: Callable[[Replica, DecodedEntry], Cause],
+        follow: Follow,
     ) -> Cause | None:
         """Return the cause of a merge or part mutation that waits for a lock. `follow` explains an entry."""
-        is_postponed = reported is not None and _POSTPONED in reported.root
-        has_own_cause = reported is not None and not is_postponed and NO_SOURCE not in reported.root
+        is_postponed = reported is not None and _POSTPONED in reported.server_text
+        has_own_cause = reported is not None and not is_postponed and not lacks_source(reported)
         if entry.type not in MERGE_TYPES or has_own_cause:
             return None
         lock = self._exclusive.get(entry.new_part)

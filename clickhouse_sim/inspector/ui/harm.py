@@ -133,11 +133,11 @@ def _blocked(diagnosis: Diagnosis) -> dict[tuple[str, str, str], set[Work]]:
     for waits in diagnosis.waits:
         path = waits.table.path
         for wait in (each for replica in waits.table.replicas for each in pending(waits, replica)):
-            if wait.cause.verdict is not Verdict.WAITING:
+            for cause in (each for each in wait.cause.each if each.verdict is not Verdict.WAITING):
                 is_mutation = isinstance(wait.subject, Mutation)
                 work = Work("mutations" if is_mutation else "entries", path, wait.replica.name, wait.name)
-                for name in (wait.replica.name, wait.cause.replica, ""):
-                    blocked[path, wait.cause.kind, name].add(work)
+                for name in (wait.replica.name, cause.replica, ""):
+                    blocked[path, cause.kind, name].add(work)
                 if is_mutation:
                     blocked[path, "mutation-stuck", wait.replica.name].add(work)
     for each in diagnosis.ddl_problems:

@@ -81,7 +81,8 @@ def entries_view(waits: Waits, replica: str, cause: str, query: str, page: int) 
     kept = [
         each
         for each in everything
-        if replica in ("", each.replica.name) and cause in ("", each.cause.kind) and matches(*wait_texts(each))
+        if replica in ("", each.replica.name) and matches(*wait_texts(each))
+        if not cause or any(own.kind == cause for own in each.cause.each)
     ]
     kept.sort(key=lambda each: each.cause.verdict.rank)
     explanations = explain(waits, Question(replica or None)) if cause else []
@@ -90,7 +91,7 @@ def entries_view(waits: Waits, replica: str, cause: str, query: str, page: int) 
         "name": table.name,
         "time": table.snapshot.time,
         "replicas": [each.name for each in table.replicas],
-        "causes": sorted({each.cause.kind for each in everything}),
+        "causes": sorted({own.kind for each in everything for own in each.cause.each}),
         "is_complete": table.is_complete,
         "remedies": [asdict(each) for each in explanations if each.cause == cause and each.remedy],
         "entries": paged(kept, page, _wait),
@@ -100,7 +101,13 @@ def entries_view(waits: Waits, replica: str, cause: str, query: str, page: int) 
 def wait_texts(wait: Wait) -> tuple[str, ...]:
     """Return the name, type and part, followed by the other texts that a filter searches."""
     row = _subject(wait.subject)
-    return row["name"], row["type"], row["part"], row["detail"], wait.cause.kind, wait.cause.root
+    return (
+        row["name"],
+        row["type"],
+        row["part"],
+        row["detail"],
+        *(f"{each.kind} {each.root}" for each in wait.cause.each),
+    )
 
 
 def znode_view(snapshot: Snapshot, path: str) -> Row:
@@ -166,7 +173,9 @@ def _wait(wait: Wait) -> Row:
         "replica": replica.name,
         "verdict": cause.verdict,
         "cause": cause.kind,
-        "reason": sentence(replica, subject, cause) if cause.chain else cause.root,
+        "reason": " Also: ".join(
+            sentence(replica, subject, each) if each.chain else each.root for each in cause.each
+        ),
     }
 
 

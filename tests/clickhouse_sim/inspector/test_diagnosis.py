@@ -197,6 +197,64 @@ def test_the_oldest_mutation_of_a_failing_entry_is_named(block, ending):
     assert "KILL MUTATION WHERE database = 'db' AND table = 't' AND mutation_id = '0000000000'" in found.remedy
 
 
+def reporting(reason):
+    return {"postpone_reason": f"because {reason} are cancelled now", "last_postpone_time": "2023-11-14 22:10:00"}
+
+
+def dead_source(**reported):
+    return Tree().behind(**reported).stop("r1")
+
+
+NO_HOLDER, STOPPED = "part-on-inactive-replica", "fetches-stopped"
+SEVERAL_CAUSES = {
+    "a dead source and a stop": (dead_source(**reporting("fetches")), 0, [NO_HOLDER, STOPPED]),
+    "a stop that another entry reports": (
+        dead_source(last_exception="No active replica has part").queue(
+            "r2", get("all_0_0_0"), **reporting("fetches")
+        ),
+        0,
+        [NO_HOLDER, STOPPED],
+    ),
+    "a merge behind both, with its own stop": (
+        dead_source(**reporting("fetches")).queue("r2", MERGE, **reporting("merges and mutations")),
+        1,
+        [NO_HOLDER, STOPPED, "merges-stopped"],
+    ),
+    "a dead source and a full disk": (
+        dead_source(last_exception="Cannot reserve 1 GiB", num_tries=50),
+        0,
+        [NO_HOLDER, "disk-full"],
+    ),
+    "one source offline and one lost": (
+        dead_source().queue("r2", get("all_2_2_0")).queue("r2", merge("all_1_1_0", "all_2_2_0", "all_1_2_1")),
+        2,
+        [NO_HOLDER, "part-lost"],
+    ),
+    "an inactive replica and its source": (dead_source().stop("r2"), 0, ["replica-inactive", NO_HOLDER]),
+    "a symptom is no cause": (dead_source(last_exception="Connection refused", num_tries=50), 0, [NO_HOLDER]),
+    "an available source is no cause": (Tree().behind().stop("r2"), 0, ["replica-inactive"]),
+}
+
+
+@pytest.mark.parametrize("name", SEVERAL_CAUSES)
+def test_every_cause_of_an_entry_is_listed(name):
+    tree, number, expected = SEVERAL_CAUSES[name]
+    found = tree.why(entry=f"queue-{number:010}")
+    assert sorted(each.cause for each in found) == sorted(expected)
+    assert all(each.remedy and each.verdict == "stuck" for each in found)
+    assert {each.kind for each in tree.check()} >= set(expected) - {NO_HOLDER}
+
+
+def test_a_mutation_has_all_causes_of_its_entries():
+    found = dead_source(**reporting("fetches")).mutation().why(replica="r2", mutation="0000000000")
+    assert [each.cause for each in found] == [NO_HOLDER, STOPPED]
+
+
+def test_an_entry_that_was_never_copied_does_not_hide_a_lost_part():
+    found = Tree(replicas=["r1"]).put("log/log-0000000000", get("all_1_1_0")).check()
+    assert {each.kind for each in found} >= {"log-not-copied", "part-lost"}
+
+
 def test_entries_are_grouped_under_their_root():
     (found,) = Tree().behind().queue("r2", MERGE).stop("r1").why(replica="r2")
     assert found.explanation == (
