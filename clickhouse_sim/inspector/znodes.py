@@ -116,7 +116,7 @@ async def is_waited_for(session: Reader, table_path: str, replica: str) -> bool:
 
 
 async def shown(session: Reader, path: str, watch: Watch | None = None) -> tuple[bytes, Stat]:
-    """As `get`, without the credentials in a DDL task and in its errors."""
+    """As `get`, without the credentials in DDL tasks, their errors, definitions and mutations."""
     data, stat = await session.get(path, watch)
     task = None
     if task_of(path) not in ("", path):

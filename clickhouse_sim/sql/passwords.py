@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from itertools import pairwise
 
 from clickhouse_sim.access.redaction import HIDDEN, redacted
 from clickhouse_sim.sql.script import tokens
@@ -14,6 +15,8 @@ _TAKES_CREDENTIALS = re.compile(
     r"|azure\w+|iceberg\w*|deltaLake\w*|hudi|dataLakeCatalog|disk|(aes_|try)?(en|de)crypt(_mysql)?|hmac)(Cluster)?",
     re.IGNORECASE,
 )
+_TAKES_NAMES = re.compile(r"(materialized)?(postgresql|mysql)|mongodb|redis", re.IGNORECASE)
+_NAME = re.compile(r'[\w`"]')
 
 
 def is_secret(name: str) -> bool:
@@ -24,22 +27,31 @@ def without_passwords(sql: str) -> str:
     """Return the statement with `HIDDEN` for each value that may be a credential.
 
     Those are all strings after IDENTIFIED, in a named collection and in the arguments of functions and engines that
-    take credentials, the value after a name such as `password`, and the password in a URL.
+    take credentials, the value after a name such as `password`, and the password in a URL. External databases and
+    dictionary sources also take a name or a number for a string. Raises SqlSyntaxError for an unclosed quote.
     """
     pieces, position, depth, secret_depth, hides_rest = [], 0, 0, 0, False
-    before, previous = "", ""
-    for token in tokens(sql):
+    before, previous, in_source, commas = "", "", False, None
+    for token, following in pairwise([*tokens(sql), None]):
+        assert token is not None
         word = token[0]
         depth += (word == "(") - (word == ")")
         if depth < secret_depth:
-            secret_depth = 0
+            secret_depth, commas = 0, None
         elif word == "(" and not secret_depth and _TAKES_CREDENTIALS.fullmatch(previous):
-            secret_depth = depth
+            secret_depth, commas = depth, 0 if _TAKES_NAMES.fullmatch(previous) else None
+        elif word == "," and commas is not None and depth == secret_depth:
+            commas += 1
         hides_rest |= word.upper() in ("IDENTIFIED", "COLLECTION")
+        in_source |= word == "(" and previous.upper() == "SOURCE"
         is_named = is_secret(before if previous == "=" else previous)
         is_string = word[0] == "'" or token["tag"] is not None
-        if (is_string or token["parameter"] or (is_named and (word.isdigit() or word[0] == '"'))) and (
-            is_named or hides_rest or secret_depth
+        # No engine takes a credential before its third argument.
+        is_argument = (commas or 0) >= 2 and previous == "," and following is not None and following[0] in ",)"
+        is_value = is_named and (in_source or (previous == "=" and (hides_rest or secret_depth)))
+        if ((is_argument or is_value) and _NAME.match(word)) or (
+            (is_string or token["parameter"] or (is_named and (word.isdigit() or word[0] == '"')))
+            and (is_named or hides_rest or secret_depth)
         ):
             pieces += [sql[position : token.start()], f"'{HIDDEN}'"]
             position = token.end()

@@ -12,6 +12,7 @@ from clickhouse_sim.access.redaction import HIDDEN, redacted
 from clickhouse_sim.inspector.sources.shapes import TASK
 from clickhouse_sim.inspector.sources.snapshot import Node, Snapshot, Structure, child_of
 from clickhouse_sim.sql.passwords import without_passwords
+from replica.api.errors import SqlSyntaxError
 from replica.protocol.quoting import escape
 
 _TOKEN = re.compile(
@@ -30,15 +31,23 @@ _SECRET_NAME = re.compile(r"(\w+_)?(password|secret|token|key_id|access_key)")
 _ESCAPE = re.compile(r"\\(.)", re.DOTALL)
 _ESCAPED = {"n": "\n", "t": "\t", "r": "\r", "0": "\0", "b": "\b", "f": "\f"}
 _PLAIN_LINE = re.compile(r"(version|hosts|initiator): ")
+# Keeper can hold the tables of a Replicated database, named collections, users and functions.
+_DEFINITION = re.compile(rb"\s*(CREATE|ATTACH)\s", re.IGNORECASE)
+_HAS_EXPRESSIONS = re.compile(r".*/(mutations/[0-9]+|columns|metadata|(log|queue)-[0-9]+)")
 _SHORTEST_SOUGHT = 4  # a shorter value also occurs in the ordinary words of an error
 
 
 def hide_secrets(snapshot: Snapshot) -> None:
-    """Rewrite the tasks, their errors, and the table definitions of Replicated databases."""
+    """Rewrite the tasks, their errors, stored definitions and mutation commands."""
 
     def children(path: str) -> list[str]:
         return [child_of(path, name) for name in snapshot.nodes.get(path, Node()).children]
 
+    for path, node in snapshot.nodes.items():
+        if node.data and _DEFINITION.match(node.data):
+            _rewrite(node, without_secrets(node.text, set()))
+        elif node.data and "/mutations/" in path:
+            node.data = shown_znode(path, node.data, None)
     for path, structure in snapshot.structures.items():
         if structure is Structure.DATABASE:
             for table in children(child_of(path, "metadata")):
@@ -53,12 +62,15 @@ def hide_secrets(snapshot: Snapshot) -> None:
 
 def shown_znode(path: str, data: bytes, task: bytes | None) -> bytes:
     """Return a znode's data for display. `task` is the data of `task_of(path)`, if it could be read."""
+    if not task_of(path) and _DEFINITION.match(data):
+        text = data.decode(errors="surrogateescape")
+        return _shown_sql(text).encode(errors="surrogateescape")
+    if task_of(path) == path or _HAS_EXPRESSIONS.fullmatch(path):
+        lines = data.decode(errors="surrogateescape").split("\n")
+        shown = (_shown_line(line) if task_of(path) or "(" in line else line for line in lines)
+        return "\n".join(shown).encode(errors="surrogateescape")
     if not task_of(path):
         return data
-    if task_of(path) == path:
-        text = data.decode(errors="replace")
-        lines = [_shown_line(line) for line in text.split("\n")]
-        return data if lines == text.split("\n") else "\n".join(lines).encode()
     code, newline, message = data.partition(b"\n")
     may_quote_secret = task is None or shown_znode(task_of(path), task, None) != task
     return code + newline + HIDDEN.encode() if message and may_quote_secret else data
@@ -71,10 +83,19 @@ def task_of(path: str) -> str:
 
 
 def _shown_line(line: str) -> str:
+    if line.startswith("settings: "):
+        return without_secrets(line, set())
+    text = unescaped(line)
+    hidden = text if _PLAIN_LINE.match(line) else _shown_sql(text)
+    return line if hidden == text else escape(hidden)
+
+
+def _shown_sql(sql: str) -> str:
     """Unlike a snapshot, which is passed on, this keeps the strings that cannot be credentials."""
-    text = line if line.startswith("settings: ") else unescaped(line)
-    hidden = text if _PLAIN_LINE.match(line) else without_passwords(text)
-    return line if hidden == text else hidden if text == line else escape(hidden)
+    try:
+        return without_passwords(sql)
+    except SqlSyntaxError:
+        return without_secrets(sql, set())
 
 
 def without_secrets(sql: str, found: set[str]) -> str:
