@@ -15,6 +15,7 @@ from clickhouse_sim.cli.output.diagnoses import print_explanations, print_findin
 from clickhouse_sim.cli.output.messages import counted, narrate
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cli.output.screen import write
+from clickhouse_sim.inspector.diagnosis.coverage import gaps
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.explanations import Question
 from clickhouse_sim.inspector.diagnosis.findings import Severity, exit_code
@@ -103,6 +104,7 @@ def show_why(table: str | None, question: Question, stuck_after: float, origin: 
     if diagnosis.has_ddl or diagnosis.send_queues:  # then it is no fault that there are no tables
         unread = [note for note in unread if note in {each.evidence for each in findings}]
     unread += (each.evidence for each in diagnosis.ddl_problems if each.kind == "unreadable")
+    unread += (each.evidence for each in gaps(diagnosis.snapshot, diagnosis.tables))
     unread += unregistered_notes(diagnosis.snapshot, diagnosis.tables, question.replica)
     notes = [*unread, *_whereabouts(diagnosis.tables, question)]
     if explanations:

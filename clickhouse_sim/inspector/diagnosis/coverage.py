@@ -1,11 +1,22 @@
-"""What was seen, or may exist, but was not checked."""
+"""What was seen, or may exist, but was not checked.
+
+`gaps` are what the check should have covered and could not, so they are findings. `unchecked` is what it does not
+cover by design, by the user's selection, or because the release has no such thing.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import suppress
+from urllib.parse import urlsplit
+
+from clickhouse_sim.inspector.diagnosis.advice import advice
+from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity, finding
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.shards import send_queues
-from clickhouse_sim.inspector.sources.discovery import TableName
-from clickhouse_sim.inspector.sources.snapshot import Row, Snapshot, Structure
+from clickhouse_sim.inspector.model.table import Table
+from clickhouse_sim.inspector.sources.discovery import TableName, is_below, is_named
+from clickhouse_sim.inspector.sources.snapshot import Row, Snapshot, Structure, name_of
 
 _NAMES = {
     Structure.DDL_QUEUE: "the DDL queue",
@@ -15,6 +26,44 @@ _NAMES = {
     Structure.KEEPER_MAP: "KeeperMap tables",
     Structure.OTHER: "other znodes",
 }
+# A fault can show in these alone. The other optional tables refine a finding that the znodes give.
+_NEEDED = ("parts", "detached_parts", "distribution_queue")
+
+
+def gaps(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
+    """Report the tables whose state the source should have shown and did not."""
+
+    def unknown(kind: str, path: str, evidence: str) -> Finding:
+        return Finding(Severity.UNKNOWN, kind, "", path, "", evidence, *advice(kind))
+
+    for server in snapshot.servers:
+        for name in (name for name in _NEEDED if name in server.unread):
+            evidence = f"Cannot read system.{name} on {server.name}: {server.unread[name].rstrip('.')}."
+            yield unknown("system-table-unreadable", "", evidence)
+    scope = snapshot.scope or "/"
+    for path in snapshot.paths(Structure.SHARED_MERGE_TREE):
+        if is_below(path, scope) or is_named([("", name_of(path))], scope.rpartition(".")[2]):
+            yield unknown("table-not-checked", path, f"{path} is a SharedMergeTree table, which cannot be checked.")
+    yield from _unlisted(snapshot, tables)
+
+
+def _unlisted(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
+    """Report active replicas that their server does not list. It shows a user only the tables granted to it."""
+    placed = [(table, each, host) for table in tables for each in table.replicas if (host := table.host(each))]
+    servers = {(host.host, host.port): each.server.server for _, each, host in placed if each.server}
+    for report in (each for each in snapshot.servers if each.rows and each.name not in servers.values()):
+        # A server with replicas of other names only shares the machine.
+        names = {row["replica_name"] for row in report.rows.get("replicas", ())}
+        with suppress(ValueError):
+            machine = urlsplit(report.name).hostname
+            own = {(host.host, host.port): each.name for _, each, host in placed if host.host == machine}
+            if len(own) == 1 and (not names or names & set(own.values())):
+                servers.setdefault(min(own), report.name)
+    for table, each, host in placed:
+        is_steady = each.is_active and "" not in table.changed(each)
+        if is_steady and not each.server and (server := servers.get((host.host, host.port))):
+            evidence = f"{each.name} is active, but system.replicas on its server, {server}, does not list the table."
+            yield finding(Severity.UNKNOWN, "table-not-listed", table, each.name, evidence)
 
 
 def unchecked(snapshot: Snapshot) -> list[str]:
@@ -34,6 +83,11 @@ def unchecked(snapshot: Snapshot) -> list[str]:
         phrases += [f"{listed(absent)}, which the file does not record"] * bool(absent)
     if unread := [each.name for each in snapshot.servers if each.rows and "distribution_queue" not in each.rows]:
         phrases.append(f"the send queues of {listed(unread)}")
+    for each in snapshot.servers:
+        if names := [f"system.{name}" for name in each.unread if name not in _NEEDED]:
+            phrases.append(f"{listed(names)} on {each.name}")
+    if unread := [each.name for each in snapshot.servers if each.rows and "parts" not in each.rows]:
+        phrases.append(f"the parts on the disks of {listed(unread)}")
     selected = {each.table_name for each in send_queues(snapshot)}
     waiting = {
         name for name, row in _rows(snapshot, "distribution_queue") if row["data_files"] + row["broken_data_files"]

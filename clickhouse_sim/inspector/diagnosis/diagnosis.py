@@ -14,7 +14,7 @@ from clickhouse_sim.inspector.diagnosis import (
 )
 from clickhouse_sim.inspector.diagnosis.advice import advice
 from clickhouse_sim.inspector.diagnosis.causes import STUCK_AFTER_SECONDS, reported_reason
-from clickhouse_sim.inspector.diagnosis.coverage import unchecked
+from clickhouse_sim.inspector.diagnosis.coverage import gaps, unchecked
 from clickhouse_sim.inspector.diagnosis.database_checks import database_problems
 from clickhouse_sim.inspector.diagnosis.ddl_checks import queue_problems
 from clickhouse_sim.inspector.diagnosis.ddl_problems import with_stalled_table
@@ -102,6 +102,7 @@ class Diagnosis:
         found += filter(None, (each.finding() for each in self.shard_problems))
         found += topology_checks.split_shards(self.snapshot, self.tables)
         found += unregistered(self.snapshot, self.tables)
+        found += gaps(self.snapshot, self.tables)
         found += disk_checks.non_replicated(self.snapshot)
         has_others = self.has_ddl or self.send_queues
         found += (each for each in source_findings(self.snapshot) if each.kind != "no-tables" or not has_others)

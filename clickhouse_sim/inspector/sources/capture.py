@@ -65,7 +65,7 @@ async def locate(reader: Reader, scope: str) -> Snapshot:
     """Return a snapshot without znodes of what a table name, a path, or "" for everything selects."""
     now, root = time.time(), (scope.rstrip("/") if scope.startswith("/") else "") or "/"
     found = await search(reader, root)
-    tables = await select_tables(reader, found.tables, scope)
+    tables = await select_tables(reader, found.tables, scope, found.unsearched)
     logs = [path for path, each in found.structures.items() if each in (Structure.DDL_QUEUE, Structure.DATABASE)]
     return Snapshot(
         now,

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Awaitable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import TypeVar
 
 from clickhouse_sim.inspector.sources.readers import Reader, concurrently
 from clickhouse_sim.inspector.sources.shapes import TASK, is_table, may_be_dropped_table, structure_of
@@ -19,6 +20,7 @@ MAX_CHILDREN = 500_000
 """Listing a larger directory can stall a coordinator."""
 
 TableName = tuple[str, str]
+T = TypeVar("T")
 
 _DATABASE = frozenset(("log", "metadata", "replicas", "max_log_ptr", "counter"))
 _KEEPER_MAP = frozenset(("tables", "dropped", "drop_lock_version"))
@@ -116,17 +118,23 @@ def _ancestors(paths: Iterable[str]) -> set[str]:
     return found
 
 
-async def select_tables(reader: Reader, paths: list[str], wanted: str) -> list[str]:
-    """Select by path prefix, or by the name on any replica, or failing that by the last path component."""
+async def select_tables(
+    reader: Reader, paths: list[str], wanted: str, unnamed: dict[str, str] | None = None
+) -> list[str]:
+    """Select by path prefix, or by the name on any replica, or failing that by the last path component.
+
+    `unnamed` gets the other tables whose names could not be read, each with the reason. They may be further shards.
+    """
     if not wanted or wanted.startswith("/"):
         return [path for path in paths if is_below(path, wanted)]
-    names = await concurrently(lambda path: _names(reader, path), paths)
-    named = [path for path, found in zip(paths, names, strict=True) if is_named(found, wanted)]
-    return named or [
-        path
-        for path, found in zip(paths, names, strict=True)
-        if name_of(path) == (wanted if found else wanted.rpartition(".")[2])
+    refusals: dict[str, str] = {}
+    names = dict(zip(paths, await concurrently(lambda path: _names(reader, path, refusals), paths), strict=True))
+    selected = [path for path, found in names.items() if is_named(found, wanted)] or [
+        path for path, found in names.items() if name_of(path) == (wanted if found else wanted.rpartition(".")[2])
     ]
+    if unnamed is not None:
+        unnamed |= {path: refusals[path] for path in sorted(refusals) if not names[path] and path not in selected}
+    return selected
 
 
 def is_below(path: str, prefix: str) -> bool:
@@ -151,10 +159,16 @@ def name_in_host(text: str) -> TableName | None:
         return None
 
 
-async def _names(reader: Reader, path: str) -> list[TableName]:
-    hosts = []
-    with suppress(RequestRefused):
-        for replica in await reader.children(f"{path}/replicas"):
-            with suppress(RequestRefused):
-                hosts.append((await reader.get(f"{path}/replicas/{replica}/host"))[0])
-    return [name for host in hosts if (name := name_in_host(host.decode(errors="replace")))]
+async def _names(reader: Reader, path: str, refusals: dict[str, str]) -> list[TableName]:
+    async def readable(request: Awaitable[T]) -> T | None:
+        try:
+            return await request
+        except NoNode:
+            return None
+        except RequestRefused as refusal:
+            refusals[path] = refusal.meaning
+            return None
+
+    replicas = await readable(reader.children(f"{path}/replicas")) or ()
+    hosts = [await readable(reader.get(f"{path}/replicas/{replica}/host")) for replica in replicas]
+    return [name for host in hosts if host and (name := name_in_host(host[0].decode(errors="replace")))]

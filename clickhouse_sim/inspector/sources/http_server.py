@@ -6,8 +6,10 @@ import base64
 import http.client
 import json
 import os
+import re
 import ssl
 from contextlib import closing
+from dataclasses import replace
 from urllib.parse import quote, unquote, urlencode, urlsplit
 
 from clickhouse_sim.access.redaction import redacted
@@ -29,6 +31,7 @@ _TIMEOUT_SECONDS = 20
 # The selected columns need no access to the parts' files, and the server filters by engine before it lists parts.
 _CONDITIONS = {"parts": " WHERE engine LIKE 'Replicated%'"}
 _MOST_PARTS = 500_000
+_UNKNOWN_TABLE = re.compile(r"Code: 60\b")
 
 
 class _QueryFailed(Exception):
@@ -59,7 +62,8 @@ class HttpServer:
         """A server that cannot be queried gives a report with an error."""
         try:
             with closing(self._connect()) as connection:
-                return server_report(self.name, self._tables(connection))
+                unread: dict[str, str] = {}
+                return replace(server_report(self.name, self._tables(connection, unread)), unread=unread)
         except (OSError, http.client.HTTPException, _QueryFailed) as error:
             return ServerReport(self.name, error=redacted(str(error)))
         except (ValueError, KeyError, TypeError):
@@ -70,10 +74,20 @@ class HttpServer:
             return http.client.HTTPSConnection(self._host, self._port, timeout=_TIMEOUT_SECONDS, context=self._tls)
         return http.client.HTTPConnection(self._host, self._port, timeout=_TIMEOUT_SECONDS)
 
-    def _tables(self, connection: http.client.HTTPConnection) -> dict[str, list[Row]]:
-        tables = {table: rows for table in CLICKHOUSE_COLUMNS if (rows := self._rows(connection, table)) is not None}
+    def _tables(self, connection: http.client.HTTPConnection, unread: dict[str, str]) -> dict[str, list[Row]]:
+        """Add to `unread` each optional table that the server has but does not return, with the reason."""
+        tables = {}
+        for table in CLICKHOUSE_COLUMNS:
+            try:
+                tables[table] = self._rows(connection, table)
+            except (_QueryFailed, TimeoutError) as error:
+                if table in REQUIRED:
+                    raise
+                connection.close()  # a response may be pending; the next request reconnects
+                if not _UNKNOWN_TABLE.search(str(error)):
+                    unread[table] = redacted(str(error)) or "timed out"
         # If a table was renamed, exchanged or restarted meanwhile, its name may have no parts or those of another.
-        if "parts" in tables and _names(tables["replicas"]) - _names(self._rows(connection, "replicas") or []):
+        if "parts" in tables and _names(tables["replicas"]) - _names(self._rows(connection, "replicas")):
             del tables["parts"]
         if "detached_parts" in tables:
             replicated = {name[:2] for name in _names(tables["replicas"])}
@@ -110,16 +124,15 @@ class HttpServer:
             connection.close()  # a response may be pending; the next request reconnects
             return None
 
-    def _rows(self, connection: http.client.HTTPConnection, table: str) -> list[Row] | None:
-        """Return None for an optional table that cannot be read or is too large."""
-        run = self._query if table in REQUIRED else self._optional
-        if (described := run(connection, f"DESCRIBE TABLE system.{table}")) is None:
-            return None
+    def _rows(self, connection: http.client.HTTPConnection, table: str) -> list[Row]:
+        described = self._query(connection, f"DESCRIBE TABLE system.{table}")
         present = {row["name"] for row in described} - {_EXPENSIVE}
         columns = ", ".join(_selected(name) for name in CLICKHOUSE_COLUMNS[table] if name in present)
         limit = f" LIMIT {_MOST_PARTS + 1}" if table.endswith("parts") else ""
-        rows = run(connection, f"SELECT {columns} FROM system.{table}{_CONDITIONS.get(table, '')}{limit}")
-        return None if limit and rows and len(rows) > _MOST_PARTS else rows
+        rows = self._query(connection, f"SELECT {columns} FROM system.{table}{_CONDITIONS.get(table, '')}{limit}")
+        if limit and len(rows) > _MOST_PARTS:
+            raise _QueryFailed(f"it has more than {_MOST_PARTS:,} rows")
+        return rows
 
     def _query(self, connection: http.client.HTTPConnection, query: str) -> list[Row]:
         given = quote(self._url.query, safe="=&%+", errors="surrogateescape")  # http.client's refusal would show it

@@ -10,8 +10,10 @@ from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.explanations import Question
 from clickhouse_sim.inspector.sources.capture import Detail, capture
 from clickhouse_sim.inspector.sources.readers import SnapshotReader
-from clickhouse_sim.inspector.sources.secrets import without_secrets
+from clickhouse_sim.inspector.sources.secrets import shown_znode, without_secrets
+from clickhouse_sim.inspector.sources.snapshot import Node
 from clickhouse_sim.inspector.sources.snapshot_file import save
+from clickhouse_sim.inspector.znodes import subtree
 from replica.protocol.quoting import escape
 from tests.support.inspected import Tree, chsim, records
 from tests.support.paths import ROOT
@@ -203,6 +205,24 @@ def test_credentials_are_hidden_in_output_and_snapshots(tmp_path, statement):
         assert "hunter2" not in output
     captured = asyncio.run(capture(SnapshotReader(everything), "", Detail.EVERYTHING))
     assert not any("hunter2" in node.text for node in captured.nodes.values())
+    shown = asyncio.run(subtree(SnapshotReader(everything), "/", 9))  # what `chsim znodes` reads from a live cluster
+    assert [each.path for each in shown if b"hunter2" in each.data] == []
+
+
+def test_credentials_are_hidden_in_stored_definitions_and_mutations(tmp_path):
+    command = "DELETE WHERE s = 'kept' AND k IN (SELECT k FROM remote('h', d, t, 'u', 'hunter2'))"
+    tree = Tree().mutation(commands=command).stop("r1")
+    raw = tree.snapshot()
+    raw.nodes["/named_collections/n.sql"] = Node(b"CREATE NAMED COLLECTION n AS key = 'hunter2'")
+    raw.link()
+    save(raw, tmp_path / "raw")
+    assert not any(b"hunter2" in each.data for each in asyncio.run(subtree(SnapshotReader(raw), "/", 9)))
+    assert "hunter2" not in chsim("snapshot", "--snapshot", tmp_path / "raw", "-o", "-").output
+    assert "hunter2" not in (output := chsim("why", "--snapshot", tmp_path / "raw").output)
+    assert "s = 'kept'" in output
+    columns = b"`password` String\tDEFAULT\tencrypt(\\'aes-128-ecb\\', s, \\'hunter2\\')\n`e` Enum8(\\'a\\' = 1)\n"
+    shown = shown_znode("/t/columns", columns, None)
+    assert (b"hunter2" in shown, shown.splitlines()[1]) == (False, columns.splitlines()[1])
 
 
 def test_an_error_that_repeats_a_credential():
@@ -234,8 +254,11 @@ def test_the_summary_names_what_was_not_checked(tmp_path):
         "Not checked: SharedMergeTree tables at /more/shared; object storage queues at /more/s3; "
         "KeeperMap tables at /more/map; other znodes at /more/kafka."
     )
-    summary = "Checked 1 DDL queue, 1 Replicated database, 3 tables and 6 replicas: no findings."
-    assert (result.exit_code, result.stderr.splitlines()[-2:]) == (0, [note, summary])
+    summary = "Checked 1 DDL queue, 1 Replicated database, 3 tables and 6 replicas: 1 finding (unknown: 1)."
+    assert (result.exit_code, result.stderr.splitlines()[-2:]) == (3, [note, summary])
+    assert json.loads(result.stdout)["zookeeper_path"] == "/more/shared"
+    for scope in ("db.t", "/tables"):
+        assert chsim("check", scope, "--snapshot", tmp_path / "s").exit_code == 0
     assert note in chsim("why", "--snapshot", tmp_path / "s").stderr
     scoped = chsim("check", "db.t", "--snapshot", tmp_path / "s").stderr
     assert "Not checked: the DDL queue at /any/where; Replicated databases at /db;" in scoped

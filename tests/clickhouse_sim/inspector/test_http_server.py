@@ -2,12 +2,17 @@
 
 import json
 import re
+from dataclasses import replace
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
+from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.sources import http_server
+from clickhouse_sim.inspector.sources.snapshot_file import load, save
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS
+from clickhouse_sim.inspector.ui.views import overview
+from tests.support.inspected import Tree, chsim
 
 PART = {"database": "db", "table": "t", "name": "all_0_0_0", "active": 1, "rows": "7"}
 UNEXPECTED = {"name": "TOO_MANY_UNEXPECTED_DATA_PARTS", "last_error_message": "parts of table db.u (uuid) doesn't"}
@@ -23,7 +28,7 @@ def readonly(table, pulled=0):
 
 
 class Connection:
-    """Refuses the tables that it is not given. A function gives other rows for each query."""
+    """Lacks the tables that it is not given, and refuses those that are None. A function gives changing rows."""
 
     def __init__(self, **tables):
         self.tables, self.queries = {"replication_queue": [], **tables}, []
@@ -32,7 +37,13 @@ class Connection:
         (query,) = parse_qs(urlsplit(url).query)["query"]
         self.queries.append(query)
         name = re.search(r"system\.(\w+)", query)[1]
-        self.status, rows = 200 if name in self.tables else 497, self.tables.get(name)
+        self.status, rows = 200, self.tables.get(name)
+        if rows is None:
+            self.status, self.body = (
+                500,
+                b"Code: 497. Not enough privileges" if name in self.tables else b"Code: 60. No",
+            )
+            return
         if query.startswith("DESCRIBE"):
             rows = [{"name": column} for column in COLUMNS.get(name, ())]
         self.body = json.dumps({"data": rows() if callable(rows) else rows}).encode()
@@ -47,11 +58,14 @@ class Connection:
         pass
 
     def rows(self):
+        return self.report().rows
+
+    def report(self):
         server = http_server.HttpServer("127.0.0.1:1")
         server._connect = lambda: self
         report = server.report()
         assert report.error == ""
-        return report.rows
+        return report
 
 
 def test_parts_are_read_cheaply():
@@ -63,15 +77,56 @@ def test_parts_are_read_cheaply():
 
 
 def test_parts_that_are_refused_too_many_or_of_a_renamed_table_are_not_empty(monkeypatch):
-    def time_out():
-        raise TimeoutError
-
     assert Connection(replicas=[replica()], parts=[]).rows()["parts"] == []
     assert {"parts", "detached_parts"}.isdisjoint(Connection(replicas=[replica()]).rows())
     assert "parts" not in Connection(replicas=[replica()], parts=time_out).rows()
     assert "parts" not in Connection(replicas=[[replica("u")], [replica()]].pop, parts=[]).rows()
     monkeypatch.setattr(http_server, "_MOST_PARTS", 1)
     assert "parts" not in Connection(replicas=[replica()], parts=[PART, PART]).rows()
+
+
+def time_out():
+    raise TimeoutError
+
+
+def checked(tmp_path, *reports, others=(), scope=()):
+    """Return the exit code and the kinds of findings, which the page must have too."""
+    snapshot = Tree("/t").snapshot(*others)
+    snapshot.servers = list(reports)
+    save(snapshot, tmp_path / "s")
+    result = chsim("check", *scope, "--snapshot", tmp_path / "s")
+    kinds = [json.loads(line)["kind"] for line in result.stdout.splitlines()]
+    assert scope or [each["kind"] for each in overview(Diagnosis(load(tmp_path / "s")))["groups"]] == kinds
+    return result.exit_code, kinds
+
+
+@pytest.mark.parametrize(
+    ("tables", "is_gap"),
+    [
+        ({"parts": None}, True),
+        ({"parts": time_out}, True),
+        ({"detached_parts": None}, True),
+        ({"distribution_queue": None}, True),
+        ({"clusters": None, "parts": [PART]}, False),
+        ({}, False),
+    ],
+)
+def test_a_system_table_that_exists_and_cannot_be_read_is_a_gap(tmp_path, tables, is_gap):
+    report = Connection(replicas=[replica(replica_name="r1")], **tables).report()
+    assert checked(tmp_path, report) == ((3, ["system-table-unreadable"]) if is_gap else (0, []))
+
+
+def test_a_table_that_its_server_does_not_show_is_a_gap(tmp_path):
+    report = Connection(replicas=[replica(replica_name="r1")]).report()
+    assert checked(tmp_path, report, others=[Tree("/u", "u")]) == (3, ["table-not-listed"])
+    nothing = Connection(replicas=[]).report()
+    assert checked(tmp_path, replace(nothing, name="http://r2:8123")) == (3, ["table-not-listed"])
+    assert checked(tmp_path, replace(nothing, name="http://gateway:8123")) == (0, [])
+
+
+def test_a_table_whose_name_cannot_be_read_may_be_a_shard(tmp_path):
+    assert checked(tmp_path, others=[Tree("/02").deny("replicas")], scope=["db.t"]) == (3, ["unreadable"])
+    assert checked(tmp_path, others=[Tree("/u", "u").deny("replicas/r1/host")], scope=["db.t"]) == (0, [])
 
 
 @pytest.mark.parametrize(
