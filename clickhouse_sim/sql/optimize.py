@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from clickhouse_sim.sql.alter_partition import alter_sync, parse_partition
 from clickhouse_sim.sql.columns import matched_columns
 from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.query_settings import amount
 from replica.api.commands import OptimizeTable
 from replica.api.errors import BadArguments, NotImplementedInModel
 from replica.schema import TableSchema
@@ -47,6 +48,7 @@ def parse_optimize(tree: Node, context: Context) -> Optimization:
         deduplicate,
         cleanup=bool(tree.get("cleanup")),
         alter_sync=alter_sync(context),
+        receive_timeout=amount(context.settings.get("receive_timeout", "0")),
     )
     listed = children(tree, "deduplicate_by_columns")
     nodes = [node for each in listed for node in walk(each)]

@@ -30,6 +30,7 @@ class Point(StrEnum):
     BEFORE_PART_MOVE_STEP = "before-part-move-step"  # a source replica has locked a move, in any state
     AFTER_PART_MOVE_ENTRY = "after-part-move-entry"  # it has logged the entry of that state
     BEFORE_WAIT = "before-wait"  # a statement waits for a replica's queue or mutations
+    BEFORE_OPTIMIZE_WAIT = "before-optimize-wait"  # OPTIMIZE could select nothing, and waits for the whole queue
 
 
 class ConnectionDropped(NetworkError):

@@ -12,8 +12,11 @@ from replica.api.errors import (
     CannotAssignAlter,
     KeeperException,
     MemoryLimitExceeded,
+    NotALeader,
+    StdException,
     TableIsReadOnly,
     TimeoutExceeded,
+    TooManySimultaneousQueries,
     Unfinished,
 )
 from replica.ddl_queue.entry import ExecutionStatus, host_znode
@@ -21,16 +24,13 @@ from replica.keeper.session import ServerSession
 from replica.state.replicated import TableState
 
 MOST_TRIES = 4
-_NOT_A_LEADER = 529
-RETRIED_CODES = frozenset(
-    (
-        *(
-            each.code
-            for each in (KeeperException, Unfinished, TableIsReadOnly, CannotAssignAlter, MemoryLimitExceeded)
-        ),
-        _NOT_A_LEADER,
-    )
+_CANNOT_ALLOCATE_MEMORY = 173
+# `DDLWorker::tryExecuteQuery`. StdException stands for every exception that is not ClickHouse's own.
+_RETRIED = (
+    *(KeeperException, Unfinished, NotALeader, TableIsReadOnly, CannotAssignAlter),
+    *(TooManySimultaneousQueries, MemoryLimitExceeded, StdException),
 )
+RETRIED_CODES = frozenset((*(each.code for each in _RETRIED), _CANNOT_ALLOCATE_MEMORY))
 _LONGEST_SECONDS = 3600
 READ_ONLY_SECONDS = 60  # a table is read-only for a while after each start and each new session
 _PAUSE_SECONDS = 0.25

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 from enum import Enum
 from itertools import islice
@@ -24,8 +25,8 @@ from coordinator.api import (
     SessionLost,
     Set,
 )
-from replica.api.commands import Action
-from replica.api.errors import ClickHouseError, LogicalError
+from replica.api.commands import Action, SyncMode
+from replica.api.errors import ClickHouseError, LogicalError, TimeoutExceeded
 from replica.api.fault_points import Point
 from replica.keeper.entry_znode import entry_bytes
 from replica.keeper.session import ServerSession
@@ -40,6 +41,7 @@ from replica.protocol.part_name import PartName
 from replica.protocol.znodes import sequence_number
 from replica.quorum.confirm import sequential_quorum_part
 from replica.replication.log_puller import LogPuller
+from replica.replication.sync import sync_replica
 from replica.runtime.environment import drawn_factor
 from replica.scheduling.merge_limits import max_bytes_to_merge
 from replica.state.optimize import Assigned, Optimize
@@ -172,15 +174,38 @@ class MergeAssigner:
         self._state.blockers.check(Action.MERGES)
         await self._session.sync(self._state.znodes.table.log)  # include inserts just acknowledged on other replicas
         await self._puller.pull()
-        return [await self._assign_one(partition, choose, asked) for partition, choose in choices(self._state, asked)]
+        assigned: list[Assigned] = []
+        for partition, choose in choices(self._state, asked):
+            # ClickHouse skips the remaining partitions after a failure, so it waits in vain only once.
+            may_wait = all(each.new_part for each in assigned)
+            assigned.append(await self._assign_one(partition, choose, asked, may_wait))
+        return assigned
 
-    async def _assign_one(self, partition_id: str, choose: Choice, asked: Optimize) -> Assigned:
-        for _ in range(_OPTIMIZE_TRIES):
+    async def _assign_one(self, partition_id: str, choose: Choice, asked: Optimize, may_wait: bool) -> Assigned:
+        """If nothing can be selected, wait for the queue and select again (`StorageReplicatedMergeTree::optimize`).
+
+        The queue may bring a part between two others, or finish a merge that holds some of the sources.
+        """
+        for tries_left in reversed(range(_OPTIMIZE_TRIES)):
             async with self._one_at_a_time:
+                had_entries = len(self._state.queue) > 0
                 assignment, outcome = await self._assign(choose, asked)
-            if assignment is not Assignment.RETRY:
+            if (
+                assignment is Assignment.NOTHING
+                and may_wait
+                and tries_left
+                and (had_entries or len(self._state.queue))
+            ):
+                await self._wait_for_queue(asked)
+            elif assignment is not Assignment.RETRY:
                 break
         return outcome if isinstance(outcome, Assigned) else Assigned(partition_id, None, outcome)
+
+    async def _wait_for_queue(self, asked: Optimize) -> None:
+        seconds = asked.receive_timeout or self._state.server.settings.receive_timeout
+        await self._state.reach(Point.BEFORE_OPTIMIZE_WAIT)
+        with suppress(TimeoutExceeded):
+            await sync_replica(self._state, SyncMode.DEFAULT, seconds / _OPTIMIZE_TRIES)
 
     # --- one assignment --------------------------------------------------------------------------------------
 

@@ -24,6 +24,7 @@ class Optimize:
     deduplicate_by: tuple[str, ...] = ()
     cleanup: bool = False
     merge_type: MergeType = MergeType.REGULAR
+    receive_timeout: float = 0
 
 
 async def asked_by(command: OptimizeTable, table: StoredTable) -> Optimize:
@@ -37,7 +38,14 @@ async def asked_by(command: OptimizeTable, table: StoredTable) -> Optimize:
         check_partition_id(partition_id)
     # Unless the whole partition is merged, dropping a deletion marker could expose an older version of its row.
     cleanup = command.cleanup and (command.final or bool(partition_id))
-    return Optimize(partition_id or None, command.final, command.deduplicate, command.deduplicate_by, cleanup)
+    return Optimize(
+        partition_id or None,
+        command.final,
+        command.deduplicate,
+        command.deduplicate_by,
+        cleanup,
+        receive_timeout=command.receive_timeout,
+    )
 
 
 def _check_cleanup(table: StoredTable) -> None:

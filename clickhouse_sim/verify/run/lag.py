@@ -199,6 +199,10 @@ class Lag:
             await self._start_mutations(copy[1] if copy else None)
         self._open(statement, copy)
 
+    async def syncing(self, copy: Copy) -> None:
+        """Call when an OPTIMIZE waits for the copy's whole queue, and not only for its own merges."""
+        await self._catch_up(copy)
+
     async def ended(self, statement: Statement) -> None:
         has_written = statement in self._writers or any(each.is_unconfirmed for each in statement.attempts)
         if has_written and not statement.refusal:

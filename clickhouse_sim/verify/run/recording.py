@@ -214,6 +214,8 @@ class _ObservedPoints(FaultPoints):
                 await self._trial.lag.reading(statement, copy, table)
                 if not statement.attempts or statement.attempts[0].options.row_source is not RowSource.DATA:
                     self._trial.overtaking(statement, table)
+        elif point is Point.BEFORE_OPTIMIZE_WAIT:
+            await self._trial.lag.syncing(copy)
         elif point is Point.BEFORE_WAIT:
             if statement := _statement():
                 await self._trial.awaiting(statement, copy)

@@ -337,6 +337,7 @@ class OptimizeTable:
     deduplicate_by: tuple[str, ...] = ()
     cleanup: bool = False
     alter_sync: int = 1  # 0 does not wait, 2 waits for all replicas, and 3 for the active ones
+    receive_timeout: float = 0  # limits the waits for the queue before a merge is assigned; 0 means the server's
 
 
 @dataclass(frozen=True, slots=True)

@@ -64,6 +64,12 @@ WAITS = {
         "put('events', 1, deduplicate_insert='disable'); run('OPTIMIZE TABLE events FINAL DEDUPLICATE')",
         ("duplicated", "stale-read"),
     ),
+    "OPTIMIZE waits for a part between two others": (
+        "--faults lag --routing round-robin",
+        "for n in 1, 2, 3, 1: put('events', n, deduplicate_insert='disable')\n"
+        "run('SELECT 1'); run('SELECT 1'); run('OPTIMIZE TABLE events FINAL DEDUPLICATE')",
+        PASSED,
+    ),
     "polling for another table's mutation": (
         "--faults lost-request --statement 3",
         "put('events', 9); put('stage', 1); run('ALTER TABLE events DELETE WHERE id = 9')\n"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from dataclasses import replace
 
 import pytest
@@ -14,7 +15,7 @@ from clickhouse_sim.inspector.znodes import subtree
 from clickhouse_sim.simulation.runners.ddl_queue import CAUGHT_UP
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS, play
 from replica.api.commands import EnqueueDdl
-from replica.api.errors import ClickHouseError, KeeperException, TimeoutExceeded
+from replica.api.errors import ClickHouseError, KeeperException, TimeoutExceeded, error_class
 from replica.ddl_queue.entry import QUEUE, DdlEntry, ExecutionStatus, TaskZnodes
 from replica.protocol.topology import Shard, Topology
 from tests.support.cluster import eventually, let_run
@@ -280,6 +281,28 @@ async def test_a_retryable_error_is_tried_four_times(cluster):
     with pytest.raises(ClickHouseError, match="maximum retries exceeded"):
         await sql("ALTER TABLE t ON CLUSTER default DELETE WHERE throwIf(v) SETTINGS mutations_sync = 1")
     assert await sql("SELECT count() FROM system.mutations") == "4\n"
+
+
+async def test_which_errors_are_retried(cluster):
+    await cluster.start_shards(1, 1)
+    await client(cluster)(TABLE)
+    worker, attempts = cluster.server("r1").ddl_queue.worker, Counter()
+    statements = worker.statements
+
+    class Failing:
+        async def prepare(self, task, entry):
+            async def fail():
+                attempts[code] += 1
+                raise error_class(code, name)("failed")
+
+            return replace(await statements.prepare(task, entry), run=fail)
+
+    worker.statements = Failing()
+    retried = {173: "CANNOT_ALLOCATE_MEMORY", 202: "TOO_MANY_SIMULTANEOUS_QUERIES", 1001: "STD_EXCEPTION"}
+    for code, name in (retried | {36: "BAD_ARGUMENTS"}).items():  # noqa: B007
+        with pytest.raises(ClickHouseError):
+            await client(cluster)(INCREMENT)
+    assert attempts == dict.fromkeys(retried, 4) | {36: 1}
 
 
 @pytest.mark.parametrize(("fault", "code"), [("session", 0), ("crash", 82), ("stop", 0)])

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pytest
 
 from replica.api.commands import FlushDistributed, InsertOptions, InsertStatus, from_json, to_json
-from replica.api.errors import ClickHouseError
+from replica.api.errors import ClickHouseError, error_class
 from replica.distributed.sharding import shard_numbers
 from replica.protocol.topology import Shard, Topology
 from tests.support.cluster import eventually, let_run, play
@@ -222,6 +222,25 @@ async def test_a_damaged_file_moves_to_broken(cluster, batch, damage):
     assert await keys(cluster) == [[], [3]]
     assert await queues(cluster, "data_files", "broken_data_files") == [(0, 1)]
     assert image.exists(path.replace("1.bin", "broken/1.bin"))
+
+
+async def test_which_errors_of_the_shard_mark_a_file_as_broken(cluster, monkeypatch):
+    broken = {
+        "CHECKSUM_DOESNT_MATCH": 40, "EMPTY_DATA_PASSED": 92, "TOO_LARGE_SIZE_COMPRESSED": 39,
+        "CANNOT_READ_ALL_DATA": 33, "UNKNOWN_CODEC": 432, "CANNOT_DECOMPRESS": 271,
+        "DISTRIBUTED_BROKEN_BATCH_INFO": 588, "DISTRIBUTED_BROKEN_BATCH_FILES": 589,
+    }
+
+    async def refuse(*_):
+        raise error_class(code, name)("refused")
+
+    await start(cluster)
+    await cluster.sql("SYSTEM STOP DISTRIBUTED SENDS d")
+    monkeypatch.setattr(cluster.server("r2"), "insert", refuse)
+    for count, (name, code) in enumerate([*broken.items(), ("ATTEMPT_TO_READ_AFTER_EOF", 32)], 1):  # noqa: B007
+        await insert(cluster, 1)
+        assert await error_of(flush(cluster)) == name
+        assert await queues(cluster, "data_files", "broken_data_files") == [(0, count) if name in broken else (1, 8)]
 
 
 async def test_a_file_of_a_newer_release_stays_queued(cluster):

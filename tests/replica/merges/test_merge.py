@@ -124,10 +124,24 @@ async def test_a_part_that_this_replica_has_not_heard_of_keeps_its_neighbours_ap
     await r2.insert(rows(7))
     await r1.insert(rows(8))
     (answer,) = await optimize(r1, final=True)
-    assert answer["new_part"] in ("all_0_2_1", "")
-    assert all(
-        str(entry.new_part) != "all_0_2_1" or len(entry.source_parts) == 3 for entry in await log_entries(cluster)
-    )
+    assert answer["new_part"] == "all_0_2_1"
+    assert len((await log_entries(cluster))[-1].source_parts) == 3
+
+
+@pytest.mark.parametrize(("stopped_for", "new_part", "seconds"), [(20, "all_0_2_1", 20), (1000, "", 90)])
+async def test_optimize_waits_for_a_queued_part_between_two_others(
+    cluster: Cluster, stopped_for: int, new_part: str, seconds: int
+) -> None:
+    """It makes ten selections, and waits a tenth of receive_timeout between them."""
+    r1, loop = await filled(cluster, "r1", "r2", parts=1), asyncio.get_running_loop()
+    await cluster.sql("SYSTEM STOP FETCHES t", "r1")
+    await cluster.replicas["r2"].insert(rows(7))
+    await r1.insert(rows(8))
+    started, optimizing = loop.time(), asyncio.create_task(optimize(r1, final=True, receive_timeout=100))
+    await asyncio.wait([optimizing], timeout=stopped_for)
+    await cluster.sql("SYSTEM START FETCHES t", "r1")
+    assert (await optimizing)[0]["new_part"] == new_part
+    assert seconds <= loop.time() - started < seconds + 5
 
 
 async def test_a_replica_without_the_sources_fetches_the_merged_part(cluster: Cluster) -> None:
