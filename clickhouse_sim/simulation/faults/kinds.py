@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from clickhouse_sim.simulation.faults.destruction import Destruction
 from clickhouse_sim.simulation.model.names import Name, named
 from clickhouse_sim.simulation.world.ailments import Habits
-from clickhouse_sim.simulation.world.marks import Mark
-from clickhouse_sim.simulation.world.network import CALM, Weather
+from clickhouse_sim.simulation.world.marks import NO_DETAIL, Detail, Label, Mark
+from clickhouse_sim.simulation.world.network import CALM, INSERT_COMMIT, PART_COMMIT, Weather
 from clickhouse_sim.simulation.world.world import COORDINATOR, World
 from replica.runtime.environment import Chance, PartFiles
 from replica.service.server import Server
@@ -37,8 +37,8 @@ class Scene:
     habits: Habits
     destruction: Destruction | None = None
 
-    def note(self, who: str, what: str, mark: Mark) -> None:
-        self.world.trace.note(who, what, mark)
+    def note(self, who: str, what: str, mark: Mark, detail: Detail = NO_DETAIL) -> None:
+        self.world.trace.note(who, what, mark, detail)
 
     def start_if_down(self, name: str) -> None:
         if name not in self.world.running:
@@ -242,7 +242,12 @@ def _skew_clock(scene: Scene, name: str) -> Iterator[None]:
     scene.note(name, f"has a clock that is {clock.skew_seconds:+.0f} s off", Mark.CLOCK_JUMP)
     yield
     clock.skew_seconds = 0.0
-    scene.note(name, named("has a clock that is right", "has a correct clock again"), Mark.CLOCK_JUMP)
+    scene.note(
+        name,
+        named("has a clock that is right", "has a correct clock again"),
+        Mark.CLOCK_JUMP,
+        Detail(ends_fault=True),
+    )
 
 
 # --- the coordination service ----------------------------------------------------------------------------------
@@ -260,7 +265,7 @@ def _expire_session(scene: Scene, name: str) -> End | None:
 def _lag_follower(scene: Scene, name: str) -> Iterator[None]:
     seconds = scene.chance.choose("follower lag", (0.1, 3, 20))
     scene.world.service.set_follower_lag(name, seconds)
-    scene.note(name, f"reads from a follower that lags by {seconds} s", Mark.SLOW)
+    scene.note(name, f"reads from a follower that lags by {seconds} s", Mark.SLOW, Detail(Label.LAGGING_FOLLOWER))
     yield
     scene.world.service.set_follower_lag(name, 0)
     scene.note(name, "reads current data again", Mark.HEALED)
@@ -282,10 +287,10 @@ def _lose_multi_requests(scene: Scene, name: str) -> End:
     return lambda: scene.world.network.deliver_multis(name)
 
 
-_COMMIT = named("Create,Delete,Create,Create", "insert commit")  # log entry, lock, an id, the part or one more id
+_COMMIT = named(INSERT_COMMIT, "insert commit")
 _MULTIS = (
     _COMMIT,
-    named("Create,Delete", "part commit"),  # the same, or a part that no replica has yet
+    named(PART_COMMIT, "part commit"),  # the same, or a part that no replica has yet
     named("CheckNotExists,Create", "block number allocation"),
     named("Create,SetData", "log pull, merge assignment or activation"),
     named("Create,Create,SetData", "two-entry log pull or queue update"),
@@ -307,7 +312,7 @@ _LATENESSES = (0.3, 3.0, 8.0, 12.0)  # the last: a session of the same replica i
 
 def _delay_commit(scene: Scene, name: str) -> End:
     network = scene.world.network
-    network.delay_next_request(name, "Create,Delete", scene.chance.choose("lateness of a commit", _LATENESSES))
+    network.delay_next_request(name, PART_COMMIT, scene.chance.choose("lateness of a commit", _LATENESSES))
     return lambda: network.deliver_multis(name)
 
 
@@ -331,7 +336,7 @@ def _strike_at_commit(scene: Scene, name: str, strike: Callable[[], None], end: 
     """A fault that fires after the next commit is applied and before the replica gets the response."""
     lasting = [True]
     network = scene.world.network
-    network.lose_next_reply(name, "Create,Delete", lambda: strike() if lasting else None)
+    network.lose_next_reply(name, PART_COMMIT, lambda: strike() if lasting else None)
 
     def heal() -> None:
         lasting.clear()
@@ -387,7 +392,7 @@ _WEATHERS = (
 def _turn_weather(scene: Scene, name: str) -> Iterator[None]:
     network = scene.world.network
     network.weather = scene.chance.choose(_CONDITIONS, _WEATHERS)
-    scene.note("network", str(network.weather), Mark.BAD_WEATHER)
+    scene.note("network", str(network.weather), Mark.BAD_WEATHER, Detail(wording=network.weather.wording))
     yield
     network.weather = CALM
     scene.note("network", named("is calm", "is back to normal"), Mark.HEALED)
@@ -436,9 +441,8 @@ def _lose_patience(scene: Scene, name: str) -> Iterator[None]:
 @_lasting
 def _hang_up(scene: Scene, name: str) -> Iterator[None]:
     scene.habits.hangs_up = True
-    scene.note(
-        "clients", named("hang up while they are being answered", "disconnect during requests"), Mark.IMPATIENT
-    )
+    what = named("hang up while they are being answered", "disconnect during requests")
+    scene.note("clients", what, Mark.IMPATIENT, Detail(Label.CANCELLED_STATEMENTS))
     yield
     scene.habits.hangs_up = False
     scene.note("clients", named("wait for their answers", "stay connected"), Mark.HEALED)

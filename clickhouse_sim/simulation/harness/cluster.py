@@ -16,7 +16,7 @@ from clickhouse_sim.simulation.world.ailments import Habits
 from clickhouse_sim.simulation.world.disk import SimulatedDisk
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from clickhouse_sim.simulation.world.gate import Gate
-from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.world.marks import Detail, Label, Mark
 from clickhouse_sim.simulation.world.network import CALM
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
@@ -138,7 +138,8 @@ class SimulatedCluster:
         """A machine is lost with all its disks; a new one of that name starts, which knows of no table."""
         if name in self.world.running:
             self.world.crash(name, lose_unsynced=True)
-        self.world.trace.note(name, named("is another machine now", "is replaced by a new machine"), Mark.DISK_FAULT)
+        what = named("is another machine now", "is replaced by a new machine")
+        self.world.trace.note(name, what, Mark.DISK_FAULT, Detail(Label.LOST_MACHINE))
         self.world.images[name] = DiskImage()
         _give_identity(self.world.images[name], next(self._machines))
         self.start(name)

@@ -11,7 +11,8 @@ from typing import Any, NamedTuple
 
 from clickhouse_sim.simulation.harness.protocol_events import ProtocolEvent, ProtocolReader
 from clickhouse_sim.simulation.harness.report import Course
-from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.model.names import display
+from clickhouse_sim.simulation.world.marks import NO_DETAIL, Detail, Label, Mark
 from clickhouse_sim.simulation.world.trace import Trace
 from coordinator.clients.local_service import Exchange
 from replica.protocol.log_entry import EntryType
@@ -23,13 +24,18 @@ Queues = Callable[[], Mapping[str, Iterable[QueuedEntry]]]
 
 
 class Event(NamedTuple):
-    """At virtual `seconds`, at `who`; `entry` is the queue or log znode that it is about, if it is about one."""
+    """At virtual `seconds`, at `who`; `entry` is the queue or log znode that it is about, if it is about one.
+
+    `operation` is the number of the client's request that it begins or ends.
+    """
 
     seconds: float
     mark: Mark
     who: str
     what: str
     entry: str = ""
+    detail: Detail = NO_DETAIL
+    operation: int | None = None
 
     def __str__(self) -> str:
         what = self.what.replace("\n", "\\n")  # an error may quote a znode
@@ -98,9 +104,9 @@ class Recording:
         for event in self._reader.read(exchange):
             self._add(event)
 
-    def _note(self, who: str, what: str, mark: Mark | None) -> None:
+    def _note(self, who: str, what: str, mark: Mark | None, detail: Detail) -> None:
         if mark is not None:
-            self.events.append(Event(self.now(), mark, who, what))
+            self.events.append(Event(self.now(), mark, who, what, detail=detail))
             if mark is Mark.CRASH:
                 self._end_attempts(who)
         for replica, queue in self._queues().items():
@@ -110,18 +116,21 @@ class Recording:
         """A client asks; the caller says later how that `end`ed."""
         operation = Operation(len(self.operations), client, replica, asked, self.now())
         self.operations.append(operation)
-        self.events.append(Event(self.now(), Mark.ASKED, client, f"#{operation.number} {replica}: {_short(asked)}"))
+        what = f"#{operation.number} {replica}: {_short(asked)}"
+        self.events.append(Event(self.now(), Mark.ASKED, client, what, operation=operation.number))
         return operation
 
     def end(self, operation: Operation, outcome: str, answer: str) -> None:
         """`outcome` is ok, fail or unknown."""
         operation.ended, operation.outcome, operation.answer = self.now(), outcome, answer
         mark = {"ok": Mark.ANSWERED, "fail": Mark.FAILED, "unknown": Mark.UNKNOWN}[outcome]
-        self.events.append(Event(self.now(), mark, operation.client, f"#{operation.number} {outcome}: {answer}"))
+        what = f"#{operation.number} {outcome}: {answer}"
+        self.events.append(Event(self.now(), mark, operation.client, what, operation=operation.number))
 
     def break_property(self, name: str, message: str) -> None:
         """The property does not hold."""
-        self.events.append(Event(self.now(), Mark.BROKEN, "checker", f"{name}: {message}"))
+        detail = Detail(Label.VIOLATION, f"{display(name)}: {message}")
+        self.events.append(Event(self.now(), Mark.BROKEN, "checker", f"{name}: {message}", detail=detail))
 
     # --- the life of entries ---------------------------------------------------------------------------------
 

@@ -36,7 +36,7 @@ from clickhouse_sim.simulation.ingest.processes import CRASH, MESSAGE_LOSS, Proc
 from clickhouse_sim.simulation.model.names import Name, named
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.properties.no_unhandled_exception import run_checked
-from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.world.marks import Detail, Label, Mark
 from clickhouse_sim.simulation.world.tape import Tape
 from replica.api.errors import ClickHouseError
 from replica.runtime.environment import Chance, Clock, Environment
@@ -300,7 +300,7 @@ class _Run:
         assert self._ledger is not None
         self._ledger.in_trouble = True
         what = named("takes claims and ends them in an error", "stores claims but reports errors")
-        self._world.trace.note("ledger", what, Mark.DISK_FAULT)
+        self._world.trace.note("ledger", what, Mark.DISK_FAULT, Detail(Label.LEDGER_ERRORS))
         await self._pause()
         self._ledger.in_trouble = False
         self._world.trace.note("ledger", "works", Mark.HEALED)

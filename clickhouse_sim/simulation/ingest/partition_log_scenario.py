@@ -39,7 +39,7 @@ from clickhouse_sim.simulation.ingest.processes import CRASH, MESSAGE_LOSS, Proc
 from clickhouse_sim.simulation.model.names import Name, named
 from clickhouse_sim.simulation.properties.no_unhandled_exception import fail_run, run_checked
 from clickhouse_sim.simulation.world.clock import SimulatedClock
-from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.world.marks import Detail, Label, Mark
 from clickhouse_sim.simulation.world.tape import Tape
 from replica.runtime.environment import Chance, Environment
 
@@ -318,7 +318,8 @@ class _Run:
 
     async def _break_transactions(self) -> None:
         self._storage.in_trouble = True
-        self._note("database", "breaks connections before and after commits", Mark.DISK_FAULT)
+        detail = Detail(Label.DATABASE_CONNECTION_LOSS)
+        self._note("database", "breaks connections before and after commits", Mark.DISK_FAULT, detail)
         await self._pause()
         self._storage.in_trouble = False
         self._note("database", "works", Mark.HEALED)

@@ -14,7 +14,7 @@ from clickhouse_sim.simulation.ingest.front_door import Process, door_of
 from clickhouse_sim.simulation.model.names import Name, named
 from clickhouse_sim.simulation.properties.broken import PropertyBroken
 from clickhouse_sim.simulation.world.clock import SimulatedClock
-from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.world.marks import Detail, Mark
 from clickhouse_sim.simulation.world.network import CALM, Weather
 from clickhouse_sim.simulation.world.tape import Tape
 from clickhouse_sim.simulation.world.world import World
@@ -80,10 +80,10 @@ class Processes(Generic[S]):
 
     async def lose_messages(self) -> None:
         self.world.network.weather = lossy = Weather(loss_permille=300)
-        self.note("network", str(lossy), Mark.BAD_WEATHER)
+        self.note("network", str(lossy), Mark.BAD_WEATHER, Detail(wording=lossy.wording))
         await self.pause()
         self.world.network.weather = CALM
-        self.note("network", str(CALM), Mark.HEALED)
+        self.note("network", str(CALM), Mark.HEALED, Detail(wording=CALM.wording))
 
 
 async def run_to_the_end(

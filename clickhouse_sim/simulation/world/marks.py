@@ -1,8 +1,9 @@
-"""The one-character marks that identify event kinds in `events.log`."""
+"""The one-character marks that identify event kinds in `events.log`, and the details that a timeline adds."""
 
 from __future__ import annotations
 
-from enum import Enum
+from enum import Enum, StrEnum
+from typing import NamedTuple
 
 
 class Mark(Enum):
@@ -53,7 +54,56 @@ class Mark(Enum):
     @property
     def is_fault(self) -> bool:
         """Whether the world, not the protocol, did it."""
-        return self in _FAULTS
+        return self in FAULT_LABELS
+
+
+class Label(StrEnum):
+    """A fault's display name, or an effect that several faults share (docs/internals/simulation.md lists those)."""
+
+    CRASH = "crash"
+    POWER_LOSS = "power loss"
+    PAUSE = "pause"
+    LOST_MESSAGE = "lost message"
+    PARTITION = "network partition"
+    LOST_MULTI_REPLIES = "lost multi replies"
+    LOST_MULTI_REQUESTS = "lost multi requests"
+    LOST_COMMIT = "lost commit request or reply"
+    LOST_REPLY = "one lost reply"
+    DELAYED_COMMIT = "delayed commit"
+    DELAYED_MULTI = "delayed multi"
+    EXPIRED_SESSION = "expired session"
+    FULL_DISK = "full disk"
+    DATABASE_CONNECTION_LOSS = "database connection loss"
+    LEDGER_ERRORS = "ledger errors"
+    LOST_MACHINE = "lost machine"
+    CLOCK_SKEW = "clock skew"
+    SLOW_WORKERS = "slow workers"
+    LAGGING_FOLLOWER = "lagging follower"
+    NETWORK_DELAY = "network delay and loss"
+    SLOW_LINK = "slow link"
+    CORRUPTION = "corruption in transfer"
+    COORDINATOR_RESTART = "coordinator restart"
+    EARLY_RETRIES = "early client retries"
+    CANCELLED_STATEMENTS = "cancelled statements"
+    SENT_TWICE = "inserts sent twice"
+    VIOLATION = "violation"
+
+
+class Detail(NamedTuple):
+    """What a timeline shows of an event. Unlike the event's text, it is not part of the trace hash.
+
+    `label` replaces that of the mark, and `ends_fault` removes it. `wording` replaces the text; there, `{multi}`
+    stands for the name of the operations in `multi`. `link` has the sender and the receiver of a message.
+    """
+
+    label: Label | None = None
+    wording: str = ""
+    multi: str = ""
+    link: tuple[str, str] | None = None
+    ends_fault: bool = False
+
+
+NO_DETAIL = Detail()
 
 
 _MEANINGS = {
@@ -96,21 +146,20 @@ _MEANINGS = {
     Mark.BROKEN: "an invariant is violated",
 }
 
-_FAULTS = frozenset(
-    {
-        Mark.CRASH,
-        Mark.PAUSED,
-        Mark.MESSAGE_LOST,
-        Mark.CUT,
-        Mark.MUTED,
-        Mark.SESSION_EXPIRED,
-        Mark.DISK_FAULT,
-        Mark.CLOCK_JUMP,
-        Mark.SLOW,
-        Mark.BAD_WEATHER,
-        Mark.SPOILED,
-        Mark.COORDINATOR_RESTART,
-        Mark.IMPATIENT,
-        Mark.SENT_TWICE,
-    }
-)
+FAULT_LABELS = {
+    Mark.CRASH: Label.CRASH,
+    Mark.PAUSED: Label.PAUSE,
+    Mark.MESSAGE_LOST: Label.LOST_MESSAGE,
+    Mark.CUT: Label.PARTITION,
+    Mark.MUTED: Label.LOST_MULTI_REQUESTS,
+    Mark.SESSION_EXPIRED: Label.EXPIRED_SESSION,
+    Mark.DISK_FAULT: Label.FULL_DISK,
+    Mark.CLOCK_JUMP: Label.CLOCK_SKEW,
+    Mark.SLOW: Label.SLOW_WORKERS,
+    Mark.BAD_WEATHER: Label.NETWORK_DELAY,
+    Mark.SPOILED: Label.CORRUPTION,
+    Mark.COORDINATOR_RESTART: Label.COORDINATOR_RESTART,
+    Mark.IMPATIENT: Label.EARLY_RETRIES,
+    Mark.SENT_TWICE: Label.SENT_TWICE,
+}
+"""The label of each kind of fault, unless an event's `Detail` has another."""

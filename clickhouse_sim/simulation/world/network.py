@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
 from clickhouse_sim.simulation.world.gate import Gate, context_of
-from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.world.marks import Detail, Label, Mark
 from clickhouse_sim.simulation.world.trace import Trace, fingerprint
 from coordinator.clients.delivery import Message
 from coordinator.core import requests as ask
@@ -22,6 +22,8 @@ from replica.runtime.environment import Chance
 Answer = Callable[[bytes], Awaitable[bytes]]
 
 _SHARES = range(1000)
+PART_COMMIT = "Create,Delete"
+INSERT_COMMIT = "Create,Delete,Create,Create"  # log entry, lock, an id, the part or one more id
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +34,11 @@ class Weather:
     quickest_seconds: float = 0.0002
     slowest_seconds: float = 0.005
     loss_permille: int = 0
+
+    @property
+    def wording(self) -> str:
+        delay = f"{self.quickest_seconds} to {self.slowest_seconds} s"
+        return f"delays messages by {delay} and loses {self.loss_permille} in 1000"
 
 
 CALM = Weather()
@@ -73,7 +80,8 @@ class Network:
         if not lost and weather.loss_permille:
             lost = self._chance.choose("message lost", _SHARES) >= 1000 - weather.loss_permille
         if lost:
-            self._trace.note("network", f"lost {source} {target} {what}", Mark.MESSAGE_LOST)
+            detail = Detail(wording=f"from {source} to {target} ({what})", link=(source, target))
+            self._trace.note("network", f"lost {source} {target} {what}", Mark.MESSAGE_LOST, detail)
             return None
         share = self._chance.choose("message delay", _SHARES) / 1000
         usual = weather.quickest_seconds + share * (weather.slowest_seconds - weather.quickest_seconds)
@@ -88,24 +96,28 @@ class Network:
         self._cuts.add((one, other))
         if not one_way:
             self._cuts.add((other, one))
-        self._trace.note("network", f"cut {one} {'>' if one_way else '-'} {other}", Mark.CUT)
+        way = f"from {one} to {other}" if one_way else f"between {one} and {other}"
+        detail = Detail(wording=f"drops all messages {way}")
+        self._trace.note("network", f"cut {one} {'>' if one_way else '-'} {other}", Mark.CUT, detail)
 
     def slow_down(self, one: str, other: str, weather: Weather) -> None:
         """From now on this is the weather between the two, whatever it is elsewhere."""
         self._slow[one, other] = self._slow[other, one] = weather
-        self._trace.note("network", f"{weather} between {one} and {other}", Mark.BAD_WEATHER)
+        detail = Detail(Label.SLOW_LINK, f"{weather.wording} between {one} and {other}")
+        self._trace.note("network", f"{weather} between {one} and {other}", Mark.BAD_WEATHER, detail)
 
     def heal(self, one: str, other: str) -> None:
         """Undo both, in both directions; fine if there is nothing to undo."""
         self._cuts -= {(one, other), (other, one)}
         for way in ((one, other), (other, one)):
             self._slow.pop(way, None)
-        self._trace.note("network", f"healed {one} - {other}", Mark.HEALED)
+        detail = Detail(wording=f"heals the link between {one} and {other}")
+        self._trace.note("network", f"healed {one} - {other}", Mark.HEALED, detail)
 
     def lose_multi_replies(self, client: str) -> None:
         """From now on the coordination service applies this client's multis, and every reply to one is lost."""
         self._without_multis[client] = "reply"
-        self._trace.note("network", f"loses multi replies to {client}", Mark.MUTED)
+        self._trace.note("network", f"loses multi replies to {client}", Mark.MUTED, Detail(Label.LOST_MULTI_REPLIES))
 
     def lose_multi_requests(self, client: str) -> None:
         """From now on no multi of this client arrives at the coordination service."""
@@ -124,12 +136,14 @@ class Network:
         `then` is called at the moment when it is.
         """
         self._next_lost[client] = multi, "reply", then
-        self._trace.note("network", f"is to lose the reply to the next {multi} of {client}", Mark.MUTED)
+        label = Label.LOST_COMMIT if multi == INSERT_COMMIT else Label.LOST_REPLY
+        self._announce("lose the reply to", multi, client, label)
 
     def lose_next_request(self, client: str, multi: str) -> None:
         """The client's next multi that begins with these operations does not arrive."""
         self._next_lost[client] = multi, "request", lambda: None
-        self._trace.note("network", f"is to lose the next {multi} of {client}", Mark.MUTED)
+        label = Label.LOST_COMMIT if multi == INSERT_COMMIT else Label.LOST_MULTI_REQUESTS
+        self._announce("lose", multi, client, label)
 
     def delay_next_request(
         self, client: str, multi: str, seconds: float, then: Callable[[], None] = lambda: None
@@ -138,7 +152,12 @@ class Network:
         it on the same connection. `*` stands for any operations; `then` is called once it is on its way.
         """
         self._next_late[client] = multi, seconds, then
-        self._trace.note("network", f"is to deliver the next {multi} of {client} {seconds:g} s late", Mark.MUTED)
+        label = Label.DELAYED_COMMIT if multi == PART_COMMIT else Label.DELAYED_MULTI
+        self._announce("deliver", multi, client, label, f" {seconds:g} s late")
+
+    def _announce(self, verb: str, multi: str, client: str, label: Label, ending: str = "") -> None:
+        detail = Detail(label, f"will {verb} the next {{multi}} of {client}{ending}", multi)
+        self._trace.note("network", f"is to {verb} the next {multi} of {client}{ending}", Mark.MUTED, detail)
 
     def _lateness(self, message: Message) -> float:
         wanted, seconds, then = self._next_late.get(message.client, ("", 0.0, None))

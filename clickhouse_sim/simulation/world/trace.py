@@ -9,10 +9,10 @@ from collections.abc import Callable, Sequence
 from hashlib import blake2b
 from typing import NamedTuple
 
-from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.world.marks import NO_DETAIL, Detail, Mark
 
-Listener = Callable[[str, str, "Mark | None"], None]
-"""Is told who did what, and the mark of the kind of event that it is, if it is one."""
+Listener = Callable[[str, str, "Mark | None", Detail], None]
+"""Called with the arguments of each `Trace.note`."""
 
 _LINES_PER_HASHING = 1000
 
@@ -36,7 +36,7 @@ class Trace:
         self._pending: list[str] = []
         self._hash = blake2b(digest_size=16)
 
-    def note(self, who: str, what: str, mark: Mark | None = None) -> None:
+    def note(self, who: str, what: str, mark: Mark | None = None, detail: Detail = NO_DETAIL) -> None:
         """An effect: a request, a reply, a disk operation, a message, a crash."""
         line = f"{self._now():.6f} {who} {what}"
         self._pending.append(line.replace("\n", "\\n") if "\n" in line else line)
@@ -45,7 +45,7 @@ class Trace:
         if mark is not None and self.on_mark is not None:
             self.on_mark(who, what, mark)
         if self.listener is not None:
-            self.listener(who, what, mark)
+            self.listener(who, what, mark, detail)
 
     def choice(self, label: str, options: int, index: int) -> None:
         """Keep the line of a draw; fits `Tape.observer`."""

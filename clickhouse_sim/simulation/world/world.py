@@ -18,7 +18,7 @@ from clickhouse_sim.simulation.world.disk import SimulatedDisk
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from clickhouse_sim.simulation.world.gate import Gate, belongs_to, context_of
 from clickhouse_sim.simulation.world.loop import SimulatedLoop, SimulatedTask, SimulationError
-from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.world.marks import Detail, Label, Mark
 from clickhouse_sim.simulation.world.network import Network
 from clickhouse_sim.simulation.world.peers import SimulatedPeers, answer_peers, peer_address
 from clickhouse_sim.simulation.world.tape import Tape
@@ -147,7 +147,8 @@ class World(Generic[S]):
         self.before_crash(name, lose_unsynced)
         del self._lives[name]
         self.resume(name)
-        self.trace.note(name, "loses power" if lose_unsynced else "is killed", Mark.CRASH)
+        what, label = ("loses power", Label.POWER_LOSS) if lose_unsynced else ("is killed", Label.CRASH)
+        self.trace.note(name, what, Mark.CRASH, Detail(label))
         life.disk.crash(lose_unsynced=lose_unsynced)
         life.coordinator.sever()
         self._drop_tasks(life)
@@ -189,7 +190,7 @@ class World(Generic[S]):
     def resume(self, name: str) -> None:
         """Undo `pause`; fine if there is nothing to undo."""
         if self._paused.pop(name, None) is not None:
-            self.trace.note(name, "goes on", Mark.RESUMED)
+            self.trace.note(name, "goes on", Mark.RESUMED, Detail(wording="resumes"))
             self._freeze()
 
     def _freeze(self) -> None:

@@ -19,11 +19,11 @@ from clickhouse_sim.simulation.model.plans import Plan
 from clickhouse_sim.simulation.properties import loss_is_told, sometimes
 from clickhouse_sim.simulation.properties.broken import INVARIANTS, PropertyBroken
 from clickhouse_sim.simulation.properties.plain import sometimes as local_sometimes
-from clickhouse_sim.simulation.reports.story.steps import FAULT_LABELS, fault_label, steps_of
+from clickhouse_sim.simulation.reports.story.steps import fault_label, steps_of
 from clickhouse_sim.simulation.reports.verdict import judge
 from clickhouse_sim.simulation.runners import replicated
 from clickhouse_sim.simulation.scenarios import play
-from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.world.marks import Label, Mark
 from replica.protocol.znodes import TableZnodes
 from tests.mutants.detection import fixed_choices
 from tests.support.paths import ROOT
@@ -96,7 +96,7 @@ def test_timeline_labels_are_fault_names_or_documented():
     shown = {arguments[-1] for arguments in declarations()} | {"violation"}
     page = (ROOT / "docs/internals/simulation.md").read_text()
     documented = page.partition("### Faults in the timeline")[2].partition("###")[0]
-    labels = {label for each in FAULT_LABELS.values() for label in each.values()}
+    labels = set(Label)
     assert {label for label in labels - shown if f"\n| `{label}` |" not in documented} == set()
 
 

@@ -6,7 +6,6 @@ import pytest
 
 from clickhouse_sim.simulation.harness.recording import Event, Recording
 from clickhouse_sim.simulation.reports.story import story_page
-from clickhouse_sim.simulation.reports.story.steps import FAULT_LABELS
 from clickhouse_sim.simulation.world.marks import Mark
 from clickhouse_sim.verify.report import Cause, Report, Run, Step, Verdict
 from clickhouse_sim.verify.reports.html_report import html_page
@@ -65,7 +64,6 @@ def test_a_failed_run_opens_with_the_steps_to_its_violation(page):
 
 
 def test_labels_do_not_overlap(page, tmp_path):
-    assert all(mark in FAULT_LABELS for mark in Mark if mark.is_fault)
     Chsim(tmp_path).records("simulate", "--seed", "3", "--runs", str(tmp_path))
     page.goto((tmp_path / "latest/story.html").as_uri())
     for zoom in ("0", "30"):

@@ -226,9 +226,14 @@ async def test_a_damaged_file_moves_to_broken(cluster, batch, damage):
 
 async def test_which_errors_of_the_shard_mark_a_file_as_broken(cluster, monkeypatch):
     broken = {
-        "CHECKSUM_DOESNT_MATCH": 40, "EMPTY_DATA_PASSED": 92, "TOO_LARGE_SIZE_COMPRESSED": 39,
-        "CANNOT_READ_ALL_DATA": 33, "UNKNOWN_CODEC": 432, "CANNOT_DECOMPRESS": 271,
-        "DISTRIBUTED_BROKEN_BATCH_INFO": 588, "DISTRIBUTED_BROKEN_BATCH_FILES": 589,
+        "CHECKSUM_DOESNT_MATCH": 40,
+        "EMPTY_DATA_PASSED": 92,
+        "TOO_LARGE_SIZE_COMPRESSED": 39,
+        "CANNOT_READ_ALL_DATA": 33,
+        "UNKNOWN_CODEC": 432,
+        "CANNOT_DECOMPRESS": 271,
+        "DISTRIBUTED_BROKEN_BATCH_INFO": 588,
+        "DISTRIBUTED_BROKEN_BATCH_FILES": 589,
     }
 
     async def refuse(*_):

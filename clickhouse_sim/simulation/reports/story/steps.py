@@ -8,45 +8,13 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 from clickhouse_sim.simulation.harness.recording import Event, Operation, Recording
-from clickhouse_sim.simulation.model.names import DISPLAY_NAMES, display
-from clickhouse_sim.simulation.world.marks import Mark
+from clickhouse_sim.simulation.model.names import display
+from clickhouse_sim.simulation.world.marks import FAULT_LABELS, Mark
 from clickhouse_sim.timeline.sequence import COORDINATOR, Step
 from replica.protocol.quoting import abbreviated
 
 CLIENTS = "clients"
 REQUEST_MARKS = (Mark.ASKED, Mark.ANSWERED, Mark.FAILED, Mark.UNKNOWN)
-
-# The label of a fault by its mark and a pattern in its text; the first match wins. It is the fault's display name,
-# or names an effect that several faults share (docs/internals/simulation.md lists those).
-FAULT_LABELS = {
-    Mark.CRASH: {"loses power": "power loss", "": "crash"},
-    Mark.PAUSED: {"": "pause"},
-    Mark.MESSAGE_LOST: {"": "lost message"},
-    Mark.CUT: {"": "network partition"},
-    Mark.MUTED: {
-        "multi replies": "lost multi replies",
-        "multi requests": "lost multi requests",
-        "lose .* Create,Delete,Create,Create ": "lost commit request or reply",
-        "lose the reply": "one lost reply",
-        "deliver the next Create,Delete ": "delayed commit",
-        "deliver": "delayed multi",
-    },
-    Mark.SESSION_EXPIRED: {"": "expired session"},
-    Mark.DISK_FAULT: {
-        "full disk": "full disk",
-        "connections": "database connection loss",
-        "claims": "ledger errors",
-        "machine": "lost machine",
-    },
-    Mark.CLOCK_JUMP: {"off$": "clock skew"},
-    Mark.SLOW: {"follower": "lagging follower", "": "slow workers"},
-    Mark.BAD_WEATHER: {"between": "slow link", "": "network delay and loss"},
-    Mark.SPOILED: {"": "corruption in transfer"},
-    Mark.COORDINATOR_RESTART: {"": "coordinator restart"},
-    Mark.IMPATIENT: {"hang up": "cancelled statements", "": "early client retries"},
-    Mark.SENT_TWICE: {"": "inserts sent twice"},
-    Mark.BROKEN: {"": "violation"},
-}
 
 # {rest} is the event's text without its entry's name.
 _TO_COORDINATOR = {
@@ -69,17 +37,9 @@ _LOCAL = {
     Mark.ENDED: "{who} ends its attempt at {entry}: {rest}",
     Mark.POSTPONED: "{who} postpones {entry}: {rest}",
     Mark.BROKEN: "{rest}",
+    Mark.MESSAGE_LOST: "{rest}",
 }
 _SENTENCES = _TO_COORDINATOR | _FROM_COORDINATOR | _LOCAL
-# The world's event texts are part of the trace hash, so they are reworded only here.
-_REWORDED = {
-    r"^goes on$": "resumes",
-    r"^cut (\S+) - (\S+)$": r"drops all messages between \1 and \2",
-    r"^cut (\S+) > (\S+)$": r"drops all messages from \1 to \2",
-    r"^healed (\S+) - (\S+)$": r"heals the link between \1 and \2",
-    r"^is to ": "will ",
-    r"^Weather\(\w+=(.+), \w+=(.+), \w+=(\d+)\)": r"delays messages by \1 to \2 s and loses \3 in 1000",
-}
 _EMPTY: tuple[object, ...] = ("", None, [], (), {})
 # The commands whose class name is not their SQL keywords.
 _KEYWORDS = {
@@ -94,8 +54,7 @@ _IN_KEYWORDS = ("kind", "what", "action", "stop", "detach")
 
 def fault_label(event: Event) -> str:
     """Return "" if the event is not a fault."""
-    labels = FAULT_LABELS.get(event.mark, {})
-    return next((label for pattern, label in labels.items() if re.search(pattern, event.what)), "")
+    return "" if event.detail.ends_fault else event.detail.label or FAULT_LABELS.get(event.mark, "")
 
 
 def servers_of(recording: Recording) -> list[str]:
@@ -103,7 +62,8 @@ def servers_of(recording: Recording) -> list[str]:
 
 
 def operation_of(event: Event, recording: Recording) -> Operation:
-    return recording.operations[int(event.what.partition(" ")[0].removeprefix("#"))]
+    assert event.operation is not None
+    return recording.operations[event.operation]
 
 
 def request_name(operation: Operation) -> str:
@@ -175,14 +135,9 @@ def _request_step(event: Event, operation: Operation) -> Step:
 
 
 def _protocol_step(event: Event, actors: dict[str, str]) -> Step:
-    rest = display(event.what).removeprefix(event.entry).lstrip(" =")
-    if event.mark is Mark.BROKEN:  # a key may contain a colon, too
-        key = next((each for each in DISPLAY_NAMES if rest.startswith(f"{each}: ")), "")
-        rest = display(key) + rest.removeprefix(key)
-    elif event.mark is Mark.MUTED:  # the network knows a multi only by its operations
-        rest = re.sub(r"(?<=the next )\S+", lambda multi: display(multi[0]), rest)
-    for pattern, wording in _REWORDED.items():
-        rest = re.sub(pattern, wording, rest)
+    detail = event.detail
+    rest = detail.wording.replace("{multi}", display(detail.multi)) if detail.multi else detail.wording
+    rest = rest or display(event.what).removeprefix(event.entry).lstrip(" =")
     text = _SENTENCES.get(event.mark, "{who} {rest}").format(who=event.who, entry=event.entry, rest=rest).rstrip(": ")
     source = target = actors.get(event.who, "")
     kind = "request"
@@ -190,11 +145,8 @@ def _protocol_step(event: Event, actors: dict[str, str]) -> Step:
         source, target = source or CLIENTS, COORDINATOR
     elif event.mark in _FROM_COORDINATOR:
         source, target, kind = COORDINATOR, target or CLIENTS, "response"
-    elif event.mark is Mark.MESSAGE_LOST:
-        _, sender, receiver, *message = event.what.split(" ")
-        text = f"from {sender} to {receiver} ({' '.join(message)})"
-        if sender in actors and receiver in actors:
-            source, target = actors[sender], actors[receiver]
+    elif detail.link and actors.keys() >= set(detail.link):
+        source, target = (actors[each] for each in detail.link)
     if label := fault_label(event):
         text, kind = f"{label.capitalize()}: {text}", "fault"
     return Step(source, target, text, kind, event.seconds)
