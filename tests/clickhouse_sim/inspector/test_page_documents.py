@@ -27,7 +27,7 @@ def documents(*trees, options=()):
 
 
 def table(name):
-    return Tree(f"/tables/{name}", name, ("r1", "r2", "r3")).stop("r3")
+    return Tree(f"/tables/{name}", name, ("r1", "r2", "r3")).stop("r3").report("r2", "mutations")
 
 
 def failing(tree, count, exception=DISK_FULL):
