@@ -34,6 +34,7 @@ _PLAIN_LINE = re.compile(r"(version|hosts|initiator): ")
 # Keeper can hold the tables of a Replicated database, named collections, users and functions.
 _DEFINITION = re.compile(rb"\s*(CREATE|ATTACH)\s", re.IGNORECASE)
 _HAS_EXPRESSIONS = re.compile(r".*/(mutations/[0-9]+|columns|metadata|(log|queue)-[0-9]+)")
+_KEY_SETTING = re.compile(r"(?<=key = )'(?:[^'\\]|\\.)*+'")
 _SHORTEST_SOUGHT = 4  # a shorter value also occurs in the ordinary words of an error
 
 
@@ -84,7 +85,7 @@ def task_of(path: str) -> str:
 
 def _shown_line(line: str) -> str:
     if line.startswith("settings: "):
-        return without_secrets(line, set())
+        return _KEY_SETTING.sub(f"'{HIDDEN}'", _shown_sql(line))
     text = unescaped(line)
     hidden = text if _PLAIN_LINE.match(line) else _shown_sql(text)
     return line if hidden == text else escape(hidden)
