@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from xml.etree.ElementTree import Element
 
 from clickhouse_sim.cluster.config_files import children_of, text_at, text_of
-from clickhouse_sim.sql.query_settings import canonical_name, checked_settings
+from clickhouse_sim.sql.query_settings import amount, canonical_name, checked_settings, setting_type
 from replica.api.errors import BadArguments, ClickHouseError
 from replica.protocol.configured import DEFAULT_USER, UserProfile
 
@@ -57,12 +58,22 @@ def _applied(profile: UserProfile, name: str, profiles: dict[str, Element], trai
                 for each in children_of(element):
                     profile = _constrained(profile, each)
             else:
-                profile = replace(
-                    profile, settings={**profile.settings, **checked_settings({element.tag: text_of(element)})}
-                )
+                profile = replace(profile, settings={**profile.settings, **_setting(element)})
         except ClickHouseError as problem:
             raise BadArguments(f"In the profile {name}: {problem.message}") from None
     return profile
+
+
+def _setting(element: Element) -> dict[str, str]:
+    return checked_settings({element.tag: as_in_sql(text_of(element), setting_type(element.tag))})
+
+
+def as_in_sql(text: str, type_name: str) -> str:
+    """Return the value of a setting as a statement would give it: a switch as 0 or 1, and a size without a suffix."""
+    if type_name == "Bool":
+        return {"false": "0", "true": "1"}.get(text.lower(), text)
+    is_size = "Int" in type_name and re.fullmatch("[0-9]{1,6}[kKMGT]i?", text)
+    return str(int(amount(text))) if is_size else text
 
 
 def _constrained(profile: UserProfile, constraint: Element) -> UserProfile:

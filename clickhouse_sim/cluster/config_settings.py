@@ -14,10 +14,10 @@ from functools import cache
 from xml.etree.ElementTree import Element
 
 from clickhouse_sim.cluster.config_files import children_of, text_at, text_of
-from clickhouse_sim.cluster.config_profiles import read_profiles
+from clickhouse_sim.cluster.config_profiles import as_in_sql, read_profiles
 from clickhouse_sim.sql.query_settings import amount, checked_settings, setting_type
 from replica.api.errors import BadArguments, ClickHouseError
-from replica.metadata.settings import MergeTreeSettings, ServerSettings
+from replica.metadata.settings import SETTINGS, MergeTreeSettings, ServerSettings
 from replica.protocol.configured import Configured
 from replica.schema.zones import canonical_zone
 from replica.sql_engine.engine import connect
@@ -58,17 +58,21 @@ _WITHOUT_EFFECT = re.compile(
     |\w*memory\w*|(\w+_)?caches?(_\w+)?|jemalloc_\w+|\w*thread_?pool\w*|\w+_pool_size|concurrent_threads_\w+|os_\w+
     |\w+_bandwidth_for_server|max_open_files|mlock_executable\w*|remap_executable|oom_\w+|cpu_slot_\w+
     |max_concurrent_(insert|select)_queries|max_waiting_queries|background_\w+_scheduling_policy|\w*_os_cpu_\w+
-    |background_(move_)?processing_pool_\w+|resources|workload_\w+|(merge|mutation)_workload
+    |background_((move_)?processing|schedule)_pool_\w+|max_entries_for_hash_table_stats|parts_kill\w+
+    |resources|workload_\w+|(merge|mutation)_workload
     # Startup and shutdown
     |async_load_\w+|wait_dictionaries_load_at_startup|shutdown_wait_\w+|config_reload_interval_ms
     |skip_check_for_incorrect_settings|skip_binary_checksum_checks|abort_on_logical_error
     # The coordinator, which the model brings itself
-    |zookeeper|keeper|keeper_server|keeper_map_path_prefix|keeper_multiread_batch_size|test_keeper_server
+    |zookeeper|keeper|keeper_server|keeper_map_path_prefix|keeper_multiread_batch_size|test_keeper_server|keeper_hosts
     # Objects and features that are absent here, so that a statement which uses one fails
-    |auxiliary_zookeepers|dictionaries_config|dictionary|builtin_dictionaries_reload_interval|named_collections\w*
+    |auxiliary_zookeepers|dictionaries_config|dictionary\w*|builtin_dictionaries_reload_interval|named_collections\w*
     |user_defined_\w+|top_level_domains_lists|\w*graphite\w*|\w*rollup\w*|models_config|custom_settings_prefixes
     |path_to_regions_\w+|kafka\w*|rabbitmq|nats|s3\w*|hdfs\w*|iceberg_\w+|\w+_bridge|odbc\w*|rocksdb|buffer_profile
     |lemmatizers|synonyms_extensions|allow_experimental_(transactions|cluster_discovery)|database_replicated_\w+
+    |functions?
+    # The customary names in a file of substitutions, which may lie in config.d
+    |clickhouse_remote_servers|clickhouse_compression|zookeeper-servers|networks
     """,
     re.VERBOSE,
 )
@@ -120,6 +124,8 @@ def _is_covered(element: Element, profile_name: str) -> bool:
         return text == profile_name.lower()
     if name in _DROP_LIMITS:
         return not 0 < amount(text) < _LARGER_THAN_ANY_TABLE
+    if name == "async_insert_threads":  # 0 disables asynchronous inserts
+        return amount(text) > 0
     if name == "default_database":
         return text == "default"
     return {"true": "1", "false": "0"}.get(text, text) == _defaults().get(name, "").lower()
@@ -133,7 +139,8 @@ def _defaults() -> dict[str, str]:
 
 
 def _values(section: Element | None) -> dict[str, str]:
-    return {each.tag: text_of(each) for each in children_of(section)}
+    types = {name: each.type for name, each in SETTINGS.items()}
+    return {each.tag: as_in_sql(text_of(each), types.get(each.tag, "")) for each in children_of(section)}
 
 
 def _time_zone(name: str) -> str:

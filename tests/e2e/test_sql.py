@@ -15,6 +15,7 @@ from clickhouse_sim.cli.actions.sql import SqlClient
 from clickhouse_sim.cli.output.render import Renderer
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
+from clickhouse_sim.endpoints.peers import asked_native
 from clickhouse_sim.sql.request import Request, run_request
 from clickhouse_sim.sql.session import Session
 from replica.api.errors import ClickHouseError
@@ -174,7 +175,7 @@ def test_ddl_reaches_other_servers_only_on_cluster(send):
     assert (send("EXISTS single"), send("EXISTS shared"), send("EXISTS shared", "r2")) == ("0\n", "0\n", "1\n")
 
 
-def test_every_system_table_can_be_read(send):
+def test_every_system_table_can_be_read(send, folder):
     assert (
         send("SELECT host_name, is_local, is_active FROM system.clusters WHERE cluster = 'default'", "r2")
         == "r1\t0\t1\nr2\t1\t1\nr3\t0\t0\n"
@@ -184,6 +185,7 @@ def test_every_system_table_can_be_read(send):
         with Client(host, int(port)) as client:
             assert client.execute("SELECT hostName()") == [(name,)]
             assert (name, host, int(port)) in client.execute(listed)
+        assert asked_native(name, Cluster(ClusterFolder(folder)).member(name).endpoint) == f"{host}:{port}"
     for name in send("SHOW TABLES FROM system").split():
         where = " WHERE path = '/' || ''" * (name == "zookeeper")
         header = send(f"SELECT * FROM system.{name}{where} LIMIT 9 FORMAT TSVWithNames").splitlines()[0]

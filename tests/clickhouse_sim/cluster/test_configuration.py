@@ -101,6 +101,7 @@ def test_a_folder_is_read_as_the_server_reads_it(tmp_path):
                 include_from="/srv/absent/values.xml",
                 logger=tags(level="trace"),
                 max_connections=10,
+                async_insert_threads=32,
                 max_table_size_to_drop=0,
                 dictionaries_lazy_load="true",
                 zookeeper='<identity from_env="CHSIM_NOT_SET"/><node from_zk="/n"/>',
@@ -158,6 +159,13 @@ def test_a_folder_is_read_as_the_server_reads_it(tmp_path):
 def test_what_cannot_be_applied_is_refused_by_name(read, text, message):
     with pytest.raises(BadArguments, match=message):
         read(TWO, text)
+
+
+def test_switches_and_sizes_are_spelled_as_in_sql(read):
+    table = tags(merge_tree=tags(max_bytes_to_merge_at_max_space_in_pool="10Gi"))
+    configured = read(TWO + table + profile(final="false", async_insert_max_data_size="2M")).configured
+    assert configured.merge_tree == {"max_bytes_to_merge_at_max_space_in_pool": str(10 * 2**30)}
+    assert configured.profile.settings == {"final": "0", "async_insert_max_data_size": "2000000"}
 
 
 def test_a_refused_element_can_be_removed(read):
