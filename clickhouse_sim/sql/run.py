@@ -24,7 +24,7 @@ from clickhouse_sim.sql.servers import OneServer, Replica, Servers
 from clickhouse_sim.sql.show import ExistsTable
 from replica.api.commands import Command, Definition, DescribeTable, ListTables, OptimizeTable, ShowCreateTable
 from replica.api.errors import ClickHouseError, TableIsReadOnly
-from replica.expression.lookups import looked_up
+from replica.expression.engine_evaluator import looked_up
 from replica.runtime.insert_memory import Reservation
 from replica.schema import TableSchema
 from replica.sql_engine.port import Connection

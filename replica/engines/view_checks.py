@@ -29,7 +29,7 @@ from replica.api.errors import (
 from replica.engines.refresh_target import check_target
 from replica.engines.views import Name, Views
 from replica.expression.defaults import with_columns
-from replica.expression.lookups import looked_up, looked_up_by
+from replica.expression.engine_evaluator import looked_up, looked_up_by
 from replica.insert.dependents import lookups_in
 from replica.metadata.clauses import engine_name
 from replica.metadata.table_structure import compile_schema

@@ -23,7 +23,7 @@ from replica.engines.reads import Reads
 from replica.engines.views import Name, Table, Views
 from replica.expression import complete
 from replica.expression.conversion import converted_insert
-from replica.expression.lookups import looked_up
+from replica.expression.engine_evaluator import looked_up
 from replica.insert.dependents import Dependent, Passage, Route, Sharded, lookups_in
 from replica.insert.memory_sink import insert_into_memory, prepare_for_views
 from replica.insert.sink import push_to_views

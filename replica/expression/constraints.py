@@ -8,8 +8,7 @@ import pyarrow.compute as pc
 from replica.api.errors import UnsupportedMethod, ViolatedConstraint
 from replica.expression.compile import compile_expression
 from replica.expression.defaults import complete, with_columns
-from replica.expression.engine_evaluator import evaluate_in_engine
-from replica.expression.lookups import Lookups
+from replica.expression.engine_evaluator import Lookups, evaluate_in_engine
 from replica.expression.settings import Settings, function_settings, needs_engine
 from replica.protocol.quoting import abbreviated, backquote
 from replica.schema.table import Column, TableSchema

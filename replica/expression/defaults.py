@@ -12,8 +12,7 @@ import pyarrow.compute as pc
 from replica.api.errors import ClickHouseError, CyclicAliases, ValueIsOutOfRangeOfDataType
 from replica.expression.compile import compile_expression
 from replica.expression.compiled import Expression
-from replica.expression.engine_evaluator import evaluate_in_engine
-from replica.expression.lookups import Lookups, looked_up_by
+from replica.expression.engine_evaluator import Lookups, evaluate_in_engine, looked_up_by
 from replica.expression.settings import Settings, function_settings, needs_engine
 from replica.expression.vector import Vector
 from replica.schema.conform import conform

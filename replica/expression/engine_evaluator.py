@@ -1,17 +1,28 @@
-"""Compile and evaluate any ClickHouse expression in the SQL engine. Every call blocks."""
+"""Compile and evaluate any ClickHouse expression in the SQL engine. Every call blocks.
+
+A default that reads a dictionary or a Join table is computed only by an INSERT, on the server that receives it, and
+the part stores the result. Replicas therefore agree even if their dictionaries differ.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache, lru_cache
 
 import pyarrow as pa
 
-from replica.api.errors import Aborted, BadArguments, ClickHouseError, IllegalColumn, SqlSyntaxError, TimeoutExceeded
+from replica.api.errors import (
+    Aborted,
+    BadArguments,
+    ClickHouseError,
+    IllegalColumn,
+    NotImplementedInModel,
+    SqlSyntaxError,
+    TimeoutExceeded,
+)
 from replica.expression.compiled import Expression, Modulo
-from replica.expression.lookups import BLOCK, Lookups, looked_up_by, not_at_insert
 from replica.expression.settings import Settings
 from replica.expression.vector import Vector
 from replica.protocol.quoting import abbreviated, backquote, string_literal
@@ -21,7 +32,7 @@ from replica.schema.types.moments import DateTime
 from replica.schema.types.wrappers import LowCardinality
 from replica.sql_engine.arrow_export import survives_arrow
 from replica.sql_engine.engine import connect
-from replica.sql_engine.guard import check_access
+from replica.sql_engine.guard import check_access, is_lookup
 from replica.sql_engine.port import Connection
 from replica.sql_engine.rows import (
     column_list,
@@ -32,10 +43,43 @@ from replica.sql_engine.rows import (
     select_inline,
     select_rows,
 )
-from replica.sql_engine.syntax import Node, children, name_parts, parse_expressions, subtrees, to_sql, walk
+from replica.sql_engine.syntax import Node, children, name_parts, parse_expressions, string_of, subtrees, to_sql, walk
 
+BLOCK = "__block"
+"""The table from which an expression reads its columns."""
+
+Lookups = Callable[[str, pa.Table, TableSchema, TableSchema, Settings], pa.Table]
+"""Runs a SELECT over the rows and schema of `BLOCK`, with dictionaries. The second schema is that of the result."""
+
+_Name = tuple[str, str]
+_MAY_LOOK_UP = re.compile(r"(?i)\b(dict|joinGet)\w*\(")
 _ROW = Column("__row", parse_type("UInt8"))  # gives a block without other columns its length
 _SCOPE = re.compile(rf"[:.]? [Ii]n scope \(?SELECT .* FROM {BLOCK}\)?", re.DOTALL)
+
+
+def looked_up(schema: TableSchema) -> list[_Name]:
+    """Return the dictionaries and Join tables that the defaults read."""
+    return sorted({name for column in schema.columns for name in looked_up_by(column.default or "")})
+
+
+def looked_up_by(expression: str) -> tuple[_Name, ...]:
+    """Raises NotImplementedInModel for a name that is computed or lacks its database."""
+    return _names(expression) if _MAY_LOOK_UP.search(expression) else ()
+
+
+@lru_cache(maxsize=1024)
+def _names(expression: str) -> tuple[_Name, ...]:
+    return tuple(_name(call) for call in walk(parse_expressions(expression)[0]) if is_lookup(call))
+
+
+def _name(call: Node) -> _Name:
+    texts = [
+        each["name"] if each["type"] == "Identifier" else string_of(each) for each in children(call, "arguments")
+    ]
+    database, _, table = (next(iter(texts), None) or "").partition(".")
+    if not table:
+        raise NotImplementedInModel(f"{to_sql(call)} is not supported here: write its table as 'database.name'")
+    return database, table
 
 
 def list_elements(text: str) -> list[str]:
@@ -125,7 +169,9 @@ def evaluate_in_engine(
             source = f"(SELECT * REPLACE ({replaced}) FROM {BLOCK})"
     if reading:
         if lookups is None:
-            raise not_at_insert(reading)
+            raise NotImplementedInModel(
+                f"{reading} is supported only in an INSERT into a permanent table: copy the rows with INSERT … SELECT"
+            )
         return list(lookups(f"SELECT {select} FROM {source}", rows, inputs, results, settings).columns)
     with _session(inputs) as connection:
         connection.set({"max_threads": "1"})

@@ -14,7 +14,7 @@ import pyarrow as pa
 from replica.api.commands import BlockOutcome
 from replica.api.errors import ClickHouseError
 from replica.expression import rows_to_store
-from replica.expression.lookups import BLOCK, Lookups
+from replica.expression.engine_evaluator import BLOCK, Lookups
 from replica.expression.settings import Settings
 from replica.metadata.table_structure import TableStructure
 from replica.runtime.environment import OtherTables, QueryEngine, Workers, select_extras

@@ -20,7 +20,7 @@ from replica.dedup.chunk_number import chunk_number
 from replica.dedup.info import DeduplicationInfo
 from replica.dedup.tokens import SourceToken, ViewStep
 from replica.expression import rows_to_store
-from replica.expression.lookups import Lookups
+from replica.expression.engine_evaluator import Lookups
 from replica.expression.settings import Settings
 from replica.insert.batch_outcomes import shares_of
 from replica.insert.dependents import DIRECT, Dependent, Route, Sharded

@@ -10,8 +10,7 @@ from dataclasses import replace
 
 from replica.api.commands import CreateTable, Engine, Mutate, TableDefinition
 from replica.api.errors import BadArguments, NotImplementedInModel, SupportIsDisabled, TooManyMutations
-from replica.expression.engine_evaluator import non_deterministic_functions
-from replica.expression.lookups import looked_up
+from replica.expression.engine_evaluator import looked_up, non_deterministic_functions
 from replica.expression.settings import is_function_setting
 from replica.metadata.shadow_table import normalised
 from replica.mutations.commands import (

@@ -36,7 +36,7 @@ from replica.api.errors import (
 from replica.engines.reads import Reads
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Forwarder, Name, Table, Views
-from replica.expression.lookups import looked_up
+from replica.expression.engine_evaluator import looked_up
 from replica.metadata.clauses import comment_clause, described_column, engine_name, words
 from replica.metadata.create_statement import canonical, create_table_query
 from replica.metadata.create_view import create_dependent_query
