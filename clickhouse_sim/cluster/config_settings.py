@@ -140,7 +140,7 @@ def _defaults() -> dict[str, str]:
 
 def _values(section: Element | None) -> dict[str, str]:
     types = {name: each.type for name, each in SETTINGS.items()}
-    return {each.tag: as_in_sql(text_of(each), types.get(each.tag, "")) for each in children_of(section)}
+    return {each.tag: as_in_sql(text_of(each), types.get(each.tag, "Bool")) for each in children_of(section)}
 
 
 def _time_zone(name: str) -> str:

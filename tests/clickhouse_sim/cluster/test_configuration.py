@@ -162,9 +162,9 @@ def test_what_cannot_be_applied_is_refused_by_name(read, text, message):
 
 
 def test_switches_and_sizes_are_spelled_as_in_sql(read):
-    table = tags(merge_tree=tags(max_bytes_to_merge_at_max_space_in_pool="10Gi"))
+    table = tags(merge_tree=tags(max_bytes_to_merge_at_max_space_in_pool="10Gi", async_insert="false"))
     configured = read(TWO + table + profile(final="false", async_insert_max_data_size="2M")).configured
-    assert configured.merge_tree == {"max_bytes_to_merge_at_max_space_in_pool": str(10 * 2**30)}
+    assert configured.merge_tree == {"max_bytes_to_merge_at_max_space_in_pool": str(10 * 2**30), "async_insert": "0"}
     assert configured.profile.settings == {"final": "0", "async_insert_max_data_size": "2000000"}
 
 
