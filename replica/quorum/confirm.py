@@ -7,6 +7,8 @@ whose part has gone meanwhile (it was broken, say) leaves the status, and comes 
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from coordinator.api import BadVersion, Check, MultiFailed, NodeExists, NoNode, Operation
 from replica.keeper.session import ServerSession
 from replica.protocol.part_name import PartName
@@ -16,6 +18,7 @@ from replica.quorum.insert_quorum import status_path
 from replica.quorum.pending import pending_quorum
 from replica.quorum.status import QuorumStatus
 from replica.state.replicated import TableState
+from replica.storage.part_store import PartState
 
 
 async def confirm_fetched(state: TableState, session: ServerSession, wanted: PartName, fetched: PartName) -> None:
@@ -71,7 +74,8 @@ async def parallel_quorum_parts(session: ServerSession, table: TableZnodes) -> l
 
 async def _confirm(state: TableState, session: ServerSession, part: PartName) -> None:
     """Put this replica into the status of the part, if it has one; end the wait if that is enough."""
-    while (held := _held(state, part)) is not None:
+    unregistered: set[PartName] = set()
+    while (held := _held(state, part, unregistered)) is not None:
         pending = await pending_quorum(session, state.znodes.table, part)
         if pending is None:
             return
@@ -84,16 +88,24 @@ async def _confirm(state: TableState, session: ServerSession, part: PartName) ->
                 await session.multi([own, *pending.going_on(status)])
             return
         except MultiFailed as failure:
-            if failure.index == 0 or isinstance(failure.error, NodeExists):
-                return  # it is not registered under this replica, or has failed: nothing to confirm
-            if not isinstance(failure.error, BadVersion | NoNode):
+            if failure.index == 0:
+                unregistered.add(held)
+            elif isinstance(failure.error, NodeExists):
+                return  # the quorum has failed
+            elif not isinstance(failure.error, BadVersion | NoNode):
                 raise failure.error from failure
 
 
-def _held(state: TableState, part: PartName) -> PartName | None:
-    """The part on this disk that is or covers it."""
-    held = state.store.pre_active(part) or state.store.active_containing(part)
-    return None if held is None else held.name
+def _held(state: TableState, part: PartName, unregistered: Collection[PartName]) -> PartName | None:
+    """Return a part on this disk that is or covers `part` and may be registered.
+
+    Pre-active parts count: one whose commit lost its response is activated later, and no fetch then confirms it.
+    """
+    active = state.store.active_containing(part)
+    if active is not None and active.name not in unregistered:
+        return active.name
+    pre_active = (each.name for each in state.store.parts() if each.state is PartState.PRE_ACTIVE)
+    return next((name for name in pre_active if name.contains(part) and name not in unregistered), None)
 
 
 async def _verified(

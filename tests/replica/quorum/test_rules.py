@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from coordinator.api import Create, Operation, Result
+from coordinator.api import Create, Operation, Result, SessionLost
 from replica.api.commands import (
     Action,
     BlockOutcome,
@@ -15,6 +15,7 @@ from replica.api.commands import (
     DropPartition,
     InsertOptions,
     InsertStatus,
+    OptimizeTable,
     SwitchAction,
 )
 from replica.api.errors import NotImplementedInModel, UnsatisfiedQuorumForPreviousWrite
@@ -23,6 +24,8 @@ from replica.quorum.confirm import confirm_fetched, confirm_own_parts
 from replica.quorum.failure import give_up_quorum
 from replica.quorum.insert_quorum import asked_quorum, unsettled
 from replica.quorum.status import LastParts, QuorumStatus
+from replica.storage.file_names import FETCH_PREFIX
+from replica.storage.part_files import verified_part
 from tests.support.cluster import ROOT, Cluster, Replica, eventually, rows
 
 STATUS, LAST_PART = f"{ROOT}/quorum/status", f"{ROOT}/quorum/last_part"
@@ -116,6 +119,46 @@ async def test_a_new_life_confirms_what_the_last_one_fetched(cluster: Cluster, p
     assert await session.exists(path) is None
     last = LastParts.parse((await session.get(LAST_PART))[0])
     assert dict(last.by_partition) == ({} if parallel else {"all": PART})
+
+
+@pytest.mark.parametrize("is_applied", [True, False])
+async def test_a_covering_part_counts_after_its_commit_lost_the_session(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, is_applied: bool
+) -> None:
+    r1, r2 = await pending(cluster, parallel=True)
+    await r1.server.execute(OptimizeTable("default", "t", final=True, alter_sync=1))
+    await eventually(lambda: len(r2.table().state.queue) == 2)
+    own = r2.table().state.writable_session()
+    commit = own.multi_checked
+
+    async def lose_session(operations: Sequence[Operation]) -> Sequence[Result]:
+        if not any(each.path == f"{ROOT}/replicas/r2/parts/all_0_0_1" for each in operations):
+            return await commit(operations)
+        if is_applied:
+            await commit(operations)
+        await own.close()
+        raise SessionLost("no response")
+
+    monkeypatch.setattr(own, "multi_checked", lose_session)
+    await r2.server.execute(SwitchAction(Action.FETCHES, False, "default", "t"))
+    await cluster.settled()
+    assert r2.table().state.writable_session() is not own
+    assert await (await cluster.session()).children(PARALLEL) == []
+    assert (await quick(r1, 1, parallel=True)).status is InsertStatus.DUPLICATE
+
+
+async def test_only_a_registered_copy_confirms_and_an_unregistered_one_does_not_hide_it(cluster: Cluster) -> None:
+    r1, r2 = await pending(cluster, parallel=True)
+    session, state = await cluster.session(), r2.table().state
+    image = verified_part(await r1.table().state.store.files(PART), state.environment.codec)
+    covering = PartName.parse("all_0_0_1")
+    for name in (PART, covering):
+        await state.store.publish(await state.store.write_temporary(FETCH_PREFIX, image), name, state.now())
+    await confirm_own_parts(state, state.writable_session())
+    assert (await session.get(f"{PARALLEL}/{PART}"))[0] == status_of(PART, "r1")
+    await session.create(state.znodes.part(str(covering)), image.header.to_bytes())
+    await confirm_own_parts(state, state.writable_session())
+    assert await session.children(PARALLEL) == []
 
 
 async def test_a_bigger_part_confirms_the_waiting_ones_that_it_covers_and_no_others(cluster: Cluster) -> None:
