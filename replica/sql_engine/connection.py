@@ -114,7 +114,7 @@ class ChildConnection:
             state = None if self._changed else "" if self._pending else self._preamble
             self._process.release(self._channel, self._tag, state)
             return
-        self._channel.close()
+        self._process.discard(self._channel)
         if not self._idle.is_set() and self._process.is_running:
             self._kill()
         self._idle.set()

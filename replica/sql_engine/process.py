@@ -32,6 +32,8 @@ class EngineProcess:
         self.limits = limits
         self._lock = threading.RLock()  # the garbage collector can close a connection at any allocation
         self._idle: list[tuple[Channel, str, str]] = []
+        # Otherwise the collector could close the socket of an abandoned connection that it also releases.
+        self._open: set[Channel] = set()
         self._numbers = count(1)
         self.scratch = Path(tempfile.mkdtemp(prefix="chsim-engine-"))
         self._control, theirs = socket.socketpair()
@@ -71,7 +73,8 @@ class EngineProcess:
             ours.settimeout(self.limits.seconds + _GRACE_SECONDS)
             with theirs, suppress(OSError):  # if the engine has died, the first call reports it
                 socket.send_fds(self._control, [tag], [theirs.fileno()])
-            return Channel(ours), tag.hex(), not preamble
+            self._open.add(channel := Channel(ours))
+            return channel, tag.hex(), not preamble
 
     def release(self, channel: Channel, tag: str, preamble: str | None) -> None:
         """Keep a channel whose session has run only the preamble. None means that it has other changes."""
@@ -82,6 +85,11 @@ class EngineProcess:
             if len(self._idle) <= _IDLE_CHANNELS:
                 return
             channel = self._idle.pop(0)[0]
+        self.discard(channel)
+
+    def discard(self, channel: Channel) -> None:
+        """Close a channel that cannot be used again."""
+        self._open.discard(channel)
         channel.close()
 
     def stop(self) -> str:
@@ -102,7 +110,7 @@ class EngineProcess:
         self._child.stdin.close()
         self._control.close()
         while self._idle:
-            self._idle.pop()[0].close()
+            self.discard(self._idle.pop()[0])
 
 
 def _package_folders() -> list[str]:

@@ -1,5 +1,6 @@
 """The engine's process: isolation of sessions, limits, restarts and confinement."""
 
+import gc
 import socket
 import subprocess
 import sys
@@ -71,6 +72,18 @@ def test_a_connection_can_be_closed_while_another_opens(monkeypatch):
     opening.join(30)
     assert not opening.is_alive()
     engine.stop()
+
+
+def test_a_connection_that_the_collector_closes_does_not_stop_the_engine():
+    def reader():
+        with connect() as connection:
+            yield connection.query("SELECT 1")
+
+    cycle = [reader()]
+    cycle += [next(cycle[0]), cycle]
+    del cycle
+    gc.collect()
+    assert query("SELECT 2") == "2\n"
 
 
 def test_an_error_keeps_its_code_between_processes_even_with_binary_text():
