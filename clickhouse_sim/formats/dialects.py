@@ -11,7 +11,7 @@ from replica.protocol.quoting import escape, literal_bytes
 
 MAX_RECORD_BYTES = 4 << 20
 
-_QUOTED = rb'"[^"]*+(?:""[^"]*+)*+"'
+_QUOTED = rb'"[^"]*+(?>""[^"]*+)*+"'
 
 
 @dataclass(frozen=True)
@@ -32,7 +32,7 @@ class Dialect:
     @cached_property
     def _field(self) -> bytes:
         if not self.is_csv:
-            return rb"(?:[^\t\r\n\\]++|\\.)*+"
+            return rb"(?>[^\t\r\n\\]++|\\.)*+"
         return rb'[%b]*+(?:%b[%b]*+|(?!")[^%b\r\n]*+)' % (self._blanks, _QUOTED, self._blanks, self.delimiter)
 
     @cached_property
@@ -44,7 +44,7 @@ class Dialect:
         if at_end and data and not data.endswith(b"\n"):
             data += b"\n"
         if self._special in data:
-            return split_by(rb"(%b(?:[%b]%b)*+)(?:\r?\n|\r(?=.))" % (self._field, self.delimiter, self._field), data)
+            return split_by(rb"(%b(?>[%b]%b)*+)(?:\r?\n|\r(?=.))" % (self._field, self.delimiter, self._field), data)
         end = max(data.rfind(b"\n"), data.rfind(b"\r", 0, -1)) + 1
         return data[:end].splitlines(), data[end:]
 
@@ -71,7 +71,7 @@ class Dialect:
     def problem(self, rest: bytes) -> str:
         """Explain why bytes form no record."""
         parts = (self._field, self.delimiter, self._blanks, _QUOTED, self._blanks, self.delimiter)
-        if self.is_csv and (wrong := re.match(rb"(?:%b[%b])*+[%b]*+(%b)[%b]*+([^%b\r\n]++)" % parts, rest)):
+        if self.is_csv and (wrong := re.match(rb"(?>%b[%b])*+[%b]*+(%b)[%b]*+([^%b\r\n]++)" % parts, rest)):
             quoted, after = (text[-40:].decode("utf-8", "replace") for text in wrong.groups())
             return f"the closing quote of {quoted} is followed by {after!r} instead of a delimiter or the line's end"
         if len(rest) > MAX_RECORD_BYTES:

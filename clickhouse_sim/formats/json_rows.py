@@ -17,7 +17,7 @@ from replica.api.errors import CannotParseText
 
 _MAX_DEPTH = 64
 _OBJECT = reduce(
-    lambda inner, _: rb'\{(?:[^{}"]++|"[^"\\]*+(?:\\.[^"\\]*+)*+"|%b)*+\}' % inner, range(_MAX_DEPTH), b"(?!)"
+    lambda inner, _: rb'\{(?>[^{}"]++|"[^"\\]*+(?>\\.[^"\\]*+)*+"|%b)*+\}' % inner, range(_MAX_DEPTH), b"(?!)"
 )
 _KEY = re.compile(r'\s*[{,]\s*("(?:[^"\\]|\\.)*")\s*:\s*')
 _DECODER = json.JSONDecoder(parse_int=str, parse_float=str, strict=False)

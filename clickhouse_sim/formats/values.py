@@ -14,12 +14,12 @@ from replica.protocol.quoting import abbreviated
 from replica.sql_engine.guard import check_access
 from replica.sql_engine.syntax import parse_expressions
 
-_STRING = rb"'(?:[^'\\]++|\\.)*+'"
+_STRING = rb"'(?>[^'\\]++|\\.)*+'"
 _LITERALS = re.compile(
-    rb"(?:[\s\d.,:;+()\[\]{}e]++|" + _STRING + rb"|-(?!-)|null|true|false|inf|nan|default)*+", re.I | re.S
+    rb"(?>[\s\d.,:;+()\[\]{}e]++|" + _STRING + rb"|-(?!-)|null|true|false|inf|nan|default)*+", re.I | re.S
 )
 _TOKEN = re.compile(
-    rb"(?P<comment>(?:--|//|#)[^\n]*|/\*.*?\*/)|" + _STRING + rb'|"(?:[^"\\]++|\\.)*+"|`(?:[^`\\]++|\\.)*+`'
+    rb"(?P<comment>(?:--|//|#)[^\n]*|/\*.*?\*/)|" + _STRING + rb'|"(?>[^"\\]++|\\.)*+"|`(?>[^`\\]++|\\.)*+`'
     rb"|\xe2\x80\x98.*?\xe2\x80\x99|\xe2\x80\x9c.*?\xe2\x80\x9d|(?P<tag>\$\w*\$).*?(?P=tag)|[\w$]+|\s+"
     rb"|(?P<open>[(\[{])|(?P<close>[)\]}])|(?P<unclosed>['\"`]|/\*|\xe2\x80[\x98\x9c])|.",
     re.S,

@@ -17,22 +17,24 @@ from replica.protocol.quoting import backquote
 from replica.sql_engine.engine import connect
 from replica.sql_engine.syntax import parse, walk
 
-_QUOTED = r"""'(?:[^'\\]++|\\.|'')*+'|`(?:[^`\\]++|\\.|``)*+`|"(?:[^"\\]++|\\.|"")*+\""""
+_QUOTED = r"""'(?>[^'\\]++|\\.|'')*+'|`(?>[^`\\]++|\\.|``)*+`|"(?>[^"\\]++|\\.|"")*+\""""
 _TOKEN = re.compile(
     r"(?P<comment>(?:--|//|#[ !])[^\n]*|\ufeff)"
-    r"|(?P<parameter>\{\s*[\w$]+\s*:\s*[A-Za-z](?:[^{}']|'(?:[^'\\]|\\.)*+')*+\})"
+    r"|(?P<parameter>\{\s*[\w$]+\s*:\s*[A-Za-z](?>[^{}']|'(?>[^'\\]|\\.)*+')*+\})"
     rf"|{_QUOTED}|\$(?P<tag>\w*)\$.*?\$(?P=tag)\$|(?P<open>/\*|['`\"])|[\w$]+|\S",
     re.DOTALL,
 )
 _COMMENT_MARK = re.compile(r"/\*|\*/")
 _BEFORE_DATA = re.compile(r"[ \t\r]*\n?")
-_JSON_DATA = re.compile(r'(?:[^";]++|"(?:[^"\\]++|\\.)*+"?)*+', re.DOTALL)
+_JSON_DATA = re.compile(r'(?>[^";]++|"(?>[^"\\]++|\\.)*+"?)*+', re.DOTALL)
 _BEFORE_NAME = ("INTO", "TABLE", ".")
 _BEGINNING = 40
 _CREATE_VIEW = re.compile(r"CREATE (OR REPLACE )?VIEW ")
 _IDENTIFIER_TYPE = re.compile(r":\s*IDENTIFIER\s*\}$")
 
-_SETTING_VALUE = re.compile(r"(^SET|\bSETTINGS?)\s+(\w+\s*=\s*('([^'\\]|\\.)*+'|[\w.+-]+)\s*,\s*)*\w+\s*=\s*$", re.I)
+_SETTING_VALUE = re.compile(
+    r"(^SET|\bSETTINGS?)\s+(\w+\s*=\s*('(?>[^'\\]|\\.)*+'|[\w.+-]+)\s*,\s*)*\w+\s*=\s*$", re.I
+)
 
 
 @dataclass(frozen=True, slots=True)

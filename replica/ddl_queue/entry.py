@@ -14,14 +14,14 @@ QUEUE = "/clickhouse/task_queue/ddl"
 HOSTS = "/clickhouse/task_queue/replicas"
 TASK = re.compile(r"query-[0-9]{10}")
 
-_TEXT = r"(?:[^\\\n]|\\.)*+"
+_TEXT = r"(?>[^\\\n]|\\.)*+"
 # Later format versions only add lines.
 _ENTRY = re.compile(
     rf"version: (?P<version>[1-9][0-9]{{0,8}})\nquery: (?P<query>{_TEXT})\n(?:hosts: \[(?P<hosts>.*)\]\n|(?!hosts))"
     r"(?:initiator: (?P<initiator>.*)\n)?(?:settings: (?P<settings>.*)\n)?"
     rf"(?:tracing: (?:.*\n){{4}})?(?:initial_query_id: (?P<query_id>{_TEXT})\n)?"
 )
-_SETTING = re.compile(r"(\w+) = (?:'((?:[^'\\]|\\.)*+)'|([^,]*))")
+_SETTING = re.compile(r"(\w+) = (?:'((?>[^'\\]|\\.)*+)'|([^,]*))")
 _NO_TRACING = "tracing: 00000000-0000-0000-0000-000000000000\n0\n\n0\n"
 _EXCEPTION = re.compile(r"Code: [0-9]+\. DB::Exception: (.*)\. \(([A-Z_0-9]+)\)", re.DOTALL)
 

@@ -12,9 +12,9 @@ _ESCAPES = {"\\": "\\\\", "\n": "\\n", "\t": "\\t", "\r": "\\r", "\0": "\\0", "\
 _UNESCAPES = {escape[1]: character for character, escape in _ESCAPES.items()}
 _TO_ESCAPE = re.compile(r"[\\\n\t\r\0\b\f']")
 # Possessive repeats: backtracking state would take over 100 bytes per character.
-_ESCAPED = re.compile(r"(?:[^\\\n\t]|\\[\\ntr0bf'])*+")
-_QUOTED = re.compile(r"'((?:[^\\\n\t']|\\[\\ntr0bf'])*+)'")
-_QUOTED_LIST = r"'(?:[^\\\n\t']|\\[\\ntr0bf']|',')*+'"
+_ESCAPED = re.compile(r"(?>[^\\\n\t]|\\[\\ntr0bf'])*+")
+_QUOTED = re.compile(r"'((?>[^\\\n\t']|\\[\\ntr0bf'])*+)'")
+_QUOTED_LIST = r"'(?>[^\\\n\t']|\\[\\ntr0bf']|',')*+'"
 _RAW = re.compile(r"[^\n\t]*")
 _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _MAX_UINT64 = 2**64 - 1

@@ -20,7 +20,7 @@ _TIME = "%Y-%m-%d %H:%M:%S"
 _HEAD = r"format version: 1\ncreate time: (?P<time>.*)\n"
 _ZNODE = re.compile(
     _HEAD + r"source replica: (?P<replica>.*)\nblock numbers count: (?P<count>[0-9]{1,9})\n"
-    r"(?P<numbers>(?:[0-9A-Za-z-]+\t[0-9]{1,18}\n)*+)commands: (?P<commands>.*)"
+    r"(?P<numbers>(?>[0-9A-Za-z-]+\t[0-9]{1,18}\n)*+)commands: (?P<commands>.*)"
     r"(?:\nalter version: (?P<alter>-?[0-9]{1,10}))?"
 )
 _FILE = re.compile(_HEAD + r"commands: (?P<commands>.*)\n(?:alter version: (?P<alter>[0-9]{1,10})\n)?")

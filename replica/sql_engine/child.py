@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import os
 import re
 import shutil
@@ -44,6 +45,8 @@ def main(standard_path: list[str], control: int, seconds: int, memory_bytes: int
     watcher.start()  # before the restriction, which would keep it from removing the folder
     sys.modules.update(dict.fromkeys(("pyarrow", "pandas", "numpy")))  # type: ignore[arg-type]  # slow and unused
     _chdb = import_module("chdb._chdb")
+    if sys.version_info < (3, 12):  # early 3.11 releases drop the whole text of a C++ error that is not UTF-8
+        codecs.register_error("strict", codecs.backslashreplace_errors)
     configuration = write_configuration(scratch, Limits(seconds, memory_bytes), os.environ["TZ"])
     confine(standard_path, scratch)
     connect = partial(_chdb.connect, f"file:data?config-file={configuration.name}")

@@ -10,7 +10,7 @@ from replica.protocol.quoting import escape
 from replica.sql_engine.engine import connect
 
 _TOKEN = re.compile(
-    r"""'(?:[^'\\]|\\.)*+'|`(?:[^`\\]|\\.)*+`|"(?:[^"\\]|\\.)*+"|--[^\n]*|/\*.*?\*/|(?P<json>\bJSON\s*\()|[()]""",
+    r"""'(?>[^'\\]|\\.)*+'|`(?>[^`\\]|\\.)*+`|"(?>[^"\\]|\\.)*+"|--[^\n]*|/\*.*?\*/|(?P<json>\bJSON\s*\()|[()]""",
     re.DOTALL | re.IGNORECASE,
 )
 _PREFIX = f"json_{token_hex(16)}_"  # random, so that no text of a client is replaced

@@ -16,7 +16,7 @@ from replica.sql_engine.rows import create_table
 _TRUNCATED = ("CANNOT_READ_ALL_DATA", "ATTEMPT_TO_READ_AFTER_EOF")
 _FIELD_BYTES = 2**24 - 1  # the longest FixedString
 _BYTES_LEFT = re.compile(rf"Bytes read: (\d+)\. Bytes expected: {_FIELD_BYTES}\b")
-_QUOTED_OR_STATE = re.compile(r"""('(?:[^'\\]|\\.)*+'|`(?:[^`\\]|\\.)*+`)|\bAggregateFunction\((\d+, )?""")
+_QUOTED_OR_STATE = re.compile(r"""('(?>[^'\\]|\\.)*+'|`(?>[^`\\]|\\.)*+`)|\bAggregateFunction\((\d+, )?""")
 
 
 def has_states(type_text: str) -> bool:

@@ -38,8 +38,8 @@ _ALIASES = {
 }
 _HAS_OWN_KEYS, _HAS_SHARED_KEYS = 0x200, 0x100
 _FLATTENED = 3  # a version of Dynamic and JSON
-_JSON_TOKEN = re.compile(r"'(?:[^'\\]|\\.)*+'|`(?:[^`\\]|\\.)*+`|[(),]", re.DOTALL)
-_TYPED_PATH = re.compile(r"\s*(?:`((?:[^`\\]|\\.)*+)`|(?!SKIP )([\w.]+)) +(\w.*)", re.DOTALL)
+_JSON_TOKEN = re.compile(r"'(?>[^'\\]|\\.)*+'|`(?>[^`\\]|\\.)*+`|[(),]", re.DOTALL)
+_TYPED_PATH = re.compile(r"\s*(?:`((?>[^`\\]|\\.)*+)`|(?!SKIP )([\w.]+)) +(\w.*)", re.DOTALL)
 
 _parsed = lru_cache(maxsize=256)(parse_type_name)
 

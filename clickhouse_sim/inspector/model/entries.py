@@ -13,7 +13,7 @@ from replica.protocol.part_name import PartName
 
 _MONTH_RANGE = re.compile(r"\b([0-9]{6})[0-9]{2}_\1[0-9]{2}(?=_-?[0-9]+_-?[0-9]+_[0-9]+)")
 _ESSENTIALS = re.compile(
-    r"format version: [0-9]+\n(create_time: .*\nsource replica: .*\n)(block_id: .*\n)?(?:\w+: .*\n)*+"
+    r"format version: [0-9]+\n(create_time: .*\nsource replica: .*\n)(block_id: .*\n)?(?>\w+: .*\n)*+"
     r"((?:get|drop|detach)\n.+\n|attach\n.+\n.+\n|merge\n(?:.+\n)+?into\n.+\n|mutate\n.+\nto\n.+\n)"
 )
 

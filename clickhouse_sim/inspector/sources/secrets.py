@@ -16,8 +16,8 @@ from replica.api.errors import SqlSyntaxError
 from replica.protocol.quoting import escape
 
 _TOKEN = re.compile(
-    r"""(?P<string>(?<!\w)'(?:[^'\\]|\\.|'')*+(?:'|\\?\Z)|\$(?P<tag>\w*)\$.*?\$(?P=tag)\$)"""
-    r"""|(?P<word>\[HIDDEN\]|`(?:[^`\\]|\\.)*+`|"(?:[^"\\]|\\.)*+"|\w+)|[()]""",
+    r"""(?P<string>(?<!\w)'(?>[^'\\]|\\.|'')*+(?:'|\\?\Z)|\$(?P<tag>\w*)\$.*?\$(?P=tag)\$)"""
+    r"""|(?P<word>\[HIDDEN\]|`(?>[^`\\]|\\.)*+`|"(?>[^"\\]|\\.)*+"|\w+)|[()]""",
     re.DOTALL,
 )
 _HARMLESS_AFTER = frozenset(("cluster", "uuid", "partition", "part", "id"))
@@ -34,7 +34,7 @@ _PLAIN_LINE = re.compile(r"(version|hosts|initiator): ")
 # Keeper can hold the tables of a Replicated database, named collections, users and functions.
 _DEFINITION = re.compile(rb"\s*(CREATE|ATTACH)\s", re.IGNORECASE)
 _HAS_EXPRESSIONS = re.compile(r".*/(mutations/[0-9]+|columns|metadata|(log|queue)-[0-9]+)")
-_KEY_SETTING = re.compile(r"(?<=key = )'(?:[^'\\]|\\.)*+'")
+_KEY_SETTING = re.compile(r"(?<=key = )'(?>[^'\\]|\\.)*+'")
 _SHORTEST_SOUGHT = 4  # a shorter value also occurs in the ordinary words of an error
 
 

@@ -10,13 +10,13 @@ from replica.api.errors import CannotParseText, UnknownType
 from replica.protocol.quoting import unescape
 
 _TOKEN = re.compile(
-    r"\s*(?:(?P<word>[A-Za-z_]\w*)|(?P<number>-?\d{1,100})|'(?P<string>(?:[^'\\]|\\.|'')*+)'|`(?P<name>(?:[^`\\]|\\.)*+)`"
+    r"\s*(?:(?P<word>[A-Za-z_]\w*)|(?P<number>-?\d{1,100})|'(?P<string>(?>[^'\\]|\\.|'')*+)'|`(?P<name>(?>[^`\\]|\\.)*+)`"
     r"|(?P<mark>[(),=]))\s*",
     re.DOTALL | re.ASCII,
 )
 # The SQL engine checks the arguments of these families. Comments and statement separators are not accepted.
 _VERBATIM_FAMILIES = ("AGGREGATEFUNCTION", "JSON", "DYNAMIC", "QBIT")
-_VERBATIM = re.compile(r"'(?:[^'\\]|\\.)*+'|`(?:[^`\\]|\\.)*+`|[\w\s.,=+:\[\]]+|-(?!-)|[()]\s*", re.DOTALL | re.ASCII)
+_VERBATIM = re.compile(r"'(?>[^'\\]|\\.)*+'|`(?>[^`\\]|\\.)*+`|[\w\s.,=+:\[\]]+|-(?!-)|[()]\s*", re.DOTALL | re.ASCII)
 _TWO_WORDS = {"DOUBLE": ("PRECISION",), "CHAR": ("VARYING",), "CHARACTER": ("VARYING",), "NATIONAL": ("CHAR",)}
 _SIGNS = ("UNSIGNED", "SIGNED")
 _DEEPEST = 100

@@ -10,7 +10,7 @@ import re
 from replica.protocol.quoting import literal_bytes
 
 _SPACE = re.compile(r"\s*")
-_QUOTED = re.compile(r"'((?:[^'\\]|\\.|'')*+)'", re.DOTALL)
+_QUOTED = re.compile(r"'((?>[^'\\]|\\.|'')*+)'", re.DOTALL)
 _BARE = re.compile(r"[^\s,:\[\](){}']+(?::[^\s,\[\](){}']+)*")
 
 
