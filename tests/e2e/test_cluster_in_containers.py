@@ -22,6 +22,7 @@ from clickhouse_sim.cli.actions.system_tables import system_rows
 from clickhouse_sim.cluster.coordination import OwnKeeper, OwnZooKeeper
 from clickhouse_sim.cluster.settings import Backend
 from tests.support.chsim import Chsim
+from tests.support.http_cluster import wait_until
 from tests.support.paths import ROOT
 from tests.support.real_cluster import CREATE, Client, RealCluster, wear
 
@@ -58,6 +59,46 @@ def check_clients(chsim):
 def test_clients_reach_the_published_ports(contained, tmp_path):
     contained.up()
     check_clients(Chsim(tmp_path / "cluster"))
+
+
+def check_shards(chsim):
+    """Use a Distributed table on two shards of two replicas, while the second shard is cut off and then killed."""
+    assert [member["shard"] for member in chsim.records("status")] == [None, "01", "01", "02", "02"]
+    first = clickhouse_connect.get_client(dsn=chsim.records("status")[1]["http"])
+    first.command(
+        "CREATE TABLE local ON CLUSTER default (k UInt8) "
+        "ENGINE = ReplicatedMergeTree('/clickhouse/tables/{shard}/local', '{replica}') ORDER BY k"
+    )
+    first.command("CREATE TABLE sharded ON CLUSTER default AS local ENGINE = Distributed(default, default, local, k)")
+    first.command("INSERT INTO sharded SETTINGS distributed_foreground_insert = 1 VALUES (1), (2)")
+
+    for peer in ("r3", "r4"):
+        chsim.records("partition", "r1", peer)
+    first.command("INSERT INTO sharded VALUES (3), (4)")
+    wait_until(lambda: "send-queue-failing" in chsim.run("check").stdout)
+    chsim.records("heal")
+    first.command("SYSTEM FLUSH DISTRIBUTED sharded")
+
+    for server in ("r3", "r4"):
+        chsim.records("kill", server)
+    first.command("INSERT INTO sharded VALUES (5), (6)")
+    assert "ALL_CONNECTION_TRIES_FAILED" in chsim.run("sql", "SELECT count() FROM sharded").stderr
+    for command in (("kill", "r1"), ("start", "r4"), ("start", "r3"), ("start", "r1")):
+        chsim.records(*command)
+    chsim.sql("SYSTEM FLUSH DISTRIBUTED sharded; SYSTEM SYNC REPLICA ON CLUSTER default local")
+    placed = "SELECT _shard_num AS shard, arraySort(groupArray(k)) AS keys FROM sharded GROUP BY ALL ORDER BY ALL"
+    for server in ("r1", "r2", "r3", "r4"):
+        rows = chsim.records("sql", placed, "--replica", server)
+        assert rows == [{"shard": 1, "keys": [2, 4, 6]}, {"shard": 2, "keys": [1, 3, 5]}], server
+
+
+def test_two_shards(contained, tmp_path):
+    chsim = Chsim(tmp_path / "cluster")
+    chsim.records("up", "--backend", "docker", "--shards", "2", "--replicas", "2")
+    check_shards(chsim)
+    chsim.records("down")
+    chsim.records("up")
+    assert chsim.sql("SELECT sum(k) AS total FROM sharded") == [{"total": 21}]
 
 
 def test_the_zookeeper_leader_is_killed_and_the_next_cut_off(contained: RealCluster) -> None:
@@ -266,49 +307,61 @@ def compose_of(kind: str, folder: Path) -> Callable[..., subprocess.CompletedPro
     return composed
 
 
-@pytest.mark.skipif(not shutil.which("docker-compose"), reason="needs docker-compose")
-@pytest.mark.parametrize("kind", ["embedded", "zookeeper"])
-def test_a_cluster_of_compose(kind: str, tmp_path: Path) -> None:
-    """The same commands, from the host and from the toolbox."""
+@pytest.fixture
+def composed(kind: str, tmp_path: Path) -> Iterator[Callable[..., subprocess.CompletedProcess[str]]]:
+    """Runs Compose with the file of this kind. `tmp_path` is the cluster's directory."""
+    if not shutil.which("docker-compose"):
+        pytest.skip("docker-compose is not installed: run scripts/peers docker")
     (tmp_path / "cluster.json").write_bytes(
         (ROOT / "compose" / kind / "cluster.json").read_bytes().replace(b"chsim-compose", b"chsim-test")
     )
     composed = compose_of(kind, tmp_path)
+    yield composed
+    composed("down", "--volumes")
+
+
+def compose_up(composed, chsim):
+    composed("up", "--detach", "--no-build")
+    deadline = time.monotonic() + 60
+    while {member["state"] for member in chsim.records("status")} != {"serves"}:
+        assert time.monotonic() < deadline, chsim.run("status").stdout
+        time.sleep(0.3)
+
+
+@pytest.mark.parametrize("kind", ["shards"])
+def test_two_shards_of_compose(composed, tmp_path):
     chsim = Chsim(tmp_path)
-
-    def up() -> None:
-        composed("up", "--detach", "--no-build")
-        deadline = time.monotonic() + 60
-        while {each["state"] for each in chsim.records("status")} != {"serves"}:
-            assert time.monotonic() < deadline, chsim.run("status").stdout
-            time.sleep(0.3)
-
-    try:
-        up()
-        check_clients(chsim)
-        chsim.records("sql", CREATE)
-        chsim.records("sql", "INSERT INTO t VALUES (1)", "--replica", "r1")
-        chsim.records("partition", "r3", "coordinator")
-        chsim.records("sql", "INSERT INTO t VALUES (2)", "--replica", "r1")
-        assert chsim.records("sql", "SELECT count() AS n FROM t", "--replica", "r3") == [{"n": 1}]
-        chsim.records("heal")
-        chsim.records("kill", "r2")
-        chsim.records("start", "r2")
-        asked = composed("run", "--rm", "toolbox", "sql", "INSERT INTO t VALUES (2)", "--replica", "r2")
-        assert '"status": "duplicate"' in asked.stdout
-        assert '"type": "GET_PART"' in composed("run", "--rm", "toolbox", "log", "t").stdout
-        refused = chsim.run("down")
-        assert (refused.returncode, "managed by Docker Compose" in refused.stderr) == (1, True)
-        composed("down")
-        up()
-        assert chsim.records("sql", "SELECT count() AS n FROM t", "--replica", "r2") == [{"n": 2}], "volumes stay"
-    finally:
-        composed("down", "--volumes")
+    compose_up(composed, chsim)
+    check_shards(chsim)
 
 
-@pytest.mark.skipif(not shutil.which("docker-compose"), reason="needs docker-compose")
-def test_compose_understands_the_file_of_keepers(tmp_path: Path) -> None:
-    services = compose_of("keeper", tmp_path)("config", "--services").stdout.split()
+@pytest.mark.parametrize("kind", ["embedded", "zookeeper"])
+def test_a_cluster_of_compose(composed, tmp_path):
+    """The same commands, from the host and from the toolbox."""
+    chsim = Chsim(tmp_path)
+    compose_up(composed, chsim)
+    check_clients(chsim)
+    chsim.records("sql", CREATE)
+    chsim.records("sql", "INSERT INTO t VALUES (1)", "--replica", "r1")
+    chsim.records("partition", "r3", "coordinator")
+    chsim.records("sql", "INSERT INTO t VALUES (2)", "--replica", "r1")
+    assert chsim.records("sql", "SELECT count() AS n FROM t", "--replica", "r3") == [{"n": 1}]
+    chsim.records("heal")
+    chsim.records("kill", "r2")
+    chsim.records("start", "r2")
+    asked = composed("run", "--rm", "toolbox", "sql", "INSERT INTO t VALUES (2)", "--replica", "r2")
+    assert '"status": "duplicate"' in asked.stdout
+    assert '"type": "GET_PART"' in composed("run", "--rm", "toolbox", "log", "t").stdout
+    refused = chsim.run("down")
+    assert (refused.returncode, "managed by Docker Compose" in refused.stderr) == (1, True)
+    composed("down")
+    compose_up(composed, chsim)
+    assert chsim.records("sql", "SELECT count() AS n FROM t", "--replica", "r2") == [{"n": 2}], "volumes stay"
+
+
+@pytest.mark.parametrize("kind", ["keeper"])
+def test_compose_understands_the_file_of_keepers(composed) -> None:
+    services = composed("config", "--services").stdout.split()
     assert {"keeper1", "keeper2", "keeper3", "r1", "r2", "r3"} <= {*services}
 
 
