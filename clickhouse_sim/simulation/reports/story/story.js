@@ -128,10 +128,11 @@ function mark(step) {
 }
 
 function show(subject) {
-  const shown = new Set(subject.steps);
+  const listed = (story.subjects.find(each => each.key === subject.repeats) ?? subject).steps;
+  const shown = new Set(listed);
   steps.forEach((step, index) => { step.hidden = !shown.has(index); });
   choice.value = subject.key;
-  mark(subject.group === "Run" ? null : subject.steps[0]);
+  mark(subject.group === "Run" ? null : listed[0]);
 }
 
 function choose(key) {

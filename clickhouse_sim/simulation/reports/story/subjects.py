@@ -19,12 +19,13 @@ _ALLOCATION = re.compile(r"partition (\S+), block-0*(\d+)")
 
 
 class Subject(NamedTuple):
-    """`steps` are positions in the recording's events."""
+    """`steps` are positions in the recording's events. A retry has none, and shows those of the subject `repeats`."""
 
     group: str
     key: str
     label: str
     steps: list[int]
+    repeats: str = ""
 
 
 def parts_in(text: str) -> list[str]:
@@ -75,13 +76,19 @@ class Subjects:
 
     def _requests(self) -> Iterator[Subject]:
         """An insert is shown with its retries, which are the requests with the same content."""
-        retries: dict[str, list[int]] = defaultdict(list)
+        retries: dict[str, list[Operation]] = defaultdict(list)
         for each in self._recording.operations:
-            retries[_content(each)] += self._request_steps(each)
+            retries[_content(each)].append(each)
         for each in self._recording.operations:
             label = f"#{each.number} to {each.replica}, {each.outcome or 'unknown'}: {request_text(each, 70)}"
-            group = "Inserts" if _is_insert(each) else "Other requests"
-            yield Subject(group, f"#{each.number}", label, self._with_faults(retries[_content(each)]))
+            group, same = "Inserts" if _is_insert(each) else "Other requests", retries[_content(each)]
+            if each is not same[0]:
+                yield Subject(group, f"#{each.number}", label, [], f"#{same[0].number}")
+                continue
+            parts = {part for retry in same for part in parts_in(retry.answer)}
+            steps = [index for retry in same for index in self._request_steps(retry)]
+            steps += [index for part in parts for index in self._by_part[part]]
+            yield Subject(group, f"#{each.number}", label, self._with_faults(steps))
 
     def _request_steps(self, operation: Operation) -> list[int]:
         own = self._by_request[operation.number]
@@ -90,7 +97,7 @@ class Subjects:
             for index in range(own[0], own[-1])
             if (self._events[index].mark, self._events[index].who) == (Mark.CONFLICT, operation.replica)
         ]
-        return [*own, *conflicts, *(index for part in parts_in(operation.answer) for index in self._by_part[part])]
+        return [*own, *conflicts]
 
     def _with_faults(self, steps: list[int]) -> list[int]:
         first, last = bisect_left(self._faults, min(steps)), bisect_left(self._faults, max(steps))
