@@ -52,11 +52,13 @@ class ViewEngine:
         tables[TableName(*source)], clauses[TableName(*source)] = (rows, schema), {"is_inserted": "1"}
         context = Context(source[0], dict(view_settings(checked_settings(dict(settings)))))
         with QueryResult(select, context, GivenSource(tables, None, clauses)).staged() as (connection, sql):
+            described = describe(connection, sql)
             columns = tuple(
                 Column(name, target.column(name).type if name in target else parse_type(text))
-                for name, text in describe(connection, sql)
+                for name, text in described
             )
-            return selected_rows(connection, sql, TableSchema(columns))
+            selected = selected_rows(connection, sql, TableSchema(columns))
+            return selected if rows.num_rows else selected.replace_schema_metadata(dict(described))
 
 
 def _clauses(copy_engine: str) -> dict[str, str]:

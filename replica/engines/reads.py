@@ -14,9 +14,10 @@ from replica.api.fault_points import Point
 from replica.distributed.table import DistributedTable
 from replica.engines.replicated_merge_tree import ReplicatedTable
 from replica.engines.views import Name, Table, Views, version_of
+from replica.expression.conversion import converted
 from replica.expression.defaults import with_columns
 from replica.runtime.environment import OtherTables, Snapshot, Workers
-from replica.schema import TableSchema, conform
+from replica.schema import Column, TableSchema, conform
 from replica.state.listed_parts import KEY_PREFIX, listed_parts, scan_listed
 from replica.state.memory import MemoryTable
 from replica.state.scan import Readable, everything
@@ -51,13 +52,13 @@ class Reads:
         shown, held = self._views.schema(name), self._views.schema(last)
         names = list(shown.stored.names) if columns is None else columns
         computed = tuple(each for each in names if each in held and each not in held.stored)
-        converted = [n for n in names if n in shown and n in held and shown.column(n).type != held.column(n).type]
+        retyped = [n for n in names if n in shown and n in held and shown.column(n).type != held.column(n).type]
         read = [*held.stored.names, *(each for each in names if each not in held)] if computed else names
         rows = await self._stored(last, read, sequential, enough_rows, trail)
-        if not (computed or converted):
+        if not (computed or retyped):
             return rows
         return await self._workers.run(
-            "scan", lambda: _converted(with_columns(rows, held, computed).select(names), converted, shown)
+            "scan", lambda: _converted(with_columns(rows, held, computed).select(names), retyped, held, shown)
         )
 
     async def list_parts(self, command: ListParts) -> list[dict[str, Any]]:
@@ -133,8 +134,9 @@ class Reads:
         return rows.select([schema.column(each).name for each in columns])
 
 
-def _converted(rows: pa.Table, names: list[str], schema: TableSchema) -> pa.Table:
+def _converted(rows: pa.Table, names: list[str], held: TableSchema, shown: TableSchema) -> pa.Table:
     for name in names:
-        column = conform(rows.select([name]), schema)
+        old, new = (TableSchema((Column(name, each.column(name).type),)) for each in (held, shown))
+        column = converted(rows.select([name]), old, new, [name])
         rows = rows.set_column(rows.column_names.index(name), column.field(0), column.column(0))
     return rows

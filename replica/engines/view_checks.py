@@ -35,7 +35,7 @@ from replica.metadata.clauses import engine_name
 from replica.metadata.table_structure import compile_schema
 from replica.protocol.quoting import did_you_mean
 from replica.runtime.environment import OtherTables, Workers, select_extras
-from replica.schema import Column, TableSchema, conform
+from replica.schema import Column, TableSchema, conform, parse_type
 from replica.schema.queue_columns import with_queue_columns
 from replica.state.view_links import source_of
 
@@ -141,6 +141,7 @@ async def _checked_view(view: CreateView, views: Views, workers: Workers) -> Cre
 
 
 def _columns(view: CreateView, selected: pa.Schema, target: TableSchema) -> tuple[ColumnDefinition, ...]:
+    own_types = selected.metadata or {}
     if view.ignores_extra_columns and (known := [each for each in selected if each.name in target]):
         selected = pa.schema(known)
     for name in selected.names:
@@ -152,7 +153,18 @@ def _columns(view: CreateView, selected: pa.Schema, target: TableSchema) -> tupl
             )
     # A column without chunks would not be converted, so a wrong type would pass.
     conform(pa.table([pa.chunked_array([pa.array([], each.type)]) for each in selected], schema=selected), target)
-    return tuple(ColumnDefinition(name, target.column(name).type.text) for name in selected.names)
+    return tuple(
+        ColumnDefinition(name, _shown_type(own_types.get(name.encode(), b"").decode(), target.column(name)))
+        for name in selected.names
+    )
+
+
+def _shown_type(selected: str, stored: Column) -> str:
+    """Return the SELECT's type, or the target's if that is unknown or one that no table can have."""
+    try:
+        return parse_type(selected).text
+    except ClickHouseError:
+        return stored.type.text
 
 
 def _no_rows(schema: TableSchema) -> pa.Table:

@@ -231,7 +231,8 @@ class QueryEngine(Protocol):
     ) -> pa.Table:
         """What the SELECT gives when the table `source`, database and name, has these rows and no others.
 
-        Its columns are ready to be conformed to those of their names in `target`.
+        Its columns are ready to be conformed to those of their names in `target`. If `rows` is empty, the metadata of
+        its schema may map each column's name to the type that the SELECT itself gives it.
         A pure job for the workers. Raises the ClickHouseError of a SELECT that cannot be run over these tables.
         """
         ...

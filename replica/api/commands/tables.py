@@ -155,7 +155,7 @@ class CreateView:
     """CREATE MATERIALIZED VIEW … TO target AS SELECT … FROM source.
 
     `select` runs on every block inserted into the source, and its rows go to the target. The server fills in
-    `columns`: the SELECT's columns with the target's types. `joined` are the other tables that it reads. With
+    `columns`: those of the SELECT, unless they are declared. `joined` are the other tables that it reads. With
     `inner`, the server creates that table as the target and chooses its name.
     """
 

@@ -10,6 +10,7 @@ import pytest
 from clickhouse_sim.sql.statements import parse_statements
 from replica.api.commands import Engine, InsertOptions
 from tests.support.cluster import Cluster, definition, rows
+from tests.support.sql_session import SqlSession
 
 pytestmark = pytest.mark.chdb
 
@@ -74,3 +75,33 @@ async def test_table_and_target_have_as_many_rows_as_in_clickhouse(real: object,
         for name in windows:
             ours = (await server.scan("default", name)).num_rows
             assert ours == int(query(f"SELECT count() FROM d.{name}{seed}")), (name, select, windows, options)
+
+
+async def test_a_view_is_read_with_its_own_types(real: object, cluster: Cluster) -> None:
+    sql = SqlSession((await cluster.start("r1")).server)
+    await sql("CREATE DATABASE d")
+    selected = "SELECT k, toString(k) AS e, toDate(k) AS t, k AS n, sum(k) AS s FROM d.source GROUP BY k"
+    statements = [
+        "CREATE TABLE d.source (k UInt16) ENGINE = Memory",
+        "CREATE TABLE d.target (k String, e Enum8('300' = 1), t DateTime, n Nullable(UInt64), "
+        "s SimpleAggregateFunction(sum, UInt64)) ENGINE = ReplacingMergeTree ORDER BY k",
+        f"CREATE MATERIALIZED VIEW d.derived TO d.target AS {selected}",
+        f"CREATE MATERIALIZED VIEW d.declared TO d.target (k UInt32, n UInt8) AS {selected}",
+        "INSERT INTO d.source VALUES (300)",
+        *(
+            f"SELECT *, * APPLY toTypeName FROM d.{view} {final}"
+            for view in ("derived", "declared")
+            for final in ("", "FINAL")
+        ),
+        "DESCRIBE d.derived",
+        "CREATE TABLE d.copied (v String) ENGINE = Memory",
+        "CREATE TABLE d.ticks (k UInt16) ENGINE = Memory",
+        "CREATE MATERIALIZED VIEW d.reader TO d.copied AS "
+        "SELECT concat(e, ' ', toString(t), ' ', toString(n)) AS v FROM d.ticks JOIN d.derived USING k",
+        "INSERT INTO d.ticks VALUES (300)",
+        "SELECT * FROM d.copied",
+        "ALTER TABLE d.derived MODIFY QUERY SELECT toInt32(k) AS k FROM d.source",
+        "SELECT k, toTypeName(k) FROM d.derived FINAL",
+    ]
+    for statement in statements:
+        assert await sql(statement) == str(real.query(statement, "TSV")), statement  # type: ignore[attr-defined]
