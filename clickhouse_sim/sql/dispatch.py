@@ -198,12 +198,19 @@ class Dispatcher:
         schema = TableSchema.from_definitions(getattr(definition, "columns", ()) or selected)
         is_implied = self._implies_cluster(parsed) and not is_temporary(definition)
         servers = self._servers if is_implied else self._only([self._servers.local()])
-        # Select first: a failure then creates nothing, and OR REPLACE may read the table that it replaces.
+        # In earlier releases, a failure leaves the table (InterpreterCreateQuery.cpp, `fillTableIfNeeded`).
+        creates_first = bool(parsed.context.profile.release) and not definition.or_replace
+        if creates_first:
+            yield self._command(definition, parsed)
+        # Otherwise select first: a failure then creates nothing, and OR REPLACE may read the table that it replaces.
         blocks = {}
         for member in one_per_shard(servers):
             source = SomeServers(self._servers, member, self._servers.members())
             with closing(run.inserted_blocks(insert, schema, source, self.data, self.cancellation, memory)) as rows:
                 blocks[member.shard] = memory.kept(rows)
+        if creates_first:
+            yield from _fill(definition, servers, insert.options, blocks)
+            return
         scope, new = servers.members(), lacking(definition, servers)
         is_free = len(new) == sum(bool(each.address) for each in scope)
         can_swap = not definition.must_exist if is_free else definition.or_replace

@@ -17,8 +17,8 @@ from replica.api.commands import from_json, to_json
 class SqlSession:
     """`await session(sql)` returns TabSeparated text. Commands pass through their wire form."""
 
-    def __init__(self, server):
-        self._server, self._session = server, Session()
+    def __init__(self, server, session=None):
+        self._server, self._session = server, session or Session()
 
     async def __call__(self, sql: str) -> str:
         request = Request(io.BytesIO(sql.encode()), {"async_insert": "0"})

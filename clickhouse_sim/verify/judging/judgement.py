@@ -18,6 +18,7 @@ from clickhouse_sim.verify.judging.side_tables import SideWrites, side_writes
 from clickhouse_sim.verify.judging.statement_causes import (
     abandoned_statement,
     deleted_before_retry,
+    interrupted_create,
     left_behind,
     missed_local_write,
     possible_local_state,
@@ -147,7 +148,7 @@ def _judge_differences(seen: Observation, clean: Observation, keys: Keys, found:
         duplication = cause_of_duplicates(seen, clean, duplicated)
         duplication = duplication or cause_of_duplicates(seen, clean, staging_tables(seen), only_stored=True)
     if seen.exit.status and not duplication:
-        return Judgement(Verdict.GAVE_UP, _gave_up(seen), found)
+        return Judgement(Verdict.GAVE_UP, interrupted_create(seen) or _gave_up(seen), found)
     if seen.exit.status:
         return Judgement(Verdict.DUPLICATED, duplication, found)
     if not found:
@@ -159,7 +160,7 @@ def _judge_differences(seen: Observation, clean: Observation, keys: Keys, found:
     otherwise = left_behind(seen) or local or started_over(seen, clean) or scattered_rows(seen, found) or _UNEXPLAINED
     if lost or (loss and not duplicated):
         cause = deleted_before_retry(seen, lost) or repeated or shared_flush(seen, lost, is_lost=True)
-        cause = cause or loss or deleted_before_retry(seen)
+        cause = cause or interrupted_create(seen) or loss or deleted_before_retry(seen)
         return Judgement(Verdict.LOST, cause or otherwise, found)
     if local and duplication and duplication.kind in _CHANGED_ROWS:  # either one may have changed the retry
         duplication = Cause(

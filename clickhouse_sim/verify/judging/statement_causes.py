@@ -28,6 +28,7 @@ from replica.api.commands import (
     ReplacePartition,
     RowSource,
 )
+from replica.api.errors import ReplicaAlreadyExists
 from replica.api.fault_points import Point
 
 RETRY_OR_EXIT = "until it succeeds, or exit with an error."
@@ -195,6 +196,29 @@ def _repeated(first: Statement, again: Statement, *, is_changed: bool) -> Cause 
                 "Use REPLACE PARTITION if the source has all rows of the partition, and otherwise INSERT … SELECT "
                 "with an insert_deduplication_token that is made from the input.",
             )
+    return None
+
+
+def interrupted_create(seen: Observation) -> Cause | None:
+    """Find a CREATE that failed while it inserted rows, and left a table that kept its retry from inserting them."""
+    for hit in (each for each in seen.trial.faults.hits if each.attempt and not each.statement.is_insert):
+        retries = [each for each in seen.history.repetitions(hit.statement) if each.repeats(hit.statement)]
+        if not (hit.statement.error and retries) or any(each.attempts for each in retries):
+            continue
+        if not retries[-1].error:
+            effect = "left a table without all of its rows, so IF NOT EXISTS skipped the retry"
+        elif retries[-1].error == ReplicaAlreadyExists.name:
+            effect = (
+                "left a table _tmp_replace_… with the same ZooKeeper path, so the retry fails until it is dropped"
+            )
+        else:
+            continue
+        return Cause(
+            "interrupted-create",
+            f"{_first(hit.statement)} failed while it inserted rows. It {effect}.",
+            "Create the table empty, and fill it with a separate INSERT … SELECT that has ORDER BY ALL and an "
+            "insert_deduplication_token.",
+        )
     return None
 
 

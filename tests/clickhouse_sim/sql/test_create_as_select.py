@@ -1,8 +1,10 @@
-"""A CREATE whose rows cannot be inserted leaves no table and no znodes."""
+"""What remains of a CREATE whose rows cannot be inserted."""
 
 import pytest
 
-from replica.api.errors import TableAlreadyExists, TooManyParts, ViolatedConstraint
+from clickhouse_sim.sql.context import network_profile
+from clickhouse_sim.sql.session import Session
+from replica.api.errors import ClickHouseError, TableAlreadyExists, TooManyParts, ViolatedConstraint
 from tests.support.sql_session import SqlSession
 
 CHECKED = "(k UInt64, CONSTRAINT small CHECK k < 2)"
@@ -38,3 +40,19 @@ async def test_a_failed_view_or_temporary_table_is_dropped(cluster):
         )
     assert await sql(LISTED) == "t\n"
     assert await sql("SELECT count() FROM t") == "3\n"
+
+
+async def test_an_earlier_release_keeps_the_table_and_skips_the_retry(cluster):
+    sql = SqlSession((await cluster.start("r1")).server, Session(network_profile("25.8")))
+    with pytest.raises(ViolatedConstraint):
+        await sql(f"CREATE OR REPLACE TABLE t {CHECKED} {REPLICATED} {ROWS(3)}")
+    with pytest.raises(ClickHouseError, match="missing"):
+        await sql(f"CREATE TABLE t {REPLICATED} AS SELECT missing AS k")
+    assert await sql(LISTED) == ""
+    with pytest.raises(ViolatedConstraint):
+        await sql(f"CREATE TABLE t {CHECKED} {REPLICATED} {ROWS(3)}")
+    with pytest.raises(ClickHouseError, match="throwIf"):
+        await sql(f"CREATE TABLE u {REPLICATED} AS SELECT throwIf(number = 1) AS k FROM numbers(2)")
+    for name in "tuv":
+        await sql(f"CREATE TABLE IF NOT EXISTS {name} {REPLICATED} {ROWS(2)}")
+    assert [await sql(f"SELECT count() FROM {name}") for name in "tuv"] == ["0\n", "0\n", "2\n"]

@@ -68,6 +68,9 @@ LOCAL_STAGE = "".join(STAGING.rsplit("Replicated", 1))
 MEMORY_STAGE = "Memory".join(STAGING.rsplit("ReplicatedMergeTree ORDER BY id", 1))
 NEXT_BATCH = "\n  try: once(values('events', (done + 1, done + 2))); done += 2\n  except OSError: pass"
 SIZES = "sizes = iter((2, 4, 4))\nattempts(lambda: once(values('events', range(1, 1 + next(sizes)))))\n"
+EVENTS = "CREATE TABLE IF NOT EXISTS events {} ENGINE = ReplicatedMergeTree('/events', '{{replica}}') ORDER BY id"
+NUMBERED = "SELECT number + 1 AS id, 'n' || toString(id) AS name FROM numbers(4) ORDER BY ALL"
+CREATES_FILLED = f'attempts(lambda: once("{EVENTS.format("")} AS {NUMBERED}"), limit=3)'
 
 
 @dataclass(frozen=True)
@@ -216,6 +219,15 @@ CASES = [
         "made from its input",
         UPDATES.format(f", {TOKEN}='append the id'"),
         schema=STAGING.replace("MergeTree", "ReplacingMergeTree"),
+    ),
+    Case(
+        "interrupted-create",
+        "--faults too-many-parts --position 1 --clickhouse-version 25.8",
+        CREATES_FILLED,
+        "separate INSERT",
+        f'run("{EVENTS.format("ON CLUSTER default (id UInt64, name String)")}")\n'
+        f'run("INSERT INTO events {NUMBERED}", {TOKEN}="all")',
+        schema=STAGING.replace("events", "other"),
     ),
     Case(
         "late-ddl",
@@ -462,6 +474,13 @@ def test_the_remedy_cures_the_cause(verify, tmp_path, case):
     fixed = f"{PIPELINE}SYNC = {sync and sync[0]!r}\n{case.fixed or case.faulty}"
     options = f"{case.fixed_options or case.options} --expect events={expected}"
     assert finding(verify(options, fixed, case.fixed_schema or case.schema)) == PASSED
+
+
+def test_only_a_crash_keeps_the_current_release_from_retrying_create_as_select(verify):
+    result = verify("--faults too-many-parts,kill-before-commit --position 1", PIPELINE + CREATES_FILLED, "")
+    assert finding(result) == ("gave up", "interrupted-create")
+    (failure,) = failures(result)
+    assert "_tmp_replace_" in failure["cause"]["explanation"]
 
 
 def kinds_in(paths):
