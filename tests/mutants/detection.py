@@ -29,6 +29,7 @@ DETECTED, SURVIVED, ERROR, TIMEOUT = "detected", "survived", "error", "timeout"
 class Result(NamedTuple):
     status: str
     detail: str
+    seed: int | None = None  # the one that detected a protocol mutant
 
 
 def detect(mutant: Mutant, seeds: range, seconds: float | None = None) -> Result:
@@ -87,7 +88,7 @@ def _simulate(mutant: ProtocolMutant, seeds: range) -> Result:
 
     prepare()
     others: Counter[str] = Counter()
-    for seed in sorted(seeds, key=lambda each: str(each) != mutant.seed):
+    for seed in sorted(seeds, key=lambda seed: str(seed) != mutant.seed):
         verdict = judge(seed, ALL_PLANS[mutant.plan], tape=SteeredTape(seed) if fixed else None)
         found = verdict.property or str(verdict.ending)
         where = f"plan {mutant.plan}, seed {seed}: {display(found)}: {verdict.message[:200]}"
@@ -98,7 +99,7 @@ def _simulate(mutant: ProtocolMutant, seeds: range) -> Result:
             and display(found) == display(mutant.invariant)
             and re.search(mutant.evidence, verdict.message)
         ):
-            return Result(DETECTED, where + (f"; earlier seeds: {dict(others)}" if others else ""))
+            return Result(DETECTED, where + (f"; earlier seeds: {dict(others)}" if others else ""), seed)
         others[display(found)] += 1
     return Result(SURVIVED, f"expected {display(mutant.invariant)!r}, got {dict(others)}")
 

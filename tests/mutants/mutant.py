@@ -60,6 +60,13 @@ class ProtocolMutant:
                 f"{path.name} has an invalid header ({problem}); see docs/internals/mutants.md"
             ) from None
 
+    def pin(self, seed: int) -> None:
+        """Write the seed to try first into the mutant's file."""
+        path = FOLDER / f"{self.name}.txt"
+        head, separator, patches = path.read_text("utf-8").partition("\n@@ ")
+        fields = [line for line in head.strip().splitlines() if not line.startswith("seed: ")]
+        path.write_text("\n".join([*fields, f"seed: {seed}", ""]) + separator + patches, "utf-8")
+
 
 @dataclass(frozen=True)
 class IngestMutant:

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections import Counter
 from fnmatch import fnmatchcase
+from functools import partial
+from multiprocessing.pool import ThreadPool
 
 import click
 
 from benchmarks.postgres_server import postgres_binaries
 from tests.mutants.detection import DETECTED, Result, detect
 from tests.mutants.ingest import INGEST_MUTANTS
-from tests.mutants.mutant import IngestMutant, InvalidMutant, Mutant, protocol_mutants
+from tests.mutants.mutant import IngestMutant, InvalidMutant, Mutant, ProtocolMutant, protocol_mutants
 
 
 @click.command()
@@ -20,8 +22,12 @@ from tests.mutants.mutant import IngestMutant, InvalidMutant, Mutant, protocol_m
 @click.option(
     "--seconds", type=click.IntRange(1, 86_400), default=3600, show_default=True, help="Time limit per mutant."
 )
+@click.option("--jobs", type=click.IntRange(1), default=2, show_default=True, help="Mutants to run at a time.")
+@click.option("--pin", is_flag=True, help="Write each detecting seed into its mutant's file, for CI to replay.")
 @click.option("--list", "only_list", is_flag=True, help="List the mutants and what must detect them.")
-def main(names: tuple[str, ...], first_seed: int, seeds: int, seconds: int, only_list: bool) -> None:
+def main(
+    names: tuple[str, ...], first_seed: int, seeds: int, seconds: int, jobs: int, pin: bool, only_list: bool
+) -> None:
     """Check that each mutant is detected by its expected invariant or tests.
 
     NAMES are names or shell patterns; the default is all mutants. The exit code is 0 only if all were detected.
@@ -33,22 +39,28 @@ def main(names: tuple[str, ...], first_seed: int, seeds: int, seconds: int, only
     for name in names:
         if not any(fnmatchcase(mutant.name, name) for mutant in mutants):
             raise click.UsageError(f"No mutant matches {name!r}. Use --list to see their names.")
-    counts: Counter[str] = Counter()
-    for mutant in mutants:
-        if names and not any(fnmatchcase(mutant.name, name) for name in names):
-            continue
-        if only_list:
+    if names:
+        mutants = [mutant for mutant in mutants if any(fnmatchcase(mutant.name, name) for name in names)]
+    if only_list:
+        for mutant in mutants:
             click.echo(f"{mutant.name}\t{_expected(mutant)}")
-            continue
-        if isinstance(mutant, IngestMutant) and mutant.needs_postgres and postgres_binaries() is None:
-            result = Result("skipped", "PostgreSQL is not installed; run scripts/peers postgres")
-        else:
-            result = detect(mutant, range(first_seed, first_seed + seeds), seconds)
-        counts[result.status] += 1
-        click.echo(f"{result.status:8} {mutant.name}: {result.detail}")
-    if counts:
-        click.echo(", ".join(f"{count} {status}" for status, count in counts.items()))
+        return
+    counts: Counter[str] = Counter()
+    search = partial(_search, seeds=range(first_seed, first_seed + seeds), seconds=seconds)
+    with ThreadPool(jobs) as pool:  # each thread only waits for a process
+        for mutant, result in pool.imap_unordered(search, mutants):
+            counts[result.status] += 1
+            click.echo(f"{result.status:8} {mutant.name}: {result.detail}")
+            if pin and isinstance(mutant, ProtocolMutant) and result.seed is not None:
+                mutant.pin(result.seed)
+    click.echo(", ".join(f"{count} {status}" for status, count in counts.items()))
     raise SystemExit(int(counts[DETECTED] != counts.total()))
+
+
+def _search(mutant: Mutant, seeds: range, seconds: int) -> tuple[Mutant, Result]:
+    if isinstance(mutant, IngestMutant) and mutant.needs_postgres and postgres_binaries() is None:
+        return mutant, Result("skipped", "PostgreSQL is not installed; run scripts/peers postgres")
+    return mutant, detect(mutant, seeds, seconds)
 
 
 def _expected(mutant: Mutant) -> str:

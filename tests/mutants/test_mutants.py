@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import warnings
 
 import pytest
 
@@ -37,10 +38,11 @@ def test_no_mutant_is_missing() -> None:
     assert len(set(map(name_of, ALL))) == len(ALL)
 
 
-def test_each_protocol_mutant_names_a_plan_and_an_invariant() -> None:
+def test_each_protocol_mutant_names_a_plan_a_seed_and_an_invariant() -> None:
     invariants = set(map(display, INVARIANTS)) - {PROGRAMMING_ERROR}
     for mutant in PROTOCOL:
         assert mutant.plan in ALL_PLANS, mutant.name
+        assert mutant.seed.isdigit(), f"run scripts/mutants --pin {mutant.name}"
         assert mutant.frequency in ("common", "rare"), mutant.name
         if mutant.invariant == Ending.DID_NOT_CONVERGE:
             assert mutant.evidence, f"{mutant.name} must say what is stuck"
@@ -60,5 +62,8 @@ def test_each_ingest_mutant_names_existing_tests() -> None:
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("mutant", [each for each in PROTOCOL if each.frequency == "common"], ids=name_of)
 def test_the_expected_invariant_detects_it(mutant: ProtocolMutant) -> None:
+    """Replay the pinned seed. A change of the protocol can outdate it, which costs a search but is no failure."""
     result = detect(mutant, SEEDS)
     assert result.status == DETECTED, result.detail
+    if str(result.seed) != mutant.seed:
+        warnings.warn(f"The pinned seed is outdated: run scripts/mutants --pin {mutant.name}", stacklevel=1)
