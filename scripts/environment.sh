@@ -3,10 +3,14 @@
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 venv=$root/.venv
+unset PYTHONDONTWRITEBYTECODE # otherwise every process compiles what it imports again
 
 find_python() {
     local candidate
-    for candidate in "${PYTHON:-python3}" python3.14 python3.13 python3.12 python3.11; do
+    # A distribution's Python is optimized. A default build, such as pyenv's, takes a fifth longer for the tests.
+    local system=/usr/bin/python3
+    "$system" -c 'import ensurepip' 2>/dev/null || system=python3
+    for candidate in "${PYTHON:-$system}" python3 python3.14 python3.13 python3.12 python3.11; do
         if "$candidate" -c 'import sys; sys.exit(not (3, 11) <= sys.version_info < (3, 15))' 2>/dev/null; then
             command -v "$candidate"
             return
@@ -29,6 +33,7 @@ prepare_environment() {
         echo "$python cannot make virtual environments; on Debian and Ubuntu: apt install python3-venv" >&2
         return 1
     fi
-    "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --editable "$root[test,demo]" >&2
+    "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --no-compile --editable \
+        "$root[test,demo]" >&2
     echo "$wanted" >"$venv/prepared"
 }

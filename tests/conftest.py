@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 from clickhouse_sim.terminal.garbage import collect_less_often
 from replica.hashing.siphash import compile_kernel
@@ -25,13 +26,18 @@ pytest_plugins = [
     "tests.support.cluster_fixtures",
     "tests.support.coordinators",
     "tests.support.lag",
+    "tests.support.sampling",
     "tests.support.teardown_timeout",
     "tests.support.served_cluster",
 ]
 
 # No deadlines: the time that an example takes depends on the machine's load.
-settings.register_profile("unseeded", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=False)
-settings.register_profile("seeded", settings.get_profile("unseeded"), derandomize=True, database=None)
+settings.register_profile(
+    "unseeded", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=False, max_examples=200
+)
+settings.register_profile(
+    "seeded", settings.get_profile("unseeded"), derandomize=True, database=None, max_examples=40
+)
 settings.load_profile("seeded")
 
 collect_less_often()  # as in our own processes
@@ -50,6 +56,15 @@ admin.enableServer=false
 maxClientCnxns=0
 4lw.commands.whitelist=*
 """
+
+
+def pytest_sessionstart() -> None:
+    """Keep seeded examples independent of the modules that earlier tests have imported.
+
+    Hypothesis also draws from the constants in those modules, and scanning them takes seconds in each process.
+    """
+    if settings.default.derandomize and hasattr(providers, "_get_local_constants"):
+        providers._get_local_constants = providers.Constants
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

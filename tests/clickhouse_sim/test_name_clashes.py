@@ -34,6 +34,7 @@ def write(folder, text, *names):
         path.write_text(text)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("file", "command", "variables"),
     [

@@ -52,6 +52,7 @@ WHERE path = '/clickhouse/tables/{shard}/default/tbl/deduplication_hashes';
 """
 
 
+@pytest.mark.slow
 def test_the_queries_that_look_at_replication_run_as_printed(tmp_path: Path) -> None:
     chsim = Chsim(tmp_path / "cluster")
     try:

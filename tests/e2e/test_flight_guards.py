@@ -60,6 +60,7 @@ def test_every_call_without_the_secret_is_refused(secured, monkeypatch, secret):
                 call()
 
 
+@pytest.mark.slow
 def test_a_block_above_two_gibibytes_is_refused_without_being_copied(secured):
     block = pa.concat_tables([pa.table({"v": ["x" * 2**20]})] * 2048)  # the chunks share one buffer
     with EndpointClient(secured.member("r1").endpoint) as client, pytest.raises(LimitExceeded, match="not sent"):

@@ -263,6 +263,7 @@ def serve(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False, timeout=60)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [["coordinator", "serve"], ["replica", "serve", "--name", "r1", "--zookeeper", "127.0.0.1:1"]],

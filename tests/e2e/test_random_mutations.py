@@ -34,7 +34,10 @@ def reference():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("seed", "engine"), [(1, "MergeTree"), (2, "ReplicatedMergeTree('/t', '{replica}')")])
+@pytest.mark.parametrize(
+    ("seed", "engine"),
+    [pytest.param(1, "MergeTree", marks=pytest.mark.exhaustive), (2, "ReplicatedMergeTree('/t', '{replica}')")],
+)
 def test_rows_equal_the_engines(reference, seed, engine):
     random = Random(seed)
     with ThrowawayCluster(2) as cluster:

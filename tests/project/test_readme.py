@@ -31,7 +31,8 @@ def tour(page: str) -> list[tuple[str, list[str]]]:
     return steps
 
 
-@pytest.mark.parametrize("page", ["README.md", pytest.param("docs/tutorial.md", marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("page", ["README.md", "docs/tutorial.md"])
 def test_console_examples_match_the_output(page: str, tmp_path: Path) -> None:
     assert tour(page)
     terminal = Terminal(tmp_path)
@@ -48,10 +49,14 @@ def test_console_examples_match_the_output(page: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_verify_examples_match_the_output() -> None:
+@pytest.mark.parametrize(
+    "options", ["--faults lost-response", pytest.param("", marks=pytest.mark.exhaustive, id="as printed")]
+)
+def test_verify_examples_match_the_output(options: str) -> None:
     failing, passing = (step for step in tour("README.md") if step[0].startswith("chsim verify"))
     for (command, shown), status in ((failing, 1), (passing, 0)):
-        arguments = [sys.executable if word == "python" else word for word in shlex.split(command)[1:]]
+        words = shlex.split(command.replace(" -- ", f" {options} -- "))[1:]
+        arguments = [sys.executable if word == "python" else word for word in words]
         done = subprocess.run(
             [sys.executable, "-m", "clickhouse_sim", *arguments], cwd=ROOT, capture_output=True, text=True
         )

@@ -13,7 +13,7 @@ import pytest
 from tests.support.paths import ROOT
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_the_wheel_works_in_an_empty_environment(tmp_path: Path) -> None:
     """It brings all three packages and the command; its dependencies are borrowed from this environment."""
     dist = tmp_path / "dist"

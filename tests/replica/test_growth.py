@@ -37,6 +37,7 @@ async def create(cluster: Cluster, name: str, engine: str, parts: int) -> None:
     await cluster.settled()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("statement", "engine", "few"),
     [

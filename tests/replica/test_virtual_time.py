@@ -103,7 +103,7 @@ def test_a_failure_prints_the_seed_that_replays_it(pytester, run_pytest):
         """
     )
     searched = run_pytest("--seeds", "12", "-x")
-    searched.stdout.re_match_lines([r"Replay: \S+ --full \S+::test_draw --seed \d+"])
+    searched.stdout.re_match_lines([r"Replay: \S+ --exhaustive \S+::test_draw --seed \d+"])
     seed = next(line for line in searched.outlines if line.startswith("Replay")).split()[-1]
     run_pytest("--seed", seed).assert_outcomes(failed=1)
     run_pytest("--seed", str(int(seed) - 1)).assert_outcomes(passed=1)

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
-RUNS = [(0, 4000), pytest.param(1, 100_000, marks=pytest.mark.slow)]
+RUNS = [(0, 4000), pytest.param(1, 100_000, marks=pytest.mark.exhaustive)]
 """Seeds and input counts."""
 
 

@@ -118,7 +118,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]):
     report = yield
     if report.failed and (seed := item.stash.get(_SEED, None)) is not None:
         test = shlex.quote(item.nodeid.partition("[")[0])
-        advice = f"Replay: ./scripts/test --full {test} --seed {seed}"
+        advice = f"Replay: ./scripts/test --exhaustive {test} --seed {seed}"
         if call.excinfo is not None and call.excinfo.errisinstance((NotSimulated, Deadlock)):
             advice += "\nIf the test needs threads, sockets or processes, mark it real_time."
         report.sections.append((f"Virtual time, seed {seed}", advice))

@@ -27,7 +27,7 @@ def test_the_loaders_differ_and_use_every_part():
         assert {getattr(each, part) for each in LOADERS} == set(values)
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("loader", SAMPLE, ids=lambda each: each.name)
 def test_a_sample_has_true_verdicts(loader):
     result = measure(loader, schedules=3)

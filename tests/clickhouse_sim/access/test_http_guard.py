@@ -16,6 +16,7 @@ def status(*headers: str, listen: str = "127.0.0.1", method: str = "POST", **env
     return 200 if refusal is None else refusal.status
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("headers", "on_loopback", "on_network"),
     [

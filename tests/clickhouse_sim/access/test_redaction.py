@@ -102,6 +102,7 @@ def test_an_invalid_address_is_refused_without_its_password(connect, address):
     assert "hunter" not in str(refusal.value)
 
 
+@pytest.mark.slow
 def test_the_inspector_takes_a_password_with_a_space():
     with ThrowawayCluster(1) as cluster:
         assert HttpServer(f"{cluster.url}/?password=hunter 2é").report().error == ""

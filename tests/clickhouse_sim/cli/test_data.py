@@ -229,6 +229,7 @@ def test_a_block_that_the_server_refuses_is_not_unknown(cluster: Any, three_rows
     assert "may or may not have been stored" not in result.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["insert", "sql"])
 def test_ctrl_c_says_what_is_known_and_that_a_retry_is_safe(cluster: Any, three_rows: Path, command: str) -> None:
     hanging = threading.Event()
@@ -337,6 +338,7 @@ def test_rows_come_from_stdin_too_and_make_the_same_blocks(cluster: Any, three_r
     assert "stdin into t: The table has none of the columns 'idd'" in bad.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("setting", [{}, {"NO_COLOR": "1"}])
 def test_progress_is_shown_on_a_terminal_and_data_stay_clean(
     cluster: Any, three_rows: Path, setting: dict[str, str]

@@ -105,6 +105,7 @@ def test_dedupe_limits_each_line_and_not_the_stream(monkeypatch):
     assert "Line 4 is longer" in result.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("depth", [1100, 5000])
 @pytest.mark.parametrize("kind", EXPRESSIONS)
 @pytest.mark.parametrize("place", ["SELECT {}", TABLE.format("Int64 DEFAULT {}", "a"), TABLE.format("Int8", "{}")])

@@ -40,6 +40,7 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return (runs / "latest").resolve()
 
 
+@pytest.mark.slow
 def test_the_folder_of_a_run_has_everything(run: Path) -> None:
     assert sorted(path.name for path in run.iterdir()) == [
         "coordinator.jsonl",
@@ -86,6 +87,7 @@ def test_the_story_needs_nothing_from_anywhere(run: Path) -> None:
     assert "r1 fetches" in page
 
 
+@pytest.mark.slow
 def test_a_run_replays_from_its_tape(run: Path) -> None:
     result = chsim("replay", str(run), "--format", "jsonl")
     assert result.exit_code == 0
@@ -97,6 +99,7 @@ def test_a_run_replays_from_its_tape(run: Path) -> None:
     assert (told["first_other_event"], told["first_other_choice"]) == (None, None)
 
 
+@pytest.mark.slow
 def test_a_tape_of_another_program_is_undecided_and_told_where_it_parts(run: Path, tmp_path: Path) -> None:
     other = tmp_path / "other"
     shutil.copytree(run, other)

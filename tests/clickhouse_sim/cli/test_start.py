@@ -56,6 +56,7 @@ def test_the_help_of_a_command_imports_click_and_nothing_heavy(arguments: list[s
     assert imported_by(*arguments) & _HEAVY == set()
 
 
+@pytest.mark.slow
 def test_the_sql_client_does_not_import_the_server():
     code = "import sys, clickhouse_sim.cli.actions.sql; print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)

@@ -111,6 +111,7 @@ def screen_after(*arguments):
     return "\n".join(line.rstrip() for line in screen.display).rstrip().split("\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["pretty", "json"])
 def test_results_are_not_printed_onto_the_progress_bar(name, served_cluster, tmp_path):
     served_cluster.records("sql", "CREATE TABLE t (a Int8, b Int8) ENGINE = ReplicatedMergeTree ORDER BY a")

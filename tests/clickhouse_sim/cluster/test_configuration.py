@@ -321,6 +321,7 @@ class TestAConfiguredCluster:
         ]
 
 
+@pytest.mark.slow
 def test_the_next_cluster_has_its_own_time_zone(tmp_path):
     schema = "CREATE TABLE t (t DateTime, late UInt8 DEFAULT t > '1970-01-02 00:00:00') ENGINE = MergeTree ORDER BY t"
     found = []

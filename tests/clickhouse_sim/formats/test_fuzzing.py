@@ -79,10 +79,12 @@ def read(case, folder) -> bool:
     return rows is not None
 
 
+@pytest.mark.slow
 def test_splitting_damaged_files():
     assert set(map(split, inputs(0, 1000))) == {True, False}
 
 
+@pytest.mark.slow
 def test_reading_damaged_files(tmp_path):
     assert {read(each, tmp_path) for each in inputs(0, 6)} == {True, False}
 

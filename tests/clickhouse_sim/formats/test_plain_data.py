@@ -19,7 +19,7 @@ from replica.dedup.column_stream import column_stream
 from replica.hashing.chunks import gathered
 from replica.schema import TableSchema
 
-SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 6))]
+SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(1, 6))]
 INTEGERS = {f"{sign}Int{8 * size}": size for sign in ("", "U") for size in (1, 2, 4, 8)}
 WIDTHS = INTEGERS | {"Float32": 4, "Float64": 8, "Date": 2, "DateTime": 4, "DateTime('Asia/Tokyo')": 4, "String": 0}
 LITERAL_TYPES = [*INTEGERS, "Float64", "Bool", "String", "UUID", "Date", "DateTime", "DateTime('UTC')"]

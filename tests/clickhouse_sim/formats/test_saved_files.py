@@ -71,6 +71,7 @@ VARIANTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", VARIANTS)
 def test_variants_give_the_id_of_the_clean_file(run: Run, name: str) -> None:
     assert id_of(run(name, VARIANTS[name])) == id_of(run("clean.csv", CLEAN))
@@ -100,6 +101,7 @@ def test_a_tuple_is_one_field_or_one_for_each_element(run: Run) -> None:
     assert id_of(run("a.csv", "v,id\n1,x,2\n", columns)) == id_of(run("b.csv", "v,id\n\"(1,'x')\",2\n", columns))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("data_type", "good", "bad"),
     [

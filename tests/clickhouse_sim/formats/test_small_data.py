@@ -56,6 +56,7 @@ def is_parsed_alike(data, format, schema, settings):
     return bool(rows)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format", FORMATS)
 def test_valid_and_damaged_data(format):
     data, rng = body(format), random.Random(format)

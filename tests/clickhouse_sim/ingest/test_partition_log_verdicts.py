@@ -112,6 +112,7 @@ def test_both_databases_come_to_the_same_verdicts(postgres: Callable[[], str]) -
     compared()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("block_hashes", [hash_blocks.BLOCK_HASHES, 2])
 @settings(max_examples=100)
 @given(history=HISTORY)

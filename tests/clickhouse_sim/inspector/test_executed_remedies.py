@@ -7,6 +7,7 @@ from tests.support.incidents.registry import incidents, untested
 from tests.support.incidents.site import ModelSite
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
     [pytest.param(name, marks=[pytest.mark.injects_bug] * each.injects_bug) for name, each in incidents().items()],

@@ -7,9 +7,13 @@ from clickhouse_sim.simulation.properties.mutations.merging_model import COMBINE
 from clickhouse_sim.simulation.runners.registry import play
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_each_engine_follows_the_model():
     reports = [play(seed, plan) for seed, plan in enumerate(ENGINES[::2])]
     for event in (COMBINED, EMPTIED, EXPIRED, TTL_MERGE):
         assert any(report.sometimes[event] for report in reports), event
-    assert play(1, ENGINES[2]) == reports[1]
+
+
+@pytest.mark.slow
+def test_one_engine_follows_the_model_reproducibly():
+    assert play(1, ENGINES[2]) == play(1, ENGINES[2])

@@ -62,6 +62,7 @@ def test_equal_tables_global_clauses_and_views_work(two):
     assert two.sql("SELECT _table FROM clusterAllReplicas(default, merged)") == [("same",)] * 2
 
 
+@pytest.mark.slow
 def test_each_server_reads_its_own_system_tables(two):
     two.sql("CREATE DATABASE only_second; CREATE TABLE only_second.t (k UInt8) ENGINE = Memory", "r2")
     own = "(SELECT 0 AS zero FROM system.databases WHERE name = 'only_second')"

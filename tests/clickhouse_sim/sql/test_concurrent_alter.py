@@ -34,6 +34,7 @@ class Interrupted(SqlSession):
                 wait(self._other(statement))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("engine", "statements", "results"),
     [

@@ -33,6 +33,7 @@ def chain(levels):
     return " + ".join(["k"] * (levels + 1))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", PLACES)
 def test_the_limit(place):
     assert parse_statements(place.format("abs(" * MAX_LEVELS + "k" + ")" * MAX_LEVELS))
@@ -41,6 +42,7 @@ def test_the_limit(place):
             parse_statements(place.format(chain(levels)))
 
 
+@pytest.mark.slow
 async def test_the_deepest_expressions_work_before_and_after_a_restart(cluster):
     deepest = chain(MAX_LEVELS)
     sql = SqlSession((await cluster.start("r1")).server)

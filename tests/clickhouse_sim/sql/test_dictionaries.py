@@ -52,6 +52,7 @@ async def test_a_renamed_or_exchanged_dictionary_keeps_its_rows(cluster):
     assert [len(await scan(cluster, name)) for name in ("unused", "e")] == [1, 2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reload", ["DICTIONARY a", "DICTIONARIES"])
 @pytest.mark.parametrize(
     "source", ["TABLE 'z'", "TABLE 'v'", "QUERY 'SELECT id, dictGet(default.z, ''name'', id) FROM t'"]

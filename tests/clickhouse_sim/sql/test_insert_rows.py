@@ -123,6 +123,7 @@ def test_data_begin_behind_the_format_and_go_on_to_the_end(text: str, statement:
     assert (last.sql, last.data) == (statement, data)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [

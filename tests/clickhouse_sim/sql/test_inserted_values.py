@@ -101,12 +101,14 @@ class Tables:
         return block
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", CASES, ids=name_of)
 def test_an_insert_stores_what_it_means(case: Case) -> None:
     tables = Tables(case)
     assert tables.block(f"t {case.statement}") == tables.block(f"t VALUES {case.means}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", [case for case in CASES if case.statement.startswith("SELECT")], ids=name_of)
 def test_so_does_a_view(case: Case) -> None:
     source, target = (

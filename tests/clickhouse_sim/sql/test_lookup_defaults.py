@@ -30,6 +30,7 @@ async def start(cluster, *replicas):
     return sql
 
 
+@pytest.mark.slow
 async def test_every_kind_of_insert_computes_it(cluster):
     sql = await start(cluster, "r1")
     for statement in (

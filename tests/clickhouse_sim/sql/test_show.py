@@ -98,6 +98,7 @@ def test_it_is_what_clickhouse_shows() -> None:
 NAMES = st.text("ab `'\\\n\"ж", min_size=1, max_size=6)
 
 
+@pytest.mark.slow
 @given(
     NAMES,
     st.lists(NAMES, min_size=2, max_size=4, unique=True),

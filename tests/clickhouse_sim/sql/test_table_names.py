@@ -92,6 +92,7 @@ async def sql(cluster):
     return sql
 
 
+@pytest.mark.slow
 async def test_names_resolve_as_in_the_engine(sql):
     engine = SqlEngine()
     try:

@@ -56,6 +56,7 @@ def outcome(cluster, statements):
     return rows, cluster.sql(f"USE app; {COUNTS}", "r3")
 
 
+@pytest.mark.sample(6)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "statements",
@@ -91,6 +92,7 @@ def test_a_statement_has_the_same_effect_as_after_executing_the_schema(statement
         assert outcome(restored, statements) == outcome(executed, statements)
 
 
+@pytest.mark.slow
 def test_only_the_tables_that_an_insert_reaches_start_even_after_a_crash(schema):
     with ThrowawayCluster(schema=schema(SCHEMA)) as cluster:
         cluster.kill("r2")

@@ -69,10 +69,12 @@ def counts(stated):
     return [(each.lost, each.duplicated, each.changed) for each in stated.differences]
 
 
+@pytest.mark.slow
 def test_nothing_is_stated_by_default(cluster, tables):
     assert check_stated(cluster, Options(()), tables) == Stated()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("table", "name", "data", "expected"),
     [

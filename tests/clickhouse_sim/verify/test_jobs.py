@@ -71,6 +71,7 @@ def test_unfinished_runs_count_in_a_part_but_not_in_a_whole_that_survived_a_faul
     assert (finding(whole), [run["fault"] for run in json.loads(whole.stdout)["unjudged"]]) == (PASSED, ["outage"])
 
 
+@pytest.mark.slow
 def test_only_all_parts_of_one_verification_are_merged(verify, tmp_path):
     first, second = (verify(f"--faults lost-request --position 1 --split {n}/2", SAFE).stdout for n in (1, 2))
     other = verify("--faults lost-response --position 1 --split 2/2", SAFE).stdout
@@ -103,6 +104,7 @@ def test_options_that_cannot_work_are_refused(verify, options, message):
     assert (result.exit_code, message in result.stderr) == (2, True)
 
 
+@pytest.mark.slow
 def test_copies_that_disturb_each_other_run_again_one_at_a_time(verify, tmp_path):
     """The program keeps the first URL in a shared file, and loads nothing into any other cluster."""
     program = f"""
@@ -116,6 +118,7 @@ if open(path).read() == url: retry(EVENTS)
     assert sum("one at a time" in note for note in report["notes"]) == 1
 
 
+@pytest.mark.slow
 def test_a_file_that_comes_and_goes_in_the_working_directory_ends_the_jobs(verify):
     program = "while insert(EVENTS): open('resume', 'w').close(); os.remove('resume')"
     report = json.loads(verify("--faults lost-request,read-only --jobs 2", program).stdout)
@@ -123,6 +126,7 @@ def test_a_file_that_comes_and_goes_in_the_working_directory_ends_the_jobs(verif
     assert notes.NO_SHARING not in report["assumed"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("uses_state", "starts"), [(False, 2 + 4), (True, 2 + 2)])
 def test_a_restart_is_repeated_alone_unless_the_checkpoint_is_private(verify, tmp_path, uses_state, starts):
     program = f"""
@@ -147,6 +151,7 @@ def test_an_abandoned_verification_kills_the_programs_of_its_jobs(tmp_path):
     assert not [each for each in threading.enumerate() if each.name.startswith("chsim job")]
 
 
+@pytest.mark.slow
 def test_an_unused_table_is_read_once_but_still_compared(verify, monkeypatch):
     read, rows = [], contents._Reader.rows
     monkeypatch.setattr(contents._Reader, "rows", lambda *a, **k: read.append(a[2].table) or rows(*a, **k))
@@ -157,6 +162,7 @@ def test_an_unused_table_is_read_once_but_still_compared(verify, monkeypatch):
     assert "default.b" in {each["table"] for run in report["runs"] for each in run["differences"]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("program", "timeouts"),
     [

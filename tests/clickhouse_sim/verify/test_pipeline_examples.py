@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from clickhouse_sim.verify.run import daemon
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PASSED, finding
 
 pytestmark = pytest.mark.slow
@@ -18,13 +19,14 @@ pytestmark = pytest.mark.slow
         (
             "daemon",
             "schema",
-            "--faults outage --position 1 --outage-attempts 3 --until-idle 0.5",
+            "--faults outage --position 1 --outage-attempts 3 --until-idle 0.5 --timeout 12",
             ("lost", "dropped-in-outage"),
         ),
     ],
     ids=["staging", "watermark", "exchange", "daemon"],
 )
-def test_example_and_its_fix(verify, tmp_path, name, schema, options, expected):
+def test_example_and_its_fix(verify, tmp_path, monkeypatch, name, schema, options, expected):
+    monkeypatch.setattr(daemon, "_BACKOFF_SECONDS", 0.5)  # the examples retry at once
     schema = (EXAMPLES / f"{schema}.sql").read_text()
     assert finding(verify(options, (EXAMPLES / f"{name}.py").read_text(), schema)) == expected
 

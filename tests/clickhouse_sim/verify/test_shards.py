@@ -9,7 +9,7 @@ from clickhouse_sim import testing
 from clickhouse_sim.faults.catalog import FAULTS
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PASSED, PIPELINE, failures, finding
 
-pytestmark = pytest.mark.usefixtures("no_clock_tick")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
 
 SHARDS = "--shards 2 --replicas 1"
 REPLICATED = "ReplicatedMergeTree('/tables/{shard}/local', '{replica}') ORDER BY id"
@@ -103,12 +103,13 @@ def test_a_batch_hides_a_retry(verify):
 
 @pytest.mark.parametrize(("is_async", "expected"), [(1, ("duplicated", "batched-retry")), (0, PASSED)])
 def test_concurrent_asynchronous_inserts_lose_their_tokens(verify, is_async, expected):
+    """The second insert flushes the buffer. The remote shard then waits for the timeout, so that must be short."""
     program = f"""
 from concurrent.futures import ThreadPoolExecutor
 def send(n, **settings):
     return insert(BATCHES[n], distributed_foreground_insert=1, insert_deduplication_token=f"t{{n}}", **settings)
-together = dict(async_insert={is_async}, async_insert_max_query_number=2, async_insert_busy_timeout_min_ms=60000,
-                async_insert_busy_timeout_max_ms=60000)
+together = dict(async_insert={is_async}, async_insert_max_query_number=2, async_insert_busy_timeout_min_ms=4000,
+                async_insert_busy_timeout_max_ms=4000)
 for n, error in enumerate(list(ThreadPoolExecutor().map(lambda n: send(n, **together), (0, 1)))):
     while error: error = send(n, async_insert={is_async})
 """

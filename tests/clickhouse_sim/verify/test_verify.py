@@ -77,6 +77,7 @@ def test_native_loader(verify, fault, program, expected):
     assert finding(verify(f"--faults {fault}", NATIVE + program)) == expected
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("client", ["", NATIVE], ids=["http", "native"])
 def test_every_default_fault_fires_and_a_plain_retry_survives_it(verify, client):
     schema = TABLE.replace("ORDER", "PARTITION BY id % 2 ORDER") + TOTALS

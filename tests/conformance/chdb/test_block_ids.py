@@ -27,7 +27,7 @@ from scripts.check_block_ids import mismatch, structure_and_block
 
 pytestmark = pytest.mark.chdb
 
-SCHEMAS = 120
+SEEDS = range(120)
 SIMPLE = [
     *(f"{sign}Int{bits}" for sign in ("", "U") for bits in (8, 16, 32, 64, 128, 256)),
     *("Float32", "Float64", "BFloat16", "Bool", "Date", "Date32", "DateTime", "DateTime('Asia/Kathmandu')"),
@@ -222,7 +222,8 @@ def escaped(text: str) -> str:
     return "".join(codes.get(character, character) for character in text)
 
 
-@pytest.mark.parametrize("seed", range(SCHEMAS))
+@pytest.mark.sample(25)
+@pytest.mark.parametrize("seed", SEEDS)
 def test_random_tables(engine: Engine, seed: int) -> None:
     chance = random.Random(seed)
     columns = [(f"c{place}", random_type(chance, 3)) for place in range(chance.randint(1, 5))]
@@ -236,7 +237,8 @@ def test_random_tables(engine: Engine, seed: int) -> None:
     assert mismatch(vector) == "", columns
 
 
-@pytest.mark.parametrize("seed", range(SCHEMAS))
+@pytest.mark.sample(25)
+@pytest.mark.parametrize("seed", SEEDS)
 def test_random_partition_keys(engine: Engine, seed: int) -> None:
     chance = random.Random(seed)
     columns = [(f"c{place}", random_type(chance, 2)) for place in range(2)]
@@ -260,7 +262,8 @@ def test_partitions_by_day(engine: Engine, text: str, partition_by: str) -> None
     assert mismatch(vector) == ""
 
 
-@pytest.mark.parametrize("seed", range(SCHEMAS))
+@pytest.mark.sample(25)
+@pytest.mark.parametrize("seed", SEEDS)
 def test_random_sorting_keys(engine: Engine, seed: int) -> None:
     chance = random.Random(seed)
     columns = [("c", random_type(chance, 2)), ("i", "UInt32")]
@@ -313,6 +316,7 @@ def random_bits(chance: random.Random, data_type: DataType) -> dict[str, str]:
     return {"bits": chance.choice(BIT_PATTERNS[data_type.base].split())}
 
 
+@pytest.mark.sample(25)
 @pytest.mark.parametrize("leaf", [*BIT_PATTERNS, "UInt8"])
 @pytest.mark.parametrize(
     "template",

@@ -127,6 +127,7 @@ def received(tmp_path_factory):
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", CASES)
 def test_the_shards_receive_the_same(received, case):
     number = list(CASES).index(case)

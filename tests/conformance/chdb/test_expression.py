@@ -190,6 +190,7 @@ def test_floats_are_written_as_the_engine_does(engine: Engine, number: float) ->
 # --- values --------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("symbol", ["+", "-", "*", "/", "%", "=", "!=", "<", "<=", ">", ">="])
 def test_values_of_every_pair_of_types(engine: Engine, symbol: str) -> None:
     for left in TYPES:

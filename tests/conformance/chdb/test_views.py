@@ -33,6 +33,7 @@ def real(tmp_path_factory: pytest.TempPathFactory) -> Iterator[object]:
     session.close()
 
 
+@pytest.mark.sample(10)
 @pytest.mark.parametrize("seed", range(SEQUENCES))
 async def test_table_and_target_have_as_many_rows_as_in_clickhouse(real: object, cluster: Cluster, seed: int) -> None:
     chance = random.Random(seed)

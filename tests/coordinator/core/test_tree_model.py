@@ -143,6 +143,7 @@ def perform(tree: Tree, batch: list[WriteOperation], session: int, zxid: int) ->
     return [result.path if isinstance(result, Created) else None for result in results], changes
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(steps)
 def test_the_tree_does_what_the_model_does(program: list[tuple[int, list[WriteOperation] | None]]) -> None:

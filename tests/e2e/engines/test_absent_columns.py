@@ -5,6 +5,7 @@ import pytest
 from replica.api.errors import ValueIsOutOfRangeOfDataType
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mutation", "value"),
     [

@@ -55,6 +55,7 @@ def assert_each_replica_merged_the_same(cluster):
     assert cluster.sql(errors, "r1") == cluster.sql(errors, "r2") == [(0,)]
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("engine", ENGINES)
 def test_inserts_merges_and_final(cluster, replicated, engine):
     rng = random.Random(replicated + engine)

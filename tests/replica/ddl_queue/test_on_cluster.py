@@ -405,6 +405,7 @@ async def test_the_cli_reaches_a_stopped_server_only_with_on_cluster(cluster):
     assert await cluster.sql("EXISTS DATABASE implied", "r2") == [(0,)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("engine", ["ReplicatedMergeTree", "ReplicatedMergeTree('/all', '{replica}')", "MergeTree"])
 async def test_the_cli_implies_every_shard_once(cluster, engine):
     await cluster.start_shards(2, 2)
@@ -427,5 +428,6 @@ async def test_the_cli_refuses_to_leave_out_a_whole_shard_unless_told(cluster):
     await eventually(lambda: not cluster.parts("r2"))
 
 
+@pytest.mark.slow
 def test_the_simulation_plan_reaches_a_host_that_catches_up():
     assert any(CAUGHT_UP in play(seed, ALL_PLANS["ddl"]).sometimes for seed in range(1, 20))

@@ -101,6 +101,7 @@ class _Play:
             self.seen["there once more"] += times - 1
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("lose_power", [False, True])
 @pytest.mark.slow
 def test_what_was_acknowledged_is_neither_lost_nor_doubled_by_a_retry(lose_power: bool) -> None:

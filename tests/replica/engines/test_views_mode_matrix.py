@@ -30,6 +30,7 @@ def table(name: str, window: int) -> CreateTable:
     return replace(made, settings={"non_replicated_deduplication_window": str(window)})
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.slow
 async def test_every_cell_of_the_matrix(cluster: Cluster, is_async: bool) -> None:

@@ -152,6 +152,7 @@ def without_added_parentheses(node: Node, inside_operator: bool = False) -> Node
     return node
 
 
+@pytest.mark.slow
 @given(st.recursive(names | literals, deeper, max_leaves=8))
 def test_the_stored_text_means_the_same(node: Node) -> None:
     text = to_text(node)

@@ -90,6 +90,7 @@ def assert_hashed_as(piece: Piece, before: int, content: bytes) -> None:
     assert state.digest() == siphash128(bytes(before) + content + b"after")
 
 
+@pytest.mark.sample(8)
 @pytest.mark.parametrize("dtype", ["<u1", "<i2", "<u4", "<f8", ">u4", ">u8"])
 @pytest.mark.parametrize("step", [1, 2, 3, 4])
 @pytest.mark.parametrize(("before", "count"), [(0, 0), (1, 1), (2, 7), (3, 10_001), (0, 10_000), (4, 40_001)])
@@ -124,6 +125,7 @@ def test_a_null_is_hashed_as_zero_bytes(width: int, first: int, count: int) -> N
     assert_hashed_as(WithNulls(values, valid), width % 8, b"".join(shown))
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize("dtype", ["<u2", "<u4", "<u8", ">u4", ">u8"])
 @pytest.mark.parametrize("count", [1, 4000, 70_001])
 def test_nulls_among_numbers_with_gaps_or_other_byte_order(dtype: str, count: int) -> None:
@@ -176,6 +178,7 @@ print("numba" in sys.modules)
     assert run_python(code, ROOT) == "False\n"
 
 
+@pytest.mark.slow
 def test_hashes_are_equal_before_and_after_the_switch_to_the_compiled_kernel() -> None:
     code = """
 import sys
@@ -199,6 +202,7 @@ def sealed_package(tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.slow
 def test_a_read_only_package_keeps_its_machine_code_in_the_users_cache(sealed_package: Path) -> None:
     home = sealed_package / "home"
     home.mkdir()
@@ -206,6 +210,7 @@ def test_a_read_only_package_keeps_its_machine_code_in_the_users_cache(sealed_pa
     assert list(home.rglob("siphash_kernel*.nbi"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "environment", [{"HOME": "/dev/null/nowhere", "XDG_CACHE_HOME": "/dev/null/x"}, {"HOME": ""}]
 )

@@ -161,6 +161,7 @@ def test_what_a_merge_replaces_gives_its_znodes_back() -> None:
     assert after["fixed"] == before["fixed"] + 1  # the partition's
 
 
+@pytest.mark.slow
 def test_an_absent_replica_costs_one_znode_an_entry_until_it_is_lost() -> None:
     limit = 40
 
@@ -187,6 +188,7 @@ def test_an_absent_replica_costs_one_znode_an_entry_until_it_is_lost() -> None:
 # --- how many requests ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_requests_of_an_insert_grow_with_the_replicas_not_with_the_table() -> None:
     async def story(it: Run) -> list[int]:
         await it.create(**NO_MERGES)
@@ -279,6 +281,7 @@ def test_requests_of_a_merge() -> None:
     assert simulated(3, story) <= 55
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("parts", [0, 50])
 def test_an_idle_hour_is_a_few_cleanups(parts: int) -> None:
     """An idle table does not poll: it only looks, with a few requests a cleanup, for what has grown old."""
@@ -315,8 +318,9 @@ class Causes(logging.Handler):
 
 
 @pytest.mark.slow
-def test_a_week_with_three_lost_sessions_a_day_has_few_messages_each() -> None:
-    losses = 21
+@pytest.mark.parametrize("days", [1, pytest.param(7, marks=pytest.mark.exhaustive)])
+def test_three_lost_sessions_a_day_cause_few_messages_each(days: int) -> None:
+    losses = 3 * days
 
     async def story(it: Run) -> tuple[Counter[int], list[str]]:
         await it.create(old_parts_lifetime="60")

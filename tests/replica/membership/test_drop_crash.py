@@ -51,6 +51,7 @@ async def _history(last: bool, cluster: Cluster) -> list[str]:
     return seen
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("last", [False, True])
 def test_a_drop_is_finished_whenever_the_power_was_lost(last: bool) -> None:
     ends: set[str] = set()

@@ -42,6 +42,7 @@ async def test_masked_rows_stay_in_the_part_until_it_is_merged(cluster, engine):
     assert mask.to_pydict() == {"_row_exists": [1, 1]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "rows"),
     [

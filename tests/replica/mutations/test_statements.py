@@ -20,6 +20,7 @@ async def cluster(cluster):
     return cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("statement", "rows"),
     [
@@ -93,6 +94,7 @@ async def test_a_lightweight_update_is_visible_when_it_returns(cluster):
     assert await cluster.sql(ROWS, "r1") == [(1, 7), (2, 2)]
 
 
+@pytest.mark.slow
 async def test_a_condition_of_any_type_selects_the_rows_where_it_is_not_zero(cluster):
     await cluster.sql(
         """CREATE TABLE c (k UInt8, b Bool, n Nullable(Bool), l LowCardinality(UInt8), v UInt8)

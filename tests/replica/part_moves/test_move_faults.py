@@ -104,6 +104,7 @@ async def ends(cluster: Cluster, state: str) -> tuple[list[int], list[int]]:
     return await keys_by_shard(cluster)
 
 
+@pytest.mark.sample(10)
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize(("state", "point"), PLACES)
 async def test_a_move_survives(cluster: Cluster, trap: Trap, state: MoveState, point: Point, fault: Fault) -> None:
@@ -112,6 +113,7 @@ async def test_a_move_survives(cluster: Cluster, trap: Trap, state: MoveState, p
     assert await ends(cluster, "DONE") == MOVED
 
 
+@pytest.mark.sample(5)
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize(("state", "point"), ROLLBACK_PLACES)
 async def test_a_rollback_survives(
@@ -124,6 +126,7 @@ async def test_a_rollback_survives(
     assert await ends(cluster, "CANCELLED") == STAYED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("state", "point"), PLACES)
 async def test_a_kill_rolls_back_only_before_the_source_drop(
     cluster: Cluster, trap: Trap, state: MoveState, point: Point

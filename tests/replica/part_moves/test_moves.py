@@ -96,6 +96,7 @@ async def test_the_destination_may_have_an_active_and_a_detached_part_of_the_sam
     assert await keys_by_shard(cluster) == ([], [1, 2, 7, 8])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("killed", [False, True])
 async def test_each_state_waits_for_an_offline_replica(cluster: Cluster, killed: bool) -> None:
     await two_shards(cluster)

@@ -200,6 +200,7 @@ async def test_daily_partitions_are_forgotten_but_the_one_that_is_inserted_into(
 # --- C6.36: DROP PART and REPLACE PARTITION among merges -----------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_active_parts_never_intersect(cluster: Cluster, seed: int) -> None:
     r1 = await started(cluster, "r1", "r2", "r3", merges=True, settings={"merge_selecting_sleep_ms": "10"})

@@ -182,6 +182,7 @@ async def all_znodes(session, path: str) -> list[str]:
     return [path, *(each for paths in below for each in paths)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "garbage", [b"\xff\x00", *(pytest.param(each, marks=pytest.mark.slow) for each in (b"9" * 30, None))]
 )
@@ -237,6 +238,7 @@ async def damaged(cluster: Cluster, kind: str):
     return lambda: image.remove(path) if old is None else image.write(path, old)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("repair", [True, False])
 @pytest.mark.parametrize("kind", DAMAGE)
 def test_a_damaged_file(kind, repair):

@@ -34,6 +34,7 @@ COLUMNS = "k UInt64, " + ", ".join(f"c{at} {type_text}" for at, type_text in enu
 ROWS = [(key, *VALUES.values()) for key in range(5)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [{}, {"compression": "lz4"}, {"compression": "zstd"}]

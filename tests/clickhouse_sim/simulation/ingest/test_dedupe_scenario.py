@@ -33,6 +33,7 @@ from tests.support.seeds import SEARCH
 SEEDS = range(40)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("plan", [IN_MEMORY, DURABLE, FULL], ids=["in memory", "durable", "full"])
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
@@ -40,7 +41,7 @@ def test_every_promise_holds_under_faults(plan: DedupePlan) -> None:
     _simulate_all(plan)
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.timeout(3600)
 def test_the_interesting_things_do_happen() -> None:
     reports = [simulate_dedupe(seed, plan) for plan in (IN_MEMORY, DURABLE, FULL) for seed in SEEDS]

@@ -30,15 +30,15 @@ SEEDS = range(25)
 PLANS = {"standard": STANDARD, "without cache": WITHOUT_CACHE, "crowded": CROWDED}
 
 
+@pytest.mark.sample(9)
 @pytest.mark.parametrize("plan", PLANS.values(), ids=PLANS)
+@pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.slow
-@pytest.mark.timeout(3600)
-def test_every_promise_holds_under_faults(plan: PartitionLogPlan) -> None:
-    for seed in SEEDS:
-        simulate_partition_log(seed, plan)
+def test_every_invariant_holds_under_faults(plan: PartitionLogPlan, seed: int) -> None:
+    simulate_partition_log(seed, plan)
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.timeout(3600)
 def test_the_interesting_things_do_happen() -> None:
     reports = [simulate_partition_log(seed) for seed in SEEDS]

@@ -44,8 +44,8 @@ def test_a_seed_is_a_run_that_replays(name: str, tmp_path: Path) -> None:
     assert chsim("replay", str(run)).exit_code == 0
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("name", NAMES)
-@pytest.mark.slow
 @pytest.mark.timeout(3600)
 def test_many_seeds_tell_what_they_reached(name: str, tmp_path: Path) -> None:
     result = chsim("--plan", name, "--seeds", "1..60", "--jobs", "2", "--runs", str(tmp_path))

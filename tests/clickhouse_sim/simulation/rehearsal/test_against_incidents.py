@@ -35,6 +35,7 @@ def rehearsed(name):
     return [each.run(steps, seeds=1) for each in rehearsals_of(diagnosis)]
 
 
+@pytest.mark.exhaustive
 def test_no_verdict_contradicts_the_executed_remedy():
     cured = set()
     for name, incident in incidents().items():

@@ -1,7 +1,6 @@
-"""Prints the trace hash of some seeds of every plan, and of the scenarios of ingest, in the order that is asked for.
+"""Print the trace hash of seed 1 of some plans, which run in the given order.
 
-`python histories_of_plans.py JUNK forwards|backwards SEED…`; the junk is so many objects made before, for another
-heap.
+Usage: `python histories_of_plans.py JUNK forwards|backwards PLAN…`. JUNK objects are made first, to vary the heap.
 """
 
 from __future__ import annotations
@@ -9,7 +8,6 @@ from __future__ import annotations
 import json
 import logging
 import sys
-from collections.abc import Callable
 
 from clickhouse_sim.simulation.ingest.dedupe_scenario import simulate_dedupe
 from clickhouse_sim.simulation.ingest.partition_log_scenario import simulate_partition_log
@@ -18,22 +16,20 @@ from clickhouse_sim.simulation.runners.non_replicated import simulate_plain
 from clickhouse_sim.simulation.runners.replicated import simulate
 
 
-def _plays(seed: int) -> dict[str, Callable[[], str]]:
-    plays: dict[str, Callable[[], str]] = {
-        f"{name} {seed}": lambda plan=plan: simulate(seed, plan).trace_hash for name, plan in PLANS.items()
-    }
-    plays[f"plain {seed}"] = lambda: simulate_plain(seed).trace_hash
-    plays[f"dedupe {seed}"] = lambda: str(simulate_dedupe(seed))
-    plays[f"partition log {seed}"] = lambda: str(simulate_partition_log(seed))
-    return plays
+def trace_of(plan: str) -> str:
+    if plan == "plain":
+        return simulate_plain(1).trace_hash
+    if plan == "dedupe":
+        return str(simulate_dedupe(1))
+    if plan == "partition log":
+        return str(simulate_partition_log(1))
+    return simulate(1, PLANS[plan]).trace_hash
 
 
-def main(junk: str, order: str, *seeds: str) -> None:
+def main(junk: str, order: str, *plans: str) -> None:
     logging.disable()
     kept = [object() for _ in range(int(junk))]
-    plays = [play for seed in seeds for play in _plays(int(seed)).items()]
-    told = {name: play() for name, play in (plays if order == "forwards" else reversed(plays))}
-    print(json.dumps(dict(sorted(told.items()))))
+    print(json.dumps({plan: trace_of(plan) for plan in (plans if order == "forwards" else reversed(plans))}))
     del kept
 
 

@@ -26,7 +26,7 @@ from clickhouse_sim.simulation.runners.replicated import simulate
 from tests.support.paths import ROOT
 
 PROGRAM = Path(__file__).with_name("histories_of_plans.py")
-SEEDS = ("1",)
+EVERY_PLAN = (*PLANS, "plain", "dedupe", "partition log")
 
 REAL_TIME = {
     time.time,
@@ -42,21 +42,26 @@ REAL_TIME = {
 OF_DATES = {"now", "utcnow", "today"}
 
 
-def begun(hash_seed: str, junk: str, order: str) -> subprocess.Popen[str]:
+def begun(hash_seed: str, junk: str, order: str, plans: tuple[str, ...]) -> subprocess.Popen[str]:
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": str(ROOT)}
-    command = [sys.executable, str(PROGRAM), junk, order, *SEEDS]
+    command = [sys.executable, str(PROGRAM), junk, order, *plans]
     return subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
-def test_each_seed_of_each_plan_tells_one_story_in_two_processes() -> None:
-    processes = [begun("1", "10", "forwards"), begun("4711", "123457", "backwards")]
+@pytest.mark.parametrize(
+    "plans",
+    [("dropping", "plain", "dedupe", "partition log"), pytest.param(EVERY_PLAN, marks=pytest.mark.exhaustive)],
+    ids=["each runner", "each plan"],
+)
+def test_a_seed_gives_the_same_run_in_two_processes(plans: tuple[str, ...]) -> None:
+    processes = [begun("1", "10", "forwards", plans), begun("4711", "123457", "backwards", plans)]
     outputs = [process.communicate() for process in processes]
     assert [process.returncode for process in processes] == [0, 0], [error for _, error in outputs]
     one, other = (json.loads(output) for output, _ in outputs)
     assert one == other
-    assert len(one) == len(SEEDS) * (len(PLANS) + 3)
+    assert len(one) == len(plans)
     assert len(set(one.values())) == len(one)
 
 
@@ -83,10 +88,10 @@ def calls_to_the_machine(found: list[str]) -> Iterator[None]:
         logging.disable(logging.NOTSET)
 
 
+@pytest.mark.sample(2)
+@pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=() if name == "standard" else pytest.mark.slow) for name in PLANS]
-)
+@pytest.mark.parametrize("name", PLANS)
 def test_a_history_does_not_ask_the_machine(name: str) -> None:
     plan = replace(PLANS[name], blocks_per_client=5, faults=5, partition_commands=PLANS[name].partition_commands // 3)
     simulate(1, plan)  # what is imported late is imported now

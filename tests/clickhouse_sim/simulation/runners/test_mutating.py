@@ -6,6 +6,7 @@ from clickhouse_sim.simulation.properties.mutations.row_model import PART_MUTATE
 from clickhouse_sim.simulation.runners.registry import ALL_PLANS, play
 
 
+@pytest.mark.sample(1)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["mutating", "mutating-plain"])
 def test_parts_are_mutated_as_in_the_model(name):
@@ -15,7 +16,7 @@ def test_parts_are_mutated_as_in_the_model(name):
     assert play(busiest.seed, ALL_PLANS[name]) == busiest
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_rows_survive_table_statements():
     events = {
         event

@@ -33,6 +33,7 @@ def reports(plan: str) -> Iterator[Report]:
     return (report_of(plan, seed) for seed in SEARCH)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("seed", range(1, 9))
 def test_every_acknowledged_block_is_on_every_replica_exactly_once(seed: int) -> None:
     report = report_of("standard", seed)
@@ -40,6 +41,7 @@ def test_every_acknowledged_block_is_on_every_replica_exactly_once(seed: int) ->
     assert (report.lost_parts, report.missing_rows) == (0, 0)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("seed", range(1, 4))
 @pytest.mark.parametrize(("plan", "blocks"), [("forgetful", 80), ("dropping", 60), ("destructive", 30)])
 def test_every_block_is_acknowledged(plan: str, blocks: int, seed: int) -> None:
@@ -60,6 +62,7 @@ def test_every_kind_of_fault_occurs_and_some_runs_have_few_kinds() -> None:
     assert_reached(kinds | {"few kinds"}, map(faults, SEARCH))
 
 
+@pytest.mark.exhaustive
 def test_the_log_is_trimmed_and_ids_are_evicted() -> None:
     assert any(
         each.trimmed_entries > 100 and each.forgotten_ids > max(100, 10 * each.stored_again)
@@ -67,6 +70,7 @@ def test_the_log_is_trimmed_and_ids_are_evicted() -> None:
     )
 
 
+@pytest.mark.exhaustive
 def test_parts_are_rewritten_in_several_steps_of_an_upgrade() -> None:
     """Batched blocks meet their own retries with different combinations of id versions."""
     steps: set[frozenset[str]] = set()
@@ -78,6 +82,7 @@ def test_parts_are_rewritten_in_several_steps_of_an_upgrade() -> None:
     assert len(steps) == 3
 
 
+@pytest.mark.exhaustive
 def test_partition_commands_remove_ids_while_inserts_are_batched() -> None:
     assert any(
         each.partition_entries > 5 and each.forgotten_ids > 10 and each.sometimes[WENT_TOGETHER]
@@ -85,20 +90,24 @@ def test_partition_commands_remove_ids_while_inserts_are_batched() -> None:
     )
 
 
+@pytest.mark.exhaustive
 def test_replicas_that_are_down_for_long_are_lost_and_clone() -> None:
     assert any(lost >= 2 for lost in accumulate(each.lost_replicas for each in reports("left-behind")))
 
 
+@pytest.mark.exhaustive
 def test_disks_are_lost_files_are_corrupted_and_last_copies_are_destroyed() -> None:
     assert_reached({"lost disk", "rot"}, (each.faults for each in reports("destructive")))
     assert any(each.lost_parts for each in reports("destructive"))
 
 
+@pytest.mark.exhaustive
 def test_data_is_destroyed_while_the_log_is_trimmed() -> None:
     plan = replace(FORGETFUL, destruction=True, faults=12, always=(*FORGETFUL.always, "rot"))
     assert any("rot" in simulate(seed, plan).faults for seed in SEARCH)
 
 
+@pytest.mark.exhaustive
 def test_a_replica_leaves_with_the_only_copy_of_a_part() -> None:
     for report in reports("changing-members"):
         assert report.sometimes[LEFT] == CHANGING_MEMBERS.member_changes

@@ -1,4 +1,4 @@
-"""Short simulations of every plan: one seed in the fast tier, more in the slow tier."""
+"""Short simulations of every plan: one seed by default, and more in the exhaustive tests."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from clickhouse_sim.simulation.runners.replicated import simulate
 pytestmark = [
     pytest.mark.timeout(3600),
     pytest.mark.parametrize(
-        "seeds", [range(1, 2), pytest.param(range(2, 16), marks=pytest.mark.slow)], ids=["one", "many"]
+        "seeds", [range(1, 2), pytest.param(range(2, 16), marks=pytest.mark.exhaustive)], ids=["one", "many"]
     ),
 ]
 

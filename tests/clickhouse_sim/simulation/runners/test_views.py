@@ -21,6 +21,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(3600)]
 SHORT = replace(PLANS["changing-views"], blocks_per_client=8, view_changes=8)
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", range(1, 3))
 def test_what_views_make_of_a_block_is_there_once_though_replicas_crash_between(seed: int) -> None:
     assert len(simulate(seed, PLANS["views"]).acknowledged) == 20

@@ -22,6 +22,7 @@ def play(story: Path, runs: Path, *options: str) -> tuple[int, str]:
     return result.exit_code, result.output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("story", STORIES, ids=lambda path: path.stem)
 def test_the_stories_of_the_project_go_as_their_golden_transcripts_say(story: Path, tmp_path: Path) -> None:
     assert story.with_suffix(".golden").exists()
