@@ -34,7 +34,6 @@ _PLAIN_LINE = re.compile(r"(version|hosts|initiator): ")
 # Keeper can hold the tables of a Replicated database, named collections, users and functions.
 _DEFINITION = re.compile(rb"\s*(CREATE|ATTACH)\s", re.IGNORECASE)
 _HAS_EXPRESSIONS = re.compile(r".*/(mutations/[0-9]+|columns|metadata|(log|queue)-[0-9]+)")
-_KEY_SETTING = re.compile(r"(?<=key = )'(?>[^'\\]|\\.)*+'")
 _SHORTEST_SOUGHT = 4  # a shorter value also occurs in the ordinary words of an error
 
 
@@ -63,18 +62,20 @@ def hide_secrets(snapshot: Snapshot) -> None:
 
 def shown_znode(path: str, data: bytes, task: bytes | None) -> bytes:
     """Return a znode's data for display. `task` is the data of `task_of(path)`, if it could be read."""
-    if not task_of(path) and _DEFINITION.match(data):
-        text = data.decode(errors="surrogateescape")
-        return _shown_sql(text).encode(errors="surrogateescape")
-    if task_of(path) == path or _HAS_EXPRESSIONS.fullmatch(path):
+    node = Node(data)
+    if task_of(path) == path:
+        _hide_in_task(node, [])
+    elif task_of(path) and task is not None:
+        _hide_in_task(Node(task), [node])
+    elif task_of(path):  # the error may quote anything
+        code, newline, message = data.partition(b"\n")
+        return code + newline + HIDDEN.encode() * bool(message)
+    elif _DEFINITION.match(data):
+        _rewrite(node, without_secrets(node.text, set()))
+    elif _HAS_EXPRESSIONS.fullmatch(path):
         lines = data.decode(errors="surrogateescape").split("\n")
-        shown = (_shown_line(line) if task_of(path) or "(" in line else line for line in lines)
-        return "\n".join(shown).encode(errors="surrogateescape")
-    if not task_of(path):
-        return data
-    code, newline, message = data.partition(b"\n")
-    may_quote_secret = task is None or shown_znode(task_of(path), task, None) != task
-    return code + newline + HIDDEN.encode() if message and may_quote_secret else data
+        return "\n".join(map(_shown_expressions, lines)).encode(errors="surrogateescape")
+    return node.data or b""
 
 
 def task_of(path: str) -> str:
@@ -83,20 +84,16 @@ def task_of(path: str) -> str:
     return found[1] if found else ""
 
 
-def _shown_line(line: str) -> str:
-    if line.startswith("settings: "):
-        return _KEY_SETTING.sub(f"'{HIDDEN}'", _shown_sql(line))
+def _shown_expressions(line: str) -> str:
+    """An expression has a credential only as the argument of a function. Its other strings are needed as evidence."""
+    if "(" not in line:
+        return line
     text = unescaped(line)
-    hidden = text if _PLAIN_LINE.match(line) else _shown_sql(text)
-    return line if hidden == text else escape(hidden)
-
-
-def _shown_sql(sql: str) -> str:
-    """Unlike a snapshot, which is passed on, this keeps the strings that cannot be credentials."""
     try:
-        return without_passwords(sql)
+        hidden = without_passwords(text)
     except SqlSyntaxError:
-        return without_secrets(sql, set())
+        hidden = without_secrets(text, set())
+    return line if hidden == text else escape(hidden)
 
 
 def without_secrets(sql: str, found: set[str]) -> str:
