@@ -44,8 +44,28 @@ def test_the_printed_remedy_works(cluster):
     r2.sql(f"SYSTEM STOP FETCHES {table}")
     r1.sql(f"INSERT INTO {table} VALUES (1, '')")
     wait_until(lambda: [each["cause"] for each in records(*why)] == ["fetches-stopped"])
-    r2.sql(records(*why)[0]["remedy"].removeprefix("Run on r2: "))
+    r1.sql(f"SYSTEM STOP REPLICATED SENDS {table}")
+    r2.sql(f"SYSTEM STOP REPLICATION QUEUES {table}")
+    for step in records(*why)[0]["steps"]:
+        {"r1": r1, "r2": r2}[step["replica"]].sql(step["value"])
     wait_until(lambda: records(*why) == [])
+
+
+def test_a_damaged_only_copy_is_lost(cluster):
+    folder, r1, r2 = cluster
+    table = r1.create()
+    r2.sql(f"SYSTEM STOP FETCHES {table}")
+    for key in range(3):
+        r1.sql(f"INSERT INTO {table} VALUES ({key}, '')")
+    wait_until(lambda: [each["cause"] for each in records("why", table, "--dir", folder)] == ["fetches-stopped"])
+    intact, damaged, missing = sorted(folder.glob(f"r1/data/data/*/{table.rpartition('.')[2]}/*/data.parquet"))
+    damaged.write_bytes(damaged.read_bytes()[::-1])
+    missing.unlink()
+    result = chsim("rehearse", table, "--seeds", 1, "--dir", folder)
+    r1.sql(f"DROP TABLE {table} SYNC")
+    assert result.exit_code == 1
+    parts = intact.parent, damaged.parent, missing.parent
+    assert [f"part {each.name} on r1 is damaged" in result.stdout for each in parts] == [False, True, True]
 
 
 def test_a_replica_whose_znodes_are_gone_is_not_healthy(cluster):

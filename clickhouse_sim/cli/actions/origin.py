@@ -7,7 +7,7 @@ import ssl
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from pathlib import Path
 from urllib.parse import unquote
@@ -83,6 +83,9 @@ class Origin:
             snapshot = source.snapshot(table or "", detail)
         if not (selected_states(snapshot) or snapshot.ddl_logs or send_queues(snapshot)):
             require_tables(table, snapshot.tables, snapshot.unsearched)
+        if self.is_local and detail is Detail.EVERYTHING:
+            cluster = Cluster(ClusterFolder(self.folder))
+            snapshot.servers = [_with_verified_copies(cluster, snapshot, each) for each in snapshot.servers]
         return snapshot
 
     @cached_property
@@ -136,6 +139,21 @@ def _stored_tables(root: Path) -> list[Row]:
                     {"database": unquote(folder.parent.name), "table": unquote(folder.name), "parts": parts}
                 )
     return tables
+
+
+def _with_verified_copies(cluster: Cluster, snapshot: Snapshot, report: ServerReport) -> ServerReport:
+    from clickhouse_sim.cli.actions.part_copies import verified_copies  # Parquet is slow to import
+
+    def current() -> set[tuple[str, str, str]] | None:
+        if (address := cluster.living_replicas().get(report.name)) is None:
+            return None
+        return {(row["database"], row["table"], row["name"]) for row in system_rows(address, "parts")}
+
+    try:
+        rows = verified_copies(snapshot, report.name, cluster.folder.data(report.name) / "data", current)
+    except ClickHouseError:  # its parts are then reported as unverified
+        return report
+    return replace(report, verified=rows)
 
 
 def _local_reports(cluster: Cluster) -> list[ServerReport]:

@@ -15,6 +15,7 @@ from clickhouse_sim.simulation.rehearsal.rehearsal import Report, Run, Verdict
 from clickhouse_sim.terminal.escaping import printable, printable_json
 
 _RANGES_SHOWN = 10
+_QUERIES_SHOWN = 3
 
 
 def headline(report: Report) -> str:
@@ -34,11 +35,25 @@ def summary(report: Report) -> str:
         return "\n".join(["The cure depends on what the snapshot does not show.", *cases])
     if report.verdict is Verdict.CURED:
         others = "".join(f", also if {each.otherwise}" for each in report.other_cases)
-        return f"The steps lose and duplicate nothing with {counted(report.seeds, 'seed')}{others}."
+        return f"The steps lose and duplicate nothing with {counted(report.seeds, 'seed')}{others}." + _caveat(
+            report.with_steps
+        )
     outcome = report.with_steps.outcome
     if report.verdict is Verdict.NOT_CURED:
         return f"The table still has {listed(outcome.problems) or 'pending work or replicas that differ'}."
     return f"The intervention {'ends' if outcome.is_cured else 'does not end'} the stall, and the rows are wrong."
+
+
+def _caveat(run: Run) -> str:
+    if not (parts := run.outcome.unverified):
+        return ""
+    lines = [
+        f"\nNot verified: the files of {counted(len(parts), 'part')} with no other copy. "
+        "If one is damaged, its rows are already lost, with or without the steps.",
+        *(f"To find out, run on {each.replica}: {each.query}" for each in parts[:_QUERIES_SHOWN]),
+    ]
+    more = len(parts) - _QUERIES_SHOWN
+    return "\n  ".join(lines + [f"{counted(more, 'more part')}; --format json lists all"] * (more > 0))
 
 
 def print_rehearsal(report: Report, *, as_json: bool) -> None:
@@ -101,7 +116,8 @@ def _run(run: Run) -> Iterator[str]:
         "Mutations": ["none is left" if outcome.mutations_finish else "do not finish"],
         "Replicas": ["agree" if outcome.replicas_agree else "do not agree"],
         "Findings": [", ".join(outcome.problems) or "none"],
-        "Lost": _ranges(outcome.lost) or ["nothing"],
+        "Lost": _ranges(outcome.lost)
+        or ["nothing" + ", if the parts to fetch are intact" * bool(outcome.unverified)],
         "Duplicated": _ranges(outcome.duplicated) or ["nothing"],
         "Unavailable": _ranges(outcome.unavailable),
         "Added": _ranges(outcome.added),

@@ -35,6 +35,7 @@ from replica.protocol.part_name import PartName
 from replica.protocol.quoting import string_literal
 
 Values = Mapping[str, object]
+Starts = Sequence[tuple[str, str]]
 
 KINDS: dict[str, dict[str, Any]] = {
     kind: keys
@@ -44,6 +45,12 @@ KINDS: dict[str, dict[str, Any]] = {
 }
 
 _MOST_REPEATS = 5
+_START = {"action": "sql", "value": "SYSTEM START {started} {table}"}
+_WHY_STARTS = (
+    "One stop hides the others and no table lists them, so this starts every action that the entries need. "
+    "START does nothing to an action that is not stopped."
+)
+_RISK_OF_STARTS = "Each of the other actions may also have been stopped on purpose."
 _UNKNOWN = {"other": "another replica", "others": "the other replicas", "peers": "the other replicas"}
 _SENTENCES = {
     Action.SQL: "run on {replica}: {value};",
@@ -80,10 +87,11 @@ def advice(
     return _advice(kind, [{"table": table, "path": path, "replica": replica, "mutation": mutation, **values}], {})
 
 
-def table_advice(kind: str, table: Table, replica: str, *cases: Values) -> Advice:
+def table_advice(kind: str, table: Table, replica: str, *cases: Values, starts: Starts = ()) -> Advice:
     """Return one remedy for all `cases`: each step is repeated for the values of each, without duplicates.
 
     Adds {table}, {path}, {replica} and `TABLE_VALUES`. In a step, {table} is the name on the step's replica.
+    `starts` are further actions for SYSTEM START after the steps, each with its replica.
     """
     names = {each.name: each.table_name for each in table.replicas if each.table_name}
     common: dict[str, object] = {
@@ -92,7 +100,7 @@ def table_advice(kind: str, table: Table, replica: str, *cases: Values) -> Advic
         "replica": replica,
     }
     common |= {name: TABLE_VALUES[name](table, replica) for name in _names_in(kind) if name in TABLE_VALUES}
-    return _advice(kind, [{**common, **case} for case in cases or [{}]], names)
+    return _advice(kind, [{**common, **case} for case in cases or [{}]], names, starts)
 
 
 @cache
@@ -102,16 +110,18 @@ def _names_in(kind: str) -> frozenset[str]:
     return frozenset((*needed, *re.findall(r"\{(\w+)", str(keys))))
 
 
-def _advice(kind: str, cases: Sequence[Values], names: Mapping[str, TableName]) -> Advice:
+def _advice(kind: str, cases: Sequence[Values], names: Mapping[str, TableName], starts: Starts = ()) -> Advice:
     def fitting(remedy: Mapping[str, Any]) -> list[Values]:
         return [case for case in cases if all(case.get(name) not in (None, "") for name in remedy.get("needs", ()))]
 
     keys, prose = KINDS[kind], _Filler(cases[0]).fill
-    text, steps = _plan(keys.get("steps", ()), fitting(keys), names)
+    text, steps = _plan(keys.get("steps", ()), fitting(keys), names, starts)
+    starts = starts if text else ()
     others = list(filter(fitting, keys.get("alternatives", ())))
     if "collect" in keys and not text:
         text = f"there is no safe remedy{' without more facts' * bool(others)}. Collect {prose(keys['collect'])}"
-    sentences = [prose(keys.get("before", "")), text[:1].upper() + text[1:], prose(keys.get("note", ""))]
+    sentences = [prose(keys.get("before", "")), text[:1].upper() + text[1:]]
+    sentences += [_WHY_STARTS * bool(starts), prose(keys.get("note", ""))]
     alternatives = []
     for each in others:
         text, other_steps = _plan(each.get("steps", ()), fitting(each), names)
@@ -120,12 +130,15 @@ def _advice(kind: str, cases: Sequence[Values], names: Mapping[str, TableName]) 
         if other_steps:
             alternatives.append(Alternative(condition, other_steps))
     remedy = " ".join(filter(None, sentences)).removesuffix(";")
-    risk = prose(keys.get("risk", "None." if remedy else ""))
+    risk = prose(keys.get("risk", "None." if remedy else "")) + f" {_RISK_OF_STARTS}" * bool(starts)
     return Advice(keys.get("setting", ""), remedy, risk, steps, tuple(alternatives))
 
 
 def _plan(
-    templates: Sequence[Mapping[str, str]], cases: Sequence[Values], names: Mapping[str, TableName]
+    templates: Sequence[Mapping[str, str]],
+    cases: Sequence[Values],
+    names: Mapping[str, TableName],
+    starts: Starts = (),
 ) -> tuple[str, tuple[Step, ...]]:
     """Return the text and the steps. There are no steps if a value is unknown."""
     steps: list[Step] = []
@@ -138,6 +151,11 @@ def _plan(
         shown += list(repeats)[:_MOST_REPEATS]
         if (rest := len(repeats) - _MOST_REPEATS) > 0:
             shown.append(f"continue with {rest:,} more such steps, which --format jsonl lists.")
+    for case, (replica, action) in product(cases[:1], starts):
+        for step, _ in _expand(_START, {**case, "replica": replica, "started": Sql(action)}, names):
+            if step not in steps:
+                steps.append(step)
+                shown.append(step)
     sentences = list(_sentences(shown))
     if len(sentences) > 1:
         sentences = [f"({number}) {each[0].upper()}{each[1:]}" for number, each in enumerate(sentences, 1)]

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from clickhouse_sim.inspector.diagnosis.advice import Advice, table_advice
 from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict
 from clickhouse_sim.inspector.diagnosis.steps import Alternative, Step
+from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS, needed_actions
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import label, mutation_label
 from clickhouse_sim.inspector.model.entries import DecodedEntry
@@ -83,7 +84,8 @@ def cause_advice(table: Table, replica: Replica, cause: Cause, *alike: Cause) ->
     """Return one remedy for `cause` and the causes `alike`, which have the same kind and replica."""
     cases = ({"mutation": each.mutation, **each.values} for each in (cause, *alike))
     distinct = {repr(case): case for case in cases}
-    return table_advice(cause.kind, table, cause.replica, *distinct.values())
+    starts = needed_actions(table, replica.name, cause.replica) if cause.kind in STOP_KINDS else ()
+    return table_advice(cause.kind, table, cause.replica, *distinct.values(), starts=starts)
 
 
 def _waits(waits: Waits, replica: Replica, question: Question) -> Iterator[_Wait]:

@@ -105,6 +105,18 @@ def reported_cause(replica: str, entry_type: str, row: Row, is_overdue: bool) ->
     return Cause(kind, stuck_if(is_overdue), replica, root, server_text=text)
 
 
+def with_age(table: Table, entry: DecodedEntry, row: Row, cause: Cause, stuck_after: float) -> Cause:
+    """Say so if the server has not looked at the entry for long. A stopped queue leaves the last reason in place."""
+    seconds = _seconds_since(table, entry, max(row["last_postpone_time"], row["last_attempt_time"]))
+    if row["is_currently_executing"] or seconds < stuck_after or own_failure(row):
+        return cause
+    root = (
+        f"{cause.root} This reason was last renewed {duration(seconds)} ago and may no longer hold: "
+        f"SYSTEM STOP REPLICATION QUEUES on {cause.replica} is another possible cause."
+    )
+    return replace(cause, root=root)
+
+
 def ttl_pool_cause(table: Table, replica: Replica, cause: Cause) -> Cause:
     """Refine an overdue wait for a slot that nothing will free. The counter is server-wide (MergeList.h)."""
     if (slots := _TTL_SLOTS.search(cause.server_text)) and int(slots[1]) == 0:
@@ -125,7 +137,8 @@ def running_cause(
 
     An overdue attempt is tolerated while its progress predicts an end within `_PROGRESS_PATIENCE` times the limit.
     """
-    seconds, progress = (work["elapsed"], work["progress"]) if work else (_attempt_seconds(table, entry, row), 0)
+    seconds = work["elapsed"] if work else _seconds_since(table, entry, row["last_attempt_time"])
+    progress = work["progress"] if work else 0
     if work:
         cause = replace(cause, root=f"{cause.root} It is {progress:.0%} done after {duration(seconds)}.")
         if work["is_fetch"] and not progress and seconds >= stuck_after:
@@ -137,10 +150,10 @@ def running_cause(
     return Cause("running-too-long", Verdict.UNKNOWN, cause.replica, root)
 
 
-def _attempt_seconds(table: Table, entry: DecodedEntry, row: Row) -> float:
+def _seconds_since(table: Table, entry: DecodedEntry, time: str) -> float:
     """Return -1 if unknown. Older snapshots have the server's local time, so the entry's age is the upper limit."""
     try:
-        started = datetime.fromisoformat(f"{row['last_attempt_time'][:19]}+00:00").timestamp()
+        started = datetime.fromisoformat(f"{time[:19]}+00:00").timestamp()
     except ValueError:
         return -1
     return table.age(max(started, entry.time)) if started > 0 else -1

@@ -24,6 +24,7 @@ from clickhouse_sim.inspector.diagnosis.server_reasons import (
     reported_cause,
     running_cause,
     ttl_pool_cause,
+    with_age,
 )
 from clickhouse_sim.inspector.diagnosis.wording import duration, label, listed
 from clickhouse_sim.inspector.diagnosis.zero_copy import ZeroCopyLocks
@@ -175,7 +176,9 @@ class Waits:
 
     def reported(self, replica: Replica, entry: DecodedEntry) -> Cause | None:
         row = replica.reported(entry)
-        return reported_cause(replica.name, entry.type, row, self._is_late(entry)) if row else None
+        if row and (cause := reported_cause(replica.name, entry.type, row, self._is_late(entry))):
+            return with_age(self.table, entry, row, cause, self.stuck_after)
+        return None
 
     def _reported_stops(self, replica: Replica) -> dict[str, Cause]:
         causes = (self.reported(replica, entry) for entry in reversed(replica.queue))

@@ -37,4 +37,5 @@ def _reduced(server: ServerReport, names: Container[object]) -> ServerReport:
         others = (row for row in server.rows["merges"] if (row["database"], row["table"]) not in names)
         kept["merges"] += [row | dict.fromkeys(("database", "table", "result_part_name"), "") for row in others]
     on_disk = [row for row in server.on_disk if (row["database"], row["table"]) in names]
-    return replace(server, rows=kept, on_disk=on_disk)
+    verified = [row for row in server.verified if (row["database"], row["table"]) in names]
+    return replace(server, rows=kept, on_disk=on_disk, verified=verified)

@@ -46,7 +46,8 @@ class ServerReport:
     """One server's rows by system table, or the error that prevented reading them.
 
     `unread` has the system tables that exist but could not be read, each with the reason. `on_disk` has the tables
-    that a stopped member of the local cluster will attach, each with `database`, `table` and `parts`.
+    that a stopped member of the local cluster will attach, each with `database`, `table` and `parts`. `verified`
+    has the parts whose checksums were verified, each with `database`, `table`, `name` and `is_damaged`.
     """
 
     name: str
@@ -55,6 +56,7 @@ class ServerReport:
     is_down: bool = False  # known only for members of the local cluster
     unread: dict[str, str] = field(default_factory=dict)
     on_disk: list[Row] = field(default_factory=list)
+    verified: list[Row] = field(default_factory=list)
 
 
 @dataclass(slots=True)

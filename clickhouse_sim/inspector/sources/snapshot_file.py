@@ -116,6 +116,11 @@ def _own(header: Row, content: Iterable[Any]) -> Snapshot:
                     {"database": str(row["database"]), "table": str(row["table"]), "parts": [*map(str, row["parts"])]}
                     for row in each.get("on_disk", ())
                 ],
+                verified=[
+                    {key: str(row[key]) for key in ("database", "table", "name")}
+                    | {"is_damaged": bool(row["is_damaged"])}
+                    for row in each.get("verified", ())
+                ],
             )
             for each in header["servers"]
         ],

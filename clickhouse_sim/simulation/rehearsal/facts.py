@@ -19,6 +19,7 @@ class Unknown(StrEnum):
     STORED_PARTS = "stored-parts"  # of a stopped one
     TABLE_AT_START = "table-at-start"
     DEFINITION = "definition"
+    OTHER_STOPS = "other-stops"
 
 
 # What the first run assumes, the other case, and what tells them apart.
@@ -54,12 +55,18 @@ _TEXTS = {
         "CREATE TABLE on {replica} differs from the table in ZooKeeper",
         "SELECT name, value FROM system.zookeeper WHERE path = {path} AND name IN ('columns', 'metadata')",
     ),
+    Unknown.OTHER_STOPS: (
+        "No action is stopped except those that the servers report.",
+        "SYSTEM STOP holds {subject}",
+        "SELECT * FROM system.replication_queue WHERE {where} "
+        "-- after the steps, because no table lists the stops. The remedy of `chsim why` starts them all.",
+    ),
 }
 
 
 @dataclass(frozen=True, slots=True)
 class Fact:
-    """`subject` is a part name or a partition id, where "" stands for all partitions."""
+    """`subject` is a part name or a partition id, where "" stands for all partitions, or a list of stops."""
 
     kind: Unknown
     replica: str

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
@@ -16,7 +17,7 @@ from clickhouse_sim.inspector.sources.discovery import TableName
 from clickhouse_sim.inspector.sources.snapshot import child_of, name_of, parent_of
 from clickhouse_sim.simulation.rehearsal.blocks import COLUMN, Blocks
 from clickhouse_sim.simulation.rehearsal.facts import Fact, Unknown
-from clickhouse_sim.simulation.rehearsal.obstacles import ON_DISK, failures_of, stops_of
+from clickhouse_sim.simulation.rehearsal.obstacles import ON_DISK, failures_of, hidden_stops, stops_of
 from clickhouse_sim.simulation.world.clock import EPOCH
 from coordinator.api import Create
 from coordinator.core.tree import Node, Tree
@@ -28,6 +29,9 @@ from replica.protocol.part_set import PartSet
 from replica.protocol.znodes import Host, ReplicaContents, TableZnodes, table_creation
 from replica.service.registry import DEFAULT_DATABASE
 from replica.storage.detached import DetachedName
+
+Copy = tuple[str, PartName]
+"""A replica and one of its parts."""
 
 _DEFINITION = ("columns", "metadata")
 _EMPTY = Tree().nodes()["/"]._replace(data=b"")
@@ -41,6 +45,8 @@ class Incident:
 
     `expected` has the rows that the table should end with: those of the active parts and of the pending entries,
     except what an entry drops or a quorum has rejected. `stored` has the rows that some replica has in its table.
+    `damaged` has the rows that are only in damaged parts, each with one such replica and part. `unverified` has the
+    parts whose files were not read, each with the rows that no other replica has.
     """
 
     def __init__(self, waits: Waits, other_parts: Iterable[PartName] = (), false_fact: Fact | None = None) -> None:
@@ -77,10 +83,13 @@ class Incident:
             named += older
         self.blocks = Blocks(named, entries, self._structure.schema)
         self.stops = stops_of(self.waits)
+        if false_fact and false_fact.kind is Unknown.OTHER_STOPS:
+            self.stops.update(hidden_stops(waits))
         self.failures = failures_of(self.waits, self.blocks)
         self.absent = {each.name: waits.disks[each].absent for each in table.replicas}
         self.stored = self._stored()
         self.expected = self._expected()
+        self.damaged, self.unverified = self._only_copies()
         if false_fact and false_fact.kind in (Unknown.LOADED_PARTS, Unknown.STORED_PARTS):
             self._empty_disk(next(each for each in table.replicas if each.name == false_fact.replica))
         self.znodes = dict(self._znodes())
@@ -118,6 +127,30 @@ class Incident:
 
     def _stored(self) -> set[int]:
         return self._rows(part for disk in self.disks.values() for part in disk)
+
+    def _only_copies(self) -> tuple[dict[int, Copy], dict[Copy, set[int]]]:
+        is_damaged = {
+            (server.name, row["name"]): row["is_damaged"]
+            for server in self.table.snapshot.servers
+            for row in server.verified
+            for each in self.table.replicas
+            if (each.name, each.table_name) == (server.name, (row["database"], row["table"]))
+        }
+        damaged: dict[int, Copy] = {}
+        usable: dict[int, list[Copy]] = defaultdict(list)
+        for name, parts in self.disks.items():
+            for part in sorted(parts, key=lambda each: (each.level, each.mutation, each)):  # the active one is last
+                for row in self.blocks.rows(part):
+                    if is_damaged.get((name, str(part))):
+                        damaged[row] = name, part
+                    else:
+                        usable[row].append((name, part))
+        unverified: dict[Copy, set[int]] = defaultdict(set)
+        for row, copies in usable.items():
+            holder, part = copies[-1]
+            if copies[0][0] == holder and (holder, str(part)) not in is_damaged:
+                unverified[holder, part].add(row)
+        return {row: copy for row, copy in damaged.items() if row not in usable}, unverified
 
     def _empty_disk(self, replica: Replica) -> None:
         """A running replica answers for the rows that only it has: without them, no step could be the cause.

@@ -107,6 +107,14 @@ class Intervention:
         if not outcome.is_cured:
             places = sorted({(each.kind, each.replica) for each in self._failures.in_force})
             self.assumptions += (f"The steps do not remove the cause of {kind} on {name}." for kind, name in places)
+        for name, state in self._stage.states().items():
+            still = [
+                each for where, each in self._incident.stops if where == name and state.blockers.is_stopped(each)
+            ]
+            if still and not outcome.is_cured:
+                self.assumptions += sorted(f"SYSTEM STOP {each} is still in force on {name}." for each in still)
+            elif commands.Action.PULLING_REPLICATION_LOG in still and self._replicas[name].uncopied:
+                self.doubts.append(f"{name} would not copy the rest of the log.")  # loading has copied it
         merges = [each for each in self._failures.in_force if each.work == (MERGE_PREFIX,)]
         parts = self._stage.active_rows() if merges and outcome.is_cured else {}
         for each in (each for each in merges if each.replica in parts):

@@ -8,6 +8,7 @@ from typing import Any
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict
 from clickhouse_sim.inspector.diagnosis.server_reasons import own_failure
+from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS, needed_actions
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.model.table import Replica
 from clickhouse_sim.inspector.sources.snapshot import name_of
@@ -65,6 +66,20 @@ def stops_of(waits: Waits) -> set[tuple[str, Action]]:
                 holders = waits.table.holders(each.entry.new_part)
                 stops.update((holder.name, Action.REPLICATED_SENDS) for holder in holders if holder.is_active)
     return stops
+
+
+def hidden_stops(waits: Waits) -> list[tuple[str, Action]]:
+    """Return the actions that may be stopped as well: those needed by the replicas that wait because of a stop."""
+    names = {
+        name
+        for replica, queue in waits.queues.items()
+        for entry in queue.entries.values()
+        for cause in waits.cause(replica, entry).each
+        if cause.kind in STOP_KINDS and cause.verdict is not Verdict.WAITING
+        for name in (replica.name, cause.replica)
+    }
+    reported = stops_of(waits)
+    return [each for each in needed_actions(waits.table, *names) if each not in reported]
 
 
 def failures_of(waits: Waits, blocks: Blocks) -> dict[Failure, str]:

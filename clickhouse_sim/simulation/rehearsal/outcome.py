@@ -10,9 +10,12 @@ from itertools import chain
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.sources.capture import Detail, capture
+from clickhouse_sim.inspector.sources.discovery import sql_name
+from clickhouse_sim.inspector.sources.snapshot import name_of
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
 from clickhouse_sim.simulation.rehearsal.stage import Stage
 from clickhouse_sim.simulation.world.clock import EPOCH
+from replica.protocol.quoting import string_literal
 from replica.storage.file_names import DETACHED
 
 
@@ -24,6 +27,15 @@ class Range:
     first_block: int
     last_block: int
     note: str
+
+
+@dataclass(frozen=True, slots=True)
+class Unverified:
+    """A part that is the only source of rows that were fetched, and whose real files were not read."""
+
+    replica: str
+    part: str
+    query: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +54,7 @@ class Outcome:
     duplicated: list[Range]
     unavailable: list[Range]
     added: list[Range]
+    unverified: list[Unverified]
 
     @property
     def is_cured(self) -> bool:
@@ -62,15 +75,20 @@ async def diagnose(stage: Stage) -> Diagnosis:
 
 def outcome_of(stage: Stage, diagnosis: Diagnosis, problems: list[str]) -> Outcome:
     incident = stage.incident
-    held = {name: Counter(chain.from_iterable(parts)) for name, parts in stage.active_rows().items()}
+    # A placeholder is always intact, but the real part cannot be read or fetched.
+    damaged = Counter(incident.damaged.keys())
+    held = {name: Counter(chain.from_iterable(parts)) - damaged for name, parts in stage.active_rows().items()}
     visible = set().union(*held.values())
     members = {each.name for table in diagnosis.tables for each in table.replicas}
     missing = incident.expected - visible
-    offline = _places(stage, missing, sorted(members - set(held)), "")
+    offline = _places(stage, missing - set(damaged), sorted(members - set(held)), "")
     dropped = _places(stage, missing, sorted(set(stage.replicas) - members - set(held)), "")
     detached = _places(stage, missing, stage.replicas, DETACHED)
 
     def why_lost(row: int) -> str:
+        if row in damaged:
+            replica, part = incident.damaged[row]
+            return f"no intact copy in the snapshot; part {part} on {replica} is damaged"
         if row in detached:
             return f"only in detached/ on {listed(detached[row])}"
         if row in dropped:
@@ -87,7 +105,18 @@ def outcome_of(stage: Stage, diagnosis: Diagnosis, problems: list[str]) -> Outco
         _ranges(stage, {row: f"stored {count} times" for row, count in copies.items() if count > 1}),
         _ranges(stage, {row: f"only on {listed(names)}" for row, names in offline.items()}),
         _ranges(stage, dict.fromkeys(visible - incident.expected, "not part of the table before")),
+        list(_unverified(stage, held)),
     )
+
+
+def _unverified(stage: Stage, held: dict[str, Counter[int]]) -> Iterator[Unverified]:
+    replicas = {each.name: each for each in stage.incident.table.replicas}
+    for (holder, part), rows in sorted(stage.incident.unverified.items()):
+        if any(row in own for name, own in held.items() if name != holder for row in rows):
+            replica = replicas[holder]
+            name = name_of(replica.registered.get(part, str(part)))  # it may have the month syntax
+            table = sql_name(replica.table_name or stage.incident.name)
+            yield Unverified(holder, name, f"CHECK TABLE {table} PART {string_literal(name)}")
 
 
 def _folders(stage: Stage, replica: str, below: str) -> Iterator[str]:

@@ -22,6 +22,7 @@ from clickhouse_sim.inspector.diagnosis.explanations import explain
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import with_full_range
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_part
@@ -30,6 +31,7 @@ from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.rehearsal.facts import Fact, Unknown
 from clickhouse_sim.simulation.rehearsal.incident import Incident
 from clickhouse_sim.simulation.rehearsal.intervention import Intervention
+from clickhouse_sim.simulation.rehearsal.obstacles import hidden_stops
 from clickhouse_sim.simulation.rehearsal.outcome import Outcome, diagnose, outcome_of
 from clickhouse_sim.simulation.rehearsal.stage import PATIENCE_SECONDS, Stage
 from clickhouse_sim.simulation.rehearsal.statements import NotRehearsed
@@ -122,7 +124,9 @@ class Rehearsal:
     def proposed_steps(self) -> list[Step]:
         """Return the remedies of `chsim why`, followed by those that only `chsim check` has."""
         causes = {each.cause for each in self.explanations}
-        remedies = [each.steps for each in self.explanations]
+        starts = (step for each in self.explanations if each.cause in STOP_KINDS for step in each.steps)
+        merged = tuple(dict.fromkeys(starts))  # the remedies of several stops overlap
+        remedies = [merged if each.cause in STOP_KINDS else each.steps for each in self.explanations]
         remedies += (each.steps for each in self.findings if each.kind not in causes)
         return [step for steps in dict.fromkeys(remedies) for step in steps]
 
@@ -154,7 +158,9 @@ class Rehearsal:
         if worst.verdict is Verdict.NONE:
             report.reasons = _unique([*report.reasons, *worst.doubts])
         if report.verdict is Verdict.CURED:
-            facts = dict.fromkeys([*(fact for each in runs for fact in each.facts), *self._unread_disks()])
+            facts = dict.fromkeys(
+                [*(fact for each in runs for fact in each.facts), *self._unread_disks(), *self._other_stops()]
+            )
             report.other_cases = [self._other_case(fact, report.steps, seeds) for fact in facts]
             failed = [each for each in report.other_cases if not each.is_cured]
             worst.assumptions = [each.assumed for each in failed]
@@ -167,6 +173,12 @@ class Rehearsal:
         for each in holders if len(holders) > 1 else ():
             if each.is_running and not (each.server and each.server.parts is not None):
                 yield Fact(Unknown.LOADED_PARTS, each.name)
+
+    def _other_stops(self) -> Iterator[Fact]:
+        """They are one fact, because a cure has to start each of them."""
+        if stops := hidden_stops(self.waits):
+            subject = listed([f"{action} on {name}" for name, action in stops], len(stops))
+            yield Fact(Unknown.OTHER_STOPS, stops[0][0], subject)
 
     def _other_case(self, fact: Fact, steps: Sequence[Step], seeds: range) -> OtherCase:
         incident = self._incident(steps, fact)

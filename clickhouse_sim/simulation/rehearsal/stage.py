@@ -41,6 +41,7 @@ _LONGEST_RUN_SECONDS = 86_400
 _ENTRIES_IN_TIMELINE = 100
 _TRIES_AT_LONGEST_BACKOFF = 20
 _QUEUES = commands.Action.REPLICATION_QUEUES
+_PULLS = commands.Action.PULLING_REPLICATION_LOG
 
 
 class Stage(SimulatedCluster):
@@ -111,13 +112,19 @@ class Stage(SimulatedCluster):
             self.start(name)
             await self.server(name).started.wait()
             if state := self.states().get(name):
-                for action in (*(each for where, each in incident.stops if where == name), _QUEUES):
+                for action in (
+                    *(each for where, each in incident.stops if where == name and each is not _PULLS),
+                    _QUEUES,
+                ):
                     state.blockers.stop(action)
         await self.wait_for_tables()
         for replica in incident.table.replicas:
             if state := self.states().get(replica.name):
                 await self._restore_memory(replica, state)
-                state.blockers.start(_QUEUES)
+                if (replica.name, _PULLS) in incident.stops:  # a table cannot start without pulling the log
+                    state.blockers.stop(_PULLS)
+                if (replica.name, _QUEUES) not in incident.stops:
+                    state.blockers.start(_QUEUES)
                 state.queue_changed.set()
 
     async def _restore_memory(self, replica: Replica, state: TableState) -> None:

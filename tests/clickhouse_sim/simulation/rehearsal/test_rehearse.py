@@ -182,8 +182,46 @@ def test_a_partition_value_is_evaluated_with_the_real_key(rehearse):
 
 def test_a_stop_is_taken_from_the_server_and_applies_to_one_replica(rehearse):
     tree = Tree().behind(**FETCHES_STOPPED)
-    assert rehearse(tree, "--sql", "SYSTEM START FETCHES")["verdict"] == "cured"
+    assert conditions(rehearse(tree, "--sql", "SYSTEM START FETCHES")) == {("other-stops", "r2")}
     assert rehearse(tree, "--sql", "SYSTEM START FETCHES", "--replica", "r1")["verdict"] == "not-cured"
+
+
+def test_the_remedy_of_one_stop_starts_all_that_it_may_hide(rehearse):
+    tree = Tree().behind(**FETCHES_STOPPED).queue("r2", merge("all_0_0_0", "all_1_1_0", "all_0_1_1"))
+    report = rehearse(tree.parts("r1", "all_0_1_1"))
+    starts = [("r2", "FETCHES"), ("r2", "MERGES"), ("r2", "REPLICATION QUEUES"), ("r1", "REPLICATED SENDS")]
+    assert [(each["replica"], each["value"]) for each in report["steps"]] == [
+        (name, f"SYSTEM START {action} db.t") for name, action in starts
+    ]
+    assert (conditions(report), report["unknown_facts"][-1]["kind"]) == (set(), "other-stops")
+    without_sends = ";".join(each["value"] for each in report["steps"][:-1])
+    assert conditions(rehearse(tree, "--sql", without_sends)) == {("other-stops", "r2")}
+
+
+def test_sends_are_not_started_on_a_release_that_would_stop_them():
+    (found,) = Tree().behind(**FETCHES_STOPPED).remove("replicas/r1/metadata_version").why()
+    assert {each.replica for each in found.steps} == {"r2"}
+
+
+@pytest.mark.parametrize(("time", "is_old"), [("22:13:00", False), ("21:00:00", True)])
+def test_an_old_reason_may_come_from_a_stopped_queue(time, is_old):
+    (found,) = Tree().behind(**FETCHES_STOPPED | {"last_postpone_time": f"2023-11-14 {time}"}).why()
+    assert ("STOP REPLICATION QUEUES on r2" in found.explanation) == is_old
+
+
+@pytest.mark.parametrize(
+    ("is_damaged", "has_other_copy", "lost", "unverified"),
+    [(True, False, 1, 0), (False, False, 0, 0), (None, False, 0, 1), (True, True, 0, 1), (None, True, 0, 0)],
+)
+def test_the_only_copy_of_a_part_to_fetch(rehearse, is_damaged, has_other_copy, lost, unverified):
+    tree = Tree(replicas=("r1", "r2", "r3")[: 2 + has_other_copy]).behind(**FETCHES_STOPPED)
+    snapshot = (tree.parts("r3", "all_1_1_0") if has_other_copy else tree).snapshot()
+    row = {"database": "db", "table": "t", "name": "all_1_1_0", "is_damaged": is_damaged}
+    snapshot.servers.append(ServerReport("r1", verified=[row] * (is_damaged is not None)))
+    report = rehearse(snapshot)
+    assert (report["exit_code"], ranges(report, "lost")) == (lost, [("all", 1, 1)] * lost)
+    queries = [each["query"] for each in report["with_intervention"]["unverified"]]
+    assert queries == ["CHECK TABLE db.t PART 'all_1_1_0'"] * unverified
 
 
 def test_no_verdict_if_the_stall_is_not_reproduced(rehearse):

@@ -1,0 +1,53 @@
+"""Verify the parts that the replicas of a local cluster have yet to fetch from each other. Files are only read."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from clickhouse_sim.inspector.model.decoding import decode_tables
+from clickhouse_sim.inspector.sources.snapshot import Row, Snapshot
+from replica.api.errors import ClickHouseError
+from replica.runtime.environment import PartFiles
+from replica.storage.file_names import table_folder
+from replica.storage.part_codec import ArrowCodec, ParquetCodec
+from replica.storage.part_files import checked_header
+
+
+def verified_copies(
+    snapshot: Snapshot, name: str, root: Path, current: Callable[[], Container[tuple[str, str, str]] | None]
+) -> list[Row]:
+    """Return `ServerReport.verified` for the server `name`, whose data directory is `root`.
+
+    `current` returns the (database, table, part) that the server lists now, or None if it is stopped. A part that it
+    has removed meanwhile is left out, like one that cannot be read, as in a container.
+    """
+    rows = list(_verified(snapshot, name, root))
+    listed = current() if any(row["is_damaged"] for row in rows) else None
+    return [row for row in rows if listed is None or (row["database"], row["table"], row["name"]) in listed]
+
+
+def _verified(snapshot: Snapshot, name: str, root: Path) -> Iterator[Row]:
+    for table in decode_tables(snapshot):
+        holder = next((each for each in table.replicas if each.name == name and table.is_chsim(each)), None)
+        if holder is None or holder.table_name is None:
+            continue
+        database, table_name = holder.table_name
+        for part in holder.registered:
+            if not all(each.has(part) for each in table.replicas):
+                with suppress(OSError):
+                    is_damaged = _is_damaged(root / table_folder(database, table_name), str(part))
+                    yield {"database": database, "table": table_name, "name": str(part), "is_damaged": is_damaged}
+
+
+def _is_damaged(folder: Path, part: str) -> bool:
+    """Raises OSError if the table's directory or a file cannot be read."""
+    folder.stat()
+    try:
+        files = {each.name: each.read_bytes() for each in (folder / part).iterdir()}
+        codec = ArrowCodec() if ArrowCodec().file_name in files else ParquetCodec()
+        checked_header(PartFiles(tuple(files.items())), codec)
+    except (FileNotFoundError, NotADirectoryError, IsADirectoryError, ClickHouseError):
+        return True
+    return False
