@@ -18,7 +18,13 @@ from clickhouse_sim.cluster.coordination import (
 )
 from clickhouse_sim.cluster.errors import ClusterError, ClusterUnreachable
 from clickhouse_sim.cluster.folder import ClusterFolder, Link, Ready, link_between
-from clickhouse_sim.cluster.layout import ConfigPaths, chosen_topology, has_same_servers, require_own_shard_macro
+from clickhouse_sim.cluster.layout import (
+    ConfigPaths,
+    chosen_topology,
+    has_same_servers,
+    require_own_shard_macro,
+    with_default_macros_of,
+)
 from clickhouse_sim.cluster.process_runtime import (
     NO_NETWORK,
     Launcher,
@@ -31,7 +37,7 @@ from clickhouse_sim.cluster.secret_check import record_secret, require_recorded_
 from clickhouse_sim.cluster.settings import COORDINATOR, LOOPBACK, ZOOKEEPER, Backend, Settings
 from clickhouse_sim.terminal.interrupts import signals_held
 from coordinator.api import CoordinationError
-from replica.protocol.macros import DEFAULT_MACROS, ConfiguredNames
+from replica.protocol.macros import ConfiguredNames
 from replica.protocol.plurals import counted
 from replica.protocol.topology import Topology
 
@@ -313,7 +319,7 @@ class Cluster:
         known = self.folder.settings().topology
         require_own_shard_macro(known, names)
         has_shards, has_replicas = len(known.shards), len(known.shards[0].replicas)
-        given = chosen_topology(replicas, shards, config, names) if config else known
+        given = with_default_macros_of(known, chosen_topology(replicas, shards, config, names)) if config else known
         if given.configured.time_zone != known.configured.time_zone:
             differs, flag = f"with the timezone {known.configured.time_zone}", "config"
         elif not has_same_servers(given, known):
@@ -378,7 +384,7 @@ class Cluster:
 
 def _with_names(settings: Settings, names: ConfiguredNames, *, is_new: bool) -> Settings:
     """A macro keeps its value: with another, replicas would not find the znodes of their tables."""
-    current = {} if is_new else {**DEFAULT_MACROS, **settings.topology.macros.get("r1", {}), **settings.macros}
+    current = {} if is_new else {**settings.topology.macros_of("r1"), **settings.macros}
     for name, value in names.macros.items():
         if current.get(name, value) != value:
             raise ClusterError(

@@ -13,7 +13,7 @@ from typing import Any
 from xml.etree.ElementTree import Element
 
 from clickhouse_sim.cluster.config_files import children_of, text_at, text_of
-from clickhouse_sim.cluster.config_macros import Described, match_servers, spread_macros
+from clickhouse_sim.cluster.config_macros import Described, match_servers, require_distinct_replicas, spread_macros
 from clickhouse_sim.cluster.config_settings import read_configured
 from clickhouse_sim.cluster.config_sources import ServerFiles, server_files
 from replica.api.errors import BadArguments
@@ -46,19 +46,22 @@ def configured_topology(paths: Sequence[Path], names: ConfiguredNames) -> Topolo
     unconfirmed: dict[str, str] = {}
     if len(servers) > 1:
         own = {name: each.macros for name, each in match_servers(topology, described).items()}
+        require_distinct_replicas(topology, own)
+        withheld: tuple[str, ...] = ("cluster", "layer", "shard")
     else:
         common, unconfirmed = spread_macros(topology, described[0].macros, servers[0].shared_macros)
         own = dict.fromkeys(topology.servers, common)
+        withheld = ("cluster", "layer") if described[0].macros else ()
     macros = {
         name: {
-            "cluster": main,
+            **({} if withheld else {"cluster": main}),
             **{macro: value for macro, value in own[name].items() if macro != "replica" and value},
         }
         for name in topology.servers
     }
     for each in (*macros.values(), unconfirmed):
         ConfiguredNames(tuple(topology.clusters), each)
-    configured = replace(_common_settings(servers), unconfirmed_macros=unconfirmed)
+    configured = replace(_common_settings(servers), unconfirmed_macros=unconfirmed, withheld_macros=withheld)
     return replace(topology, macros=macros, configured=configured)
 
 

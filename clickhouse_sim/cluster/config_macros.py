@@ -6,6 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from itertools import combinations
 
 from replica.api.errors import BadArguments
 from replica.protocol.topology import Topology
@@ -70,6 +71,19 @@ def match_servers(topology: Topology, described: Sequence[Described]) -> dict[st
         f"Cannot tell which of {hosts} has the macros in {', '.join(each.title for each in left)}: add to each file "
         "<interserver_http_host> with its host from remote_servers, and <tcp_port> if servers share a host"
     )
+
+
+def require_distinct_replicas(topology: Topology, macros: Mapping[str, Macros]) -> None:
+    """Raise BadArguments for two servers that would claim one replica's znodes. Our own names would hide that."""
+    shards = {name: shard for shard in topology.shards for name in shard.replicas}
+    for first, second in combinations(shards, 2):
+        deciding = ("shard", "replica") if shards[first] == shards[second] else (*macros[first], *macros[second])
+        replica = macros[first].get("replica")
+        if replica and all(macros[first].get(name) == macros[second].get(name) for name in deciding):
+            raise BadArguments(
+                f"{topology.labels[first]} and {topology.labels[second]} have the same macros shard and replica, so "
+                f"the second to create a table gets REPLICA_ALREADY_EXISTS for {replica}: give each its own <replica>"
+            )
 
 
 def _by_name(topology: Topology, described: Sequence[Described]) -> dict[str, Described]:

@@ -31,6 +31,18 @@ def read_profiles(users: Element, default_profile: str) -> tuple[UserProfile, di
     return base, found if any(each != base for each in found.values()) else {}
 
 
+def named_profiles(users: Element) -> dict[str, UserProfile]:
+    """Return what `SET profile` applies for each name: the profile with its parents, without the default one."""
+    profiles = {each.tag: each for each in children_of(users.find("profiles"))}
+    found = {}
+    for name in profiles:
+        try:
+            found[name] = _applied(UserProfile(), name, profiles, ())
+        except BadArguments as problem:
+            found[name] = UserProfile(refusal=problem.message)
+    return found
+
+
 def _of_user(user: Element, base: UserProfile, profiles: dict[str, Element]) -> UserProfile:
     """Passwords, networks, grants and quotas have no effect, as those of CREATE USER."""
     children_of(user)

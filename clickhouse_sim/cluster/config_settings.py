@@ -14,10 +14,11 @@ from functools import cache
 from xml.etree.ElementTree import Element
 
 from clickhouse_sim.cluster.config_files import children_of, text_at, text_of
-from clickhouse_sim.cluster.config_profiles import as_in_sql, read_profiles
-from clickhouse_sim.sql.query_settings import amount, checked_settings, setting_type
+from clickhouse_sim.cluster.config_profiles import as_in_sql, named_profiles, read_profiles
+from clickhouse_sim.sql.query_settings import amount, checked_settings, release_defaults, setting_type
 from replica.api.errors import BadArguments, ClickHouseError
-from replica.metadata.settings import SETTINGS, MergeTreeSettings, ServerSettings
+from replica.metadata.settings import SETTINGS, MergeTreeSettings, ServerSettings, shapes_definition
+from replica.metadata.stored_settings import earlier_table_defaults
 from replica.protocol.configured import Configured
 from replica.schema.zones import canonical_zone
 from replica.sql_engine.engine import connect
@@ -92,18 +93,22 @@ def read_configured(server: Element, users: Element) -> Configured:
             'applied. To run without an element, add a file that has it with the attribute remove="1"'
         )
     profile, of_users = read_profiles(users, profile_name)
-    merge_tree = _values(server.find("merge_tree"))
+    compatibility = profile.settings.get("compatibility", "")  # applies first (Context.cpp, `getMergeTreeSettings`)
+    earlier = earlier_table_defaults(compatibility).items()
+    merge_tree = {name: text for name, text in earlier if name in SETTINGS or shapes_definition(name)}
+    merge_tree |= _values(server.find("merge_tree"))
     if version := text_at(server, "insert_deduplication_version"):
         merge_tree["insert_deduplication_version"] = version
     configured = Configured(
         _time_zone(text_at(server, "timezone", "UTC")),
-        _server_settings(server, profile.settings),
+        _server_settings(server, {**release_defaults(compatibility), **profile.settings}),
         merge_tree,
         _values(server.find("replicated_merge_tree")),
         text_at(server, "default_replica_path"),
         text_at(server, "default_replica_name"),
         profile,
         of_users,
+        profiles=named_profiles(users),
     )
     for section, is_replicated in (("merge_tree", False), ("replicated_merge_tree", True)):
         try:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from replica.api.errors import BadArguments
-from replica.protocol.macros import DEFAULT_MACROS, ConfiguredNames
+from replica.protocol.macros import ConfiguredNames
 from replica.protocol.topology import Topology
 
 MAX_SERVERS = 32
@@ -51,12 +52,22 @@ def _require_few(servers: int) -> None:
         raise BadArguments(f"A cluster can have at most {MAX_SERVERS} servers, not {servers}: use fewer")
 
 
+def with_default_macros_of(known: Topology, given: Topology) -> Topology:
+    """Keep the default macros that a cluster directory started with, because its tables may use them."""
+    withheld = tuple(name for name in given.configured.withheld_macros if name in known.configured.withheld_macros)
+    macros = {server: dict(own) for server, own in given.macros.items()}
+    for server, own in macros.items() if not known.configured.withheld_macros else ():
+        if main := known.macros.get(server, {}).get("cluster"):
+            own.setdefault("cluster", main)
+    return replace(given, macros=macros, configured=replace(given.configured, withheld_macros=withheld))
+
+
 def has_same_servers(given: Topology, known: Topology) -> bool:
     """Return whether stored tables keep their places: the clusters are equal, and no macro is changed or removed."""
 
     def macros(topology: Topology, server: str) -> dict[str, str]:
         own = {**topology.configured.unconfirmed_macros, **topology.macros.get(server, {})}
-        return {**DEFAULT_MACROS, **own, "shard": topology.shard_of(server)}
+        return {**topology.macros_of(server), **own, "shard": topology.shard_of(server)}
 
     return (given.shards, given.clusters, given.labels) == (known.shards, known.clusters, known.labels) and all(
         macros(known, each).items() <= macros(given, each).items() for each in known.servers

@@ -5,13 +5,13 @@ There are two profiles of defaults: ClickHouse's for network clients, and that o
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.sql.query_settings import release_defaults
 from replica.api.errors import NotImplementedInModel
 from replica.metadata.releases import CURRENT
+from replica.metadata.stored_settings import version_numbers
 from replica.protocol.configured import DEFAULT_USER, Configured, UserProfile
 from replica.sql_engine.syntax import Node
 
@@ -32,6 +32,7 @@ class Profile:
     release: str = ""  # an earlier ClickHouse release whose query and format defaults apply
     configured: Configured = field(default_factory=Configured)
     login: str = DEFAULT_USER
+    selected: UserProfile | None = None  # the user's, with the constraints that `SET profile` has added
 
     @property
     def is_cli(self) -> bool:
@@ -39,7 +40,7 @@ class Profile:
 
     @property
     def of_user(self) -> UserProfile:
-        return self.configured.profile_of(self.login)
+        return self.selected or self.configured.profile_of(self.login)
 
     def for_login(self, login: str) -> Profile:
         """Return the profile of a client that connects under this name. Raises NotImplementedInModel."""
@@ -91,7 +92,7 @@ class Context:
         versions = [each for each in (self.settings.get("compatibility"), self.profile.release) if each]
         if not versions:
             return dict(self.settings)
-        version = min(versions, key=lambda each: list(map(int, re.findall(r"[0-9]+", each))))
+        version = min(versions, key=version_numbers)
         return {**release_defaults(version), **self.settings, "compatibility": version}
 
     @property

@@ -316,9 +316,9 @@ def _fill(
 
 
 def _require_merge(rows: Sequence[Mapping[str, Any]]) -> None:
-    if not any(row["new_part"] for row in rows):
-        reasons = "; ".join(row["reason"] for row in rows) or "the table is empty"
-        raise CannotAssignOptimize(f"Cannot select parts for optimization: {reasons}")
+    """Each partition that was tried must merge. FINAL tries those with local parts, which may be none."""
+    if reasons := [row["reason"] for row in rows if not row["new_part"]]:
+        raise CannotAssignOptimize(f"Cannot select parts for optimization: {'; '.join(reasons)}")
 
 
 def is_read_only(parsed: Parsed) -> bool:

@@ -83,7 +83,7 @@ def parse_delete(tree: Node, context: Context) -> Mutate:
         raise SupportIsDisabled("Lightweight DELETE is disabled: set enable_lightweight_delete = 1")
     sync = _sync(context, "lightweight_deletes_sync", 2)
     mutation = _mutation([_update_action(tree)], context.table_of(tree), context, sync)
-    asked = {name: text for name, text in context.settings.items() if name in DELETE_SETTINGS}
+    asked = {name: text for name, text in context.changed_settings.items() if name in DELETE_SETTINGS}
     return replace(mutation, settings={**mutation.settings, **asked})
 
 

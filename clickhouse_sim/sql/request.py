@@ -18,11 +18,11 @@ from clickhouse_sim.sql.dispatch import Dispatcher, is_read_only
 from clickhouse_sim.sql.insert import ClientBlocks
 from clickhouse_sim.sql.progress import Progress, Summary
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.query_settings import amount, checked_settings
+from clickhouse_sim.sql.query_settings import amount
 from clickhouse_sim.sql.results import HostStatuses, PendingInsert
 from clickhouse_sim.sql.script import StatementText, is_insert, next_statement, tokens
 from clickhouse_sim.sql.servers import BlockSink, Servers
-from clickhouse_sim.sql.session import ContextChange, Session
+from clickhouse_sim.sql.session import ContextChange, Session, checked_changes
 from clickhouse_sim.sql.statements import Parsed, parse_statement
 from replica.api.errors import ClickHouseError, MemoryLimitExceeded, Readonly, SqlSyntaxError
 from replica.schema.zones import SERVER_ZONE
@@ -78,9 +78,9 @@ def run_request(
     request: Request, session: Session, servers: Servers, cancellation: Cancellation | None = None
 ) -> Response:
     """Run a statement to its end, or prepare a query. Raises ClickHouseError."""
-    sql, rest = _read_statement(request.source, {**session.context.settings, **request.settings})
-    data = request.client_blocks if request.client_blocks and _is_blank(rest) else rest
     known = ContextChange(request.database, request.settings).applied_to(session.context)
+    sql, rest = _read_statement(request.source, known.settings)
+    data = request.client_blocks if request.client_blocks and _is_blank(rest) else rest
     request.progress.received(sql, replace(known, user=request.user, query_id=request.query_id))
     request.observer.received(sql)
     try:
@@ -92,7 +92,7 @@ def run_request(
 
 
 def _run(request: Request, sql: str, dispatcher: Dispatcher) -> Response:
-    change = ContextChange(request.database, checked_settings(request.settings), request.parameters)
+    change = ContextChange(request.database, checked_changes(request.settings), request.parameters)
     context = replace(change.applied_to(dispatcher.session.context), user=request.user, query_id=request.query_id)
     context = replace(context, functions=partial(stored_functions, dispatcher.servers))
     parsed = parse_statement(StatementText(sql), context)

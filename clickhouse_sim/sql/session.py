@@ -9,7 +9,13 @@ from clickhouse_sim.sql.constraints import check_constraints
 from clickhouse_sim.sql.context import CLICKHOUSE, Context, Profile, name_at
 from clickhouse_sim.sql.query_settings import canonical_name, checked_settings, default_of, setting_type
 from clickhouse_sim.sql.temporary.tables import TemporaryTables
+from replica.api.errors import NotImplementedInModel, error_class
+from replica.protocol.configured import UserProfile
+from replica.protocol.quoting import abbreviated
 from replica.sql_engine.syntax import Node, settings_of, walk
+
+PROFILE = "profile"
+"""Not a setting: it stands for the settings and constraints of a profile (Context.cpp, `setSettingWithLock`)."""
 
 
 class Session:
@@ -30,16 +36,46 @@ class ContextChange:
     reset: tuple[str, ...] = ()
 
     def applied_to(self, context: Context) -> Context:
-        """Raises as `check_constraints`."""
-        changes = {**{name: default_of(name) for name in self.reset}, **self.settings}
-        _check_changes(changes, context)
+        """Raises as `check_constraints` and `_named_profile`."""
+        settings: dict[str, str] = {}
+        profile = context.profile
+        for name, value in self.settings.items():
+            if name == PROFILE:
+                named = _named_profile(value, context)
+                settings.update(named.settings)
+                profile = replace(profile, selected=profile.of_user.with_constraints_of(named))
+            else:
+                settings[name] = value
+        _check_changes({**{name: default_of(name) for name in self.reset}, **settings}, context)
         kept = {name: value for name, value in context.settings.items() if name not in self.reset}
         return replace(
             context,
             database=self.database or context.database,
-            settings={**kept, **self.settings},
+            settings={**kept, **settings},
+            profile=profile,
             parameters={**context.parameters, **self.parameters},
         )
+
+
+def _named_profile(name: str, context: Context) -> UserProfile:
+    """Raises THERE_IS_NO_PROFILE, and NotImplementedInModel for a profile that cannot be applied."""
+    profiles = {"default": UserProfile(), **context.profile.configured.profiles}
+    if name not in profiles:
+        raise error_class(180, "THERE_IS_NO_PROFILE")(
+            f"There is no settings profile `{abbreviated(name)}` in the configuration, which has "
+            f"{', '.join(profiles)}. Define it in a file for --config; CREATE SETTINGS PROFILE has no effect"
+        )
+    if refusal := profiles[name].refusal:
+        raise NotImplementedInModel(refusal)
+    return profiles[name]
+
+
+def checked_changes(settings: Mapping[str, str]) -> dict[str, str]:
+    """As `checked_settings`, but keep `profile` in its place for a `ContextChange`."""
+    checked: dict[str, str] = {}
+    for name, value in settings.items():
+        checked |= {name: value} if name == PROFILE else checked_settings({name: value})
+    return checked
 
 
 def check_inner_settings(tree: Node, context: Context) -> None:
@@ -59,7 +95,7 @@ def parse_change(node: Node) -> ContextChange:
     """Raises as `checked_settings`."""
     return ContextChange(
         name_at(node, "database"),
-        checked_settings(settings_of(node)),
+        checked_changes(settings_of(node)),
         {each["name"]: each["value"] for each in node.get("query_parameters", ())},
-        tuple(map(canonical_name, node.get("default_settings", ()))),
+        tuple(canonical_name(name) for name in node.get("default_settings", ()) if name != PROFILE),
     )

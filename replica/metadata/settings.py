@@ -59,7 +59,8 @@ class Setting:
 
 _RATIO = re.compile(r"[0-9]{1,9}(\.[0-9]{1,9})?(e-[0-9]{1,2})?", re.ASCII)
 _OF_DEFINITION = re.compile(
-    r"(allow|enable|add|enforce|check|compatibility)_(?!remote_fs|vertical_merge|the_endpoint)\w+|\w+_mode"
+    r"(allow|enable|add|enforce|check|compatibility)_"
+    r"(?!remote_fs|vertical_merge|the_endpoint|row_mask|max_bytes_limit|reduce_blocking)\w+|\w+_mode"
     r"|index_granularity\w*|min_\w+_for_wide_part|storage_policy|default_compression_codec"
 )
 _BOOLEANS = {"false": "0", "true": "1"}

@@ -41,6 +41,28 @@ def clickhouse_defaults(table: str = "merge_tree_settings") -> Mapping[str, str]
     return values | {alias: values[name] for alias, name in _ALIASES.items() if name in values}
 
 
+def earlier_table_defaults(version: str) -> dict[str, str]:
+    """Return the table defaults that `compatibility` changes (MergeTreeSettings.cpp, `applyCompatibilitySetting`).
+
+    Each is the value before the first change after that version. An empty version means the current release.
+    """
+    if not version:
+        return {}
+    sql = """
+        SELECT version, change.name, change.previous_value FROM system.settings_changes ARRAY JOIN changes AS change
+        WHERE type = 'MergeTree'
+    """
+    with connect() as connection:
+        history = json.loads(connection.query(sql, "JSONCompact").text)["data"]
+    history.sort(key=lambda row: version_numbers(row[0]), reverse=True)
+    earlier = {name: text for since, name, text in history if version_numbers(since) > version_numbers(version)}
+    return {name: text for name, text in earlier.items() if text != clickhouse_defaults().get(name, text)}
+
+
+def version_numbers(version: str) -> list[int]:
+    return list(map(int, re.findall(r"[0-9]+", version)))
+
+
 @lru_cache(maxsize=1024)
 def check_stored_settings(settings: tuple[tuple[str, str], ...]) -> None:
     """Raise NotImplementedInModel for a setting that would affect results, and the engine's error for a bad value."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from typing import Any
 
 DEFAULT_USER = "default"
@@ -27,6 +27,15 @@ class UserProfile:
     def has_constraints(self) -> bool:
         return bool(self.minimum or self.maximum or self.constant)
 
+    def with_constraints_of(self, other: UserProfile) -> UserProfile:
+        """A later bound replaces an earlier one, and a constant stays constant (`SettingsConstraints::merge`)."""
+        return replace(
+            self,
+            minimum={**self.minimum, **other.minimum},
+            maximum={**self.maximum, **other.maximum},
+            constant=tuple(sorted({*self.constant, *other.constant})),
+        )
+
 
 @dataclass(frozen=True, slots=True)
 class Configured:
@@ -34,6 +43,7 @@ class Configured:
 
     `profile` is the default profile, which applies to background work and lies under each user's own.
     `unconfirmed_macros` have the value of one server, and the files do not say that the others share it.
+    `profiles` are those that `SET profile` can select. `withheld_macros` get no default value.
     """
 
     time_zone: str = "UTC"
@@ -45,15 +55,19 @@ class Configured:
     profile: UserProfile = field(default_factory=UserProfile)
     users: Mapping[str, UserProfile] = field(default_factory=dict)
     unconfirmed_macros: Mapping[str, str] = field(default_factory=dict)
+    profiles: Mapping[str, UserProfile] = field(default_factory=dict)
+    withheld_macros: tuple[str, ...] = ()
 
     @classmethod
     def from_record(cls, record: Any) -> Configured:
         """Return the value whose `asdict` went through JSON. Raises TypeError and AttributeError."""
-        users = {name: _profile(each) for name, each in record.get("users", {}).items()}
-        configured = cls(**{**record, "profile": _profile(record.get("profile", {})), "users": users})
-        _require_text(
-            *(getattr(configured, each.name) for each in fields(cls) if each.name not in ("profile", "users"))
-        )
+        parsed: dict[str, Any] = {
+            key: {name: _profile(each) for name, each in record.get(key, {}).items()} for key in ("users", "profiles")
+        }
+        parsed["profile"] = _profile(record.get("profile", {}))
+        parsed["withheld_macros"] = tuple(record.get("withheld_macros", ()))
+        configured = cls(**{**record, **parsed})
+        _require_text(*(getattr(configured, each.name) for each in fields(cls) if each.name not in parsed))
         return configured
 
     def profile_of(self, login: str) -> UserProfile:

@@ -8,6 +8,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from replica.protocol.configured import Configured
+from replica.protocol.macros import DEFAULT_MACROS
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +75,12 @@ class Topology:
     def layout(self, cluster: str) -> tuple[Shard, ...]:
         """Return the shards of a cluster name whose macros are expanded."""
         return self.clusters.get(cluster, self.shards)
+
+    def macros_of(self, server: str) -> dict[str, str]:
+        """Return a server's configured macros, over the defaults that the configuration leaves in place."""
+        defaults = {**DEFAULT_MACROS, "shard": self.shard_of(server)}
+        kept = {name: value for name, value in defaults.items() if name not in self.configured.withheld_macros}
+        return {**kept, **self.macros.get(server, {})}
 
     def shard_of(self, server: str) -> str:
         """Return a server's {shard} macro: the configured one, or 01, 02, … Other clusters continue the numbers."""

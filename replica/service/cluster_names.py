@@ -28,7 +28,8 @@ class ClusterNames:
         self._disk = disk
         self._config = config
         self._macros = config.macros
-        self._declared = {"default", self._macros["cluster"], *config.names.clusters, *config.topology().clusters}
+        named = self._macros.get("cluster", "default")
+        self._declared = {"default", named, *config.names.clusters, *config.topology().clusters}
         self._used: set[str] | None = None
         self._last_listed: set[str] | None = None
         self._lock = asyncio.Lock()

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from replica.api.commands import CreateTable
 from replica.api.errors import BadArguments
 from replica.metadata.settings import ServerSettings
-from replica.protocol.macros import DEFAULT_MACROS, ConfiguredNames, expanded_where_known
+from replica.protocol.macros import ConfiguredNames, expanded_where_known
 from replica.protocol.topology import Topology
 from replica.runtime.environment import Chance, Environment
 from replica.runtime.randomness import new_uuid, random_bits
@@ -45,7 +45,8 @@ class ServerConfig:
         """The macros in system.macros."""
         own = {"shard": self.shard, "replica": self.name}
         configured = {name: expanded_where_known(value, own) for name, value in self.names.macros.items()}
-        return {**DEFAULT_MACROS, **self.topology().macros.get(self.name, {}), **own, **configured}
+        known = self.topology().macros_of(self.name)
+        return {**{name: own.get(name, value) for name, value in known.items()}, "replica": self.name, **configured}
 
     def require_confirmed_macros(self, table: CreateTable) -> None:
         """Raise BadArguments if a macro that is known for one server only would decide which servers are replicas.

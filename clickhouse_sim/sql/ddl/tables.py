@@ -73,7 +73,7 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
     """Return the validated definition of a MergeTree, Memory, Null or special table."""
     storage = tree.setdefault("storage", {})
     context = replace(context, settings={**context.settings, **_take_query_settings(tree)})
-    storage.setdefault("engine", {"name": context.settings.get("default_table_engine", "MergeTree")})
+    storage.setdefault("engine", {"name": context.changed_settings.get("default_table_engine", "MergeTree")})
     if _engine(tree) == "None":
         raise error_class(119, "ENGINE_REQUIRED")("The table needs an ENGINE, because default_table_engine is None")
     if _engine(tree) in _LOG_ENGINES:

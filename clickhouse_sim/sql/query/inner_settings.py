@@ -6,7 +6,8 @@ from collections.abc import Mapping
 
 from clickhouse_sim.sql.query_settings import select_settings
 from clickhouse_sim.sql.references import Reference
-from clickhouse_sim.sql.session import parse_change
+from clickhouse_sim.sql.session import PROFILE, parse_change
+from replica.api.errors import NotImplementedInModel
 from replica.sql_engine.syntax import (
     Node,
     string_node,
@@ -16,7 +17,10 @@ from replica.sql_engine.syntax import (
 
 def restrict_settings(select: Node) -> None:
     """Apply the rules for session settings to the SETTINGS clause of a subquery or view."""
-    if settings := select_settings(parse_change(select.pop("settings", {})).settings):
+    given = parse_change(select.pop("settings", {})).settings
+    if PROFILE in given:
+        raise NotImplementedInModel("A subquery or view cannot select a profile: move it to the outer SETTINGS")
+    if settings := select_settings(given):
         changes = [{"name": name, "value": string_node(value)["value"]} for name, value in settings.items()]
         select["settings"] = {"type": "SetQuery", "changes": changes}
 

@@ -11,8 +11,8 @@ import pyarrow as pa
 
 from clickhouse_sim.formats.insert_data import read_insert_data, read_native_blocks
 from clickhouse_sim.formats.native.block import Block
-from clickhouse_sim.sql.query_settings import checked_settings, engine_settings
-from clickhouse_sim.sql.session import ContextChange, Session
+from clickhouse_sim.sql.query_settings import engine_settings
+from clickhouse_sim.sql.session import ContextChange, Session, checked_changes
 from clickhouse_sim.sql.temporary.names import TEMPORARY_DATABASE
 from replica.api.commands import ColumnDefinition, CreateMemoryTable
 from replica.api.errors import BadArguments, ClickHouseError
@@ -61,7 +61,7 @@ def external_tables(tables: Sequence[ExternalTable], session: Session, settings:
     if not tables:
         yield
         return
-    context = ContextChange(settings=checked_settings(settings)).applied_to(session.context)
+    context = ContextChange(settings=checked_changes(settings)).applied_to(session.context)
     parsing = engine_settings(context.effective_settings)
     try:
         with INSERT_MEMORY.reservation() as memory, session.temporary.hidden([each.name for each in tables]):

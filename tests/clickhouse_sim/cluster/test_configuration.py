@@ -5,6 +5,7 @@ import json
 import urllib.error
 import urllib.parse
 import urllib.request
+from dataclasses import replace
 from itertools import permutations
 
 import pytest
@@ -125,7 +126,8 @@ def test_a_folder_is_read_as_the_server_reads_it(tmp_path):
     server = {"background_pool_size": "32", "max_tasks_in_queue": "7", "insert_keeper_max_retries": "1"}
     for given in (tmp_path, tmp_path / "config.xml"):
         topology = chosen_topology(None, None, given)
-        assert topology.configured == Configured("Asia/Tokyo", server, profile=UserProfile(settings))
+        expected = Configured("Asia/Tokyo", server, profile=UserProfile(settings))
+        assert replace(topology.configured, profiles={}, withheld_macros=()) == expected
         assert topology.servers == ("r1", "r2")
 
 
@@ -166,6 +168,50 @@ def test_switches_and_sizes_are_spelled_as_in_sql(read):
     configured = read(TWO + table + profile(final="false", async_insert_max_data_size="2M")).configured
     assert configured.merge_tree == {"max_bytes_to_merge_at_max_space_in_pool": str(10 * 2**30), "async_insert": "0"}
     assert configured.profile.settings == {"final": "0", "async_insert_max_data_size": "2000000"}
+
+
+@pytest.mark.parametrize(
+    ("version", "window", "seconds"),
+    [("23.8", "1000", "604800"), ("25.9.1", None, "604800"), ("25.10", None, None), ("", None, None)],
+)
+def test_compatibility_selects_table_defaults(read, version, window, seconds):
+    defaults = read(TWO + profile(compatibility=version)).configured.merge_tree
+    assert [defaults.get(f"replicated_deduplication_window{each}") for each in ("", "_seconds")] == [window, seconds]
+
+
+def test_compatibility_lies_under_the_configuration_and_over_a_later_release(tmp_path):
+    text = servers("n1") + tags(merge_tree=tags(replicated_deduplication_window_seconds=7))
+    config = write(tmp_path, {"c.xml": text + profile(compatibility="22.8")})
+    assert chosen_topology(None, None, config).configured.server == {"insert_keeper_max_retries": "0"}
+    with ThrowawayCluster(config=config, clickhouse_version="25.8") as cluster:
+        windows = "SELECT value FROM system.merge_tree_settings WHERE match(name, '^replicated_ded.*w(_seconds)?$')"
+        assert cluster.sql(f"{windows} ORDER BY name") == [("1000",), ("7",)]
+        create = "CREATE TABLE t (k UInt8, v UInt8, PROJECTION p (SELECT * ORDER BY v)) {} ORDER BY k"
+        assert "ENGINE_REQUIRED" in http(cluster, create.format(""))
+        assert http(cluster, create.format("ENGINE = ReplicatedReplacingMergeTree('/t', '{replica}')")) == ""
+        assert [http(cluster, "INSERT INTO t VALUES (1, 1)") for _ in range(2)] == ["", ""]
+        assert cluster.sql("SELECT count() FROM t") == [(1,)]
+
+
+def test_default_macros_are_left_out_if_the_files_have_macros(read):
+    assert read(TWO).macros_of("r2") == {"cluster": "main", "layer": "01", "shard": "01"}
+    assert read(TWO + macros(replica="n1")).macros_of("r2") == {"shard": "01"}
+    assert read(TWO, macros(replica="n1"), macros(replica="n2", layer=2)).macros_of("r2") == {"layer": "2"}
+
+
+def test_a_restart_keeps_the_default_macros_that_tables_may_use(tmp_path, read):
+    folder = ClusterFolder(tmp_path / "cluster")
+    folder.root.mkdir()
+    known = read(TWO)
+    folder.write_settings(Settings(2, 6.0, 0, layout=known.record()))
+    read(TWO + macros(replica="n1"))
+    restarted = Cluster(folder)._topology_for(None, None, tmp_path / "0.xml", ConfiguredNames())
+    assert restarted.macros_of("r1") == known.macros_of("r1")
+
+
+def test_replicas_with_one_name_are_refused(read):
+    with pytest.raises(BadArguments, match=r"n1:9000 and n2:9000 .* REPLICA_ALREADY_EXISTS for x"):
+        read(TWO, *(macros(shard=1, replica="x", host=each) for each in ("n1", "n2")))
 
 
 def test_a_refused_element_can_be_removed(read):
@@ -216,6 +262,8 @@ PRODUCTION = {
             ),
             loading=tags(insert_deduplicate=0, deduplicate_insert="disable"),
             odd=tags(implicit_transaction=1),
+            etl=tags(profile="loading", max_block_size=7, constraints=tags(max_block_size=tags(max=9))),
+            wide=tags(max_threads=5),
         ),
         users=tags(loader=tags(profile="loading"), odd=tags(profile="odd")),
     ),
@@ -280,6 +328,25 @@ class TestAConfiguredCluster:
         cluster.sql(f"CREATE MATERIALIZED VIEW v REFRESH EVERY 1 YEAR (y Nullable(UInt8)) ENGINE = Memory AS {join}")
         assert cluster.sql("SYSTEM WAIT VIEW v; SELECT y FROM v") == [(None,)]
 
+    def test_a_profile_can_be_selected(self, cluster):
+        shown = "SELECT getSetting('insert_deduplicate'), getSetting('max_block_size')"
+        assert cluster.sql(f"SET profile = 'etl'; SET profile = 'default'; {shown}") == [(False, 7)]
+        assert http(cluster, shown, profile="etl", max_block_size=8) == "false\t8"
+        assert http(cluster, f"{shown} SETTINGS max_block_size = 8, profile = 'etl'") == "false\t7"
+        assert "THERE_IS_NO_PROFILE" in http(cluster, "SET profile = 'absent'")
+        assert "implicit_transaction" in http(cluster, "SELECT 1", profile="odd")
+        assert "NOT_IMPLEMENTED" in http(cluster, "SELECT * FROM (SELECT 1 SETTINGS profile = 'etl')")
+
+    @pytest.mark.parametrize(
+        "sql",
+        [
+            "CREATE TABLE m (k UInt8) ENGINE = ReplicatedMergeTree('/{layer}/m', '{replica}') ORDER BY k",
+            "CREATE TABLE m ON CLUSTER '{cluster}' (k UInt8) ENGINE = Memory",
+        ],
+    )
+    def test_a_macro_that_the_files_lack_is_missing(self, cluster, sql):
+        assert "No macro" in http(cluster, sql)
+
     def test_each_user_has_a_profile(self, cluster):
         setting = "SELECT getSetting('insert_deduplicate'), getSetting('join_use_nulls')"
         assert [http(cluster, setting, user=each) for each in ("loader", "other")] == ["false\ttrue", "true\ttrue"]
@@ -290,6 +357,8 @@ class TestAConfiguredCluster:
         [
             "SET join_use_nulls = 0",
             "SET join_use_nulls = DEFAULT",
+            "SET profile = 'wide'",
+            "SET profile = 'etl'; SET max_block_size = 10",
             "SELECT 1 SETTINGS max_threads = 5",
             "SELECT * FROM (SELECT 1 SETTINGS max_threads = 1)",
             "INSERT INTO absent SETTINGS join_use_nulls = 0 VALUES (1)",

@@ -74,7 +74,7 @@ def test_xml_and_yaml_give_the_same_topology(read):
     topology = read(xml(MAIN, layer="07"))
     assert (topology.shards, topology.clusters) == (LAYOUT, {"main": LAYOUT})
     assert topology.labels == {"r1": "a.test:9000", "r2": "b.test:9000", "r3": "c.test:9000"}
-    assert topology.macros["r3"] == {"cluster": "main", "layer": "07"}
+    assert topology.macros["r3"] == {"layer": "07"}
     assert read(YAML, suffix="yaml") == topology
     assert Topology.from_record(json.loads(json.dumps(asdict(topology)))) == topology
 
@@ -82,9 +82,9 @@ def test_xml_and_yaml_give_the_same_topology(read):
 def test_one_servers_macros_do_not_make_all_servers_its_replicas(read):
     topology = read(xml(MAIN, shard="s1", replica="a.test", shard_id="1", host="a", region="eu"))
     assert [topology.shard_of(name) for name in topology.servers] == ["01", "01", "02"]
-    assert topology.macros["r3"] == {"cluster": "main"}
+    assert topology.macros["r3"] == {}
     assert topology.configured.unconfirmed_macros == {"shard_id": "1", "host": "a", "region": "eu"}
-    assert read(xml(MAIN, region="eu"), xml(replica="a")).macros["r3"] == {"cluster": "main", "region": "eu"}
+    assert read(xml(MAIN, region="eu"), xml(replica="a")).macros["r3"] == {"region": "eu"}
 
 
 def test_one_shard_keeps_its_macro(read):
@@ -117,7 +117,7 @@ def test_files_merge_and_substitute(tmp_path, monkeypatch):
     )
     topology = chosen_topology(None, None, tmp_path / "config.xml")
     assert topology.clusters == {"main": LAYOUT}
-    assert topology.macros["r1"] == {"cluster": "main", "layer": "2", "region": "eu"}
+    assert topology.macros["r1"] == {"layer": "2", "region": "eu"}
 
 
 @pytest.mark.parametrize(
