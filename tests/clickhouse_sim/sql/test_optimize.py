@@ -8,6 +8,7 @@ import pytest
 
 from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.statements import parse_statements
+from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.commands import ColumnDefinition, OptimizeTable
 from replica.api.errors import BadArguments, ClickHouseError, NoSuchColumnInTable
 from replica.schema import TableSchema
@@ -86,6 +87,18 @@ def test_bad_statements(text: str, name: str, message: str) -> None:
     with pytest.raises(ClickHouseError, match=message) as caught:
         parse_statements(text)
     assert caught.value.name == name
+
+
+def test_only_final_over_no_partitions_is_not_a_noop() -> None:
+    optimize = "OPTIMIZE TABLE {} {} SETTINGS optimize_throw_if_noop = 1".format
+    with ThrowawayCluster(1) as cluster:
+        for engine in ("MergeTree", "ReplicatedMergeTree"):
+            cluster.sql(f"CREATE TABLE {engine} (a UInt8) ENGINE = {engine} PARTITION BY a ORDER BY a")
+            cluster.sql(optimize(engine, "FINAL"))
+            for clause in ("", "PARTITION 1", "PARTITION 1 FINAL"):
+                with pytest.raises(ClickHouseError) as raised:
+                    cluster.sql(optimize(engine, clause))
+                assert raised.value.name == "CANNOT_ASSIGN_OPTIMIZE"
 
 
 def test_one_replica_is_asked_and_its_rows_are_shown(served_cluster: Any) -> None:
