@@ -104,8 +104,8 @@ def readable_signature(app, kind, name, value, options, signature, returns):
     """Rewrite private and non-Python defaults. Sphinx prints raw `~module.Type` in a signature it cannot parse."""
     if not signature:
         return None
-    signature = signature.replace("<factory>", "...")
-    signature = re.sub(r"<function ([\w.]+)>", r"\1", signature)
+    signature = re.sub(r"<factory>|<function [\w.]*<lambda>>", "...", signature)
+    signature = re.sub(r"<(?:function|class) '?([\w.]+)'?>", r"\1", signature)
     signature = re.sub(
         r"(?<== )_[A-Z_]+\b", lambda private: repr(getattr(import_module(value.__module__), private[0])), signature
     )
