@@ -58,7 +58,7 @@ def stopped_sends(site):
 @incident(
     "source-unreachable",
     [1, 2, 3],
-    when="If sends are stopped",
+    when="If sends are stopped (not in ClickHouse 18.16, where this statement stops them)",
     not_on_18="START REPLICATED SENDS has no effect in 18.16",
 )
 def stopped_sends_without_a_message(site):
