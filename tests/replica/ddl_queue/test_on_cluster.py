@@ -60,7 +60,8 @@ async def test_the_znodes_and_the_result(cluster):
     assert len(set(await everywhere(cluster, "SELECT uuid FROM system.tables WHERE name = 't'"))) == 1
     await sql("ALTER TABLE t ON CLUSTER '{cluster}' ADD COLUMN c String SETTINGS log_comment = 'it''s, a = 1'")
     znodes = {each.path: each.data for each in await subtree(await cluster.observer(), SECOND.root, 3)}
-    assert znodes.pop(SECOND.root).decode() == (
+    del znodes[SECOND.root]  # shown without its strings
+    assert (await (await cluster.observer()).get(SECOND.root))[0].decode() == (
         "version: 5\nquery: ALTER TABLE default.t ON CLUSTER default (ADD COLUMN `c` String)\n"
         "hosts: ['r1:9000','r2:9000','r3:9000','r4:9000']\ninitiator: r1:9000\n"
         "settings: async_insert = 0, log_comment = 'it\\'s, a = 1'\n"
@@ -250,7 +251,7 @@ async def test_passwords_are_not_shown_and_those_of_users_are_not_stored(cluster
     assert "hunter2" not in await sql("SELECT * FROM system.distributed_ddl_queue")
     shown = b"".join(each.data for each in await subtree(session, QUEUE, 3))
     assert b"hunter2" not in shown
-    assert b"TABLE \\'t\\' PASSWORD \\'[HIDDEN]\\'" in shown
+    assert b"TABLE \\'[HIDDEN]\\' PASSWORD \\'[HIDDEN]\\'" in shown
 
 
 async def test_kill_mutation_reaches_every_shard(cluster):
