@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
 from typing import Any
 
+DEFAULT_MACROS = {"cluster": "default", "layer": "01", "shard": "01"}
 DEFAULT_USER = "default"
 
 

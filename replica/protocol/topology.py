@@ -7,8 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
-from replica.protocol.configured import Configured
-from replica.protocol.macros import DEFAULT_MACROS
+from replica.protocol.configured import DEFAULT_MACROS, Configured
 
 
 @dataclass(frozen=True, slots=True)
