@@ -20,7 +20,7 @@ from replica.api.errors import BadArguments, ClickHouseError
 from replica.metadata.settings import SETTINGS, MergeTreeSettings, ServerSettings, shapes_definition
 from replica.metadata.stored_settings import earlier_table_defaults
 from replica.protocol.configured import Configured
-from replica.schema.zones import canonical_zone
+from replica.protocol.time_zone import canonical_zone
 from replica.sql_engine.engine import connect
 
 _SERVER_SETTINGS = frozenset(each.name for each in fields(ServerSettings))

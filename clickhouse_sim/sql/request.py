@@ -25,7 +25,7 @@ from clickhouse_sim.sql.servers import BlockSink, Servers
 from clickhouse_sim.sql.session import ContextChange, Session, checked_changes
 from clickhouse_sim.sql.statements import Parsed, parse_statement
 from replica.api.errors import ClickHouseError, MemoryLimitExceeded, Readonly, SqlSyntaxError
-from replica.schema.zones import SERVER_ZONE
+from replica.protocol.time_zone import SERVER_ZONE
 
 _LARGEST_QUERY_BYTES = 2**26
 

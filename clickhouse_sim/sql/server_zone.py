@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 from clickhouse_sim.sql.mirror.cache import MIRRORS
 from replica.api.errors import BadArguments
-from replica.schema.zones import SERVER_ZONE
+from replica.protocol.time_zone import SERVER_ZONE
 from replica.sql_engine.engine import ENGINE
 
 _LOCK = threading.Lock()

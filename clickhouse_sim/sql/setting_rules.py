@@ -15,7 +15,7 @@ from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query_settings import amount, default_of, require_default
 from replica.api.errors import NotImplementedInModel
 from replica.metadata.table_syntax import KEYS
-from replica.schema.zones import SERVER_ZONE
+from replica.protocol.time_zone import SERVER_ZONE
 from replica.sql_engine.syntax import Node, children, copied, settings_of, string_of, to_sql, walk
 
 _OF_READING = """

@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
 from typing import Any
 
-DEFAULT_MACROS = {"cluster": "default", "layer": "01", "shard": "01"}
 DEFAULT_USER = "default"
 
 
@@ -42,8 +41,8 @@ class UserProfile:
 class Configured:
     """`server` has names of `ServerSettings`. An empty `replica_path` or `replica_name` means ClickHouse's default.
 
-    `profile` is the default profile, which applies to background work and lies under each user's own.
-    `unconfirmed_macros` have the value of one server, and the files do not say that the others share it.
+    `profile` is the default profile, which applies to background work and is the base of each user's own.
+    `unconfirmed_macros` have the value of one server, and the files do not show that the others share it.
     `profiles` are those that `SET profile` can select. `withheld_macros` get no default value.
     """
 

@@ -8,7 +8,6 @@ from dataclasses import dataclass, field, replace
 
 from replica.api.commands import CreateTable
 from replica.api.errors import BadArguments
-from replica.protocol.configured import DEFAULT_MACROS as DEFAULT_MACROS
 
 _MACRO = re.compile(r"\{([\w-]+)\}")
 _SET_BY_SERVER = ("replica", "database", "table", "uuid")

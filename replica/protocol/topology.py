@@ -7,7 +7,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
-from replica.protocol.configured import DEFAULT_MACROS, Configured
+from replica.protocol.configured import Configured
+
+DEFAULT_MACROS = {"cluster": "default", "layer": "01", "shard": "01"}
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""The server time zone, and UTC offsets of time zones.
+"""UTC offsets of time zones.
 
 Uses Python's zoneinfo because Arrow has no daylight saving rules after 2037.
 """
@@ -8,7 +8,6 @@ from __future__ import annotations
 import datetime
 import zoneinfo
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 
 import numpy as np
@@ -18,29 +17,6 @@ _EPOCH = datetime.datetime(1970, 1, 1)
 # No zone changes its offset elsewhere than at a whole quarter of an hour in the years that DateTime has, but for
 # Monrovia's last half minute in 1972.
 _QUARTER = 900
-
-
-@dataclass(slots=True)
-class ServerZone:
-    """The zone of a DateTime whose type names none. Change it only through `clickhouse_sim.sql.server_zone`."""
-
-    name: str = "UTC"
-
-    def is_named(self, zone: str) -> bool:
-        """Return whether a value of `session_timezone` means this zone. The empty one does."""
-        return not zone or canonical_zone(zone) == self.name
-
-    def date_of(self, seconds: float) -> datetime.date:
-        zone = datetime.UTC if self.name == "UTC" else zoneinfo.ZoneInfo(self.name)
-        return datetime.datetime.fromtimestamp(seconds, zone).date()
-
-
-def canonical_zone(zone: str) -> str:
-    """Return `UTC` for its other names."""
-    return "UTC" if zone.removeprefix("Etc/") in ("UTC", "UCT", "Universal", "Zulu") else zone
-
-
-SERVER_ZONE = ServerZone()
 
 
 def offsets_at_instants(instants: np.ndarray, zone: str) -> np.ndarray:

@@ -13,6 +13,7 @@ from contextlib import suppress
 from itertools import count
 from pathlib import Path
 
+from replica.protocol.time_zone import SERVER_ZONE
 from replica.sql_engine.channel import Channel
 from replica.sql_engine.port import Limits
 
@@ -28,8 +29,6 @@ class EngineProcess:
     """A running engine. It has an empty environment and its own session, so Ctrl-C does not reach it."""
 
     def __init__(self, limits: Limits) -> None:
-        from replica.schema.zones import SERVER_ZONE  # commands that start no engine do not load the types
-
         self.limits = limits
         self._lock = threading.RLock()  # the garbage collector can close a connection at any allocation
         self._idle: list[tuple[Channel, str, str]] = []

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from replica.async_insert.buffers import Buffer
 from replica.async_insert.queue import FlushedInsert
-from replica.schema.zones import SERVER_ZONE
+from replica.protocol.time_zone import SERVER_ZONE
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from replica.schema.zones import SERVER_ZONE
+from replica.protocol.time_zone import SERVER_ZONE
 from replica.storage.file_names import table_folder
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row

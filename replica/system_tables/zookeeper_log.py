@@ -23,7 +23,7 @@ from coordinator.api import (
     Set,
     Stat,
 )
-from replica.schema.zones import SERVER_ZONE
+from replica.protocol.time_zone import SERVER_ZONE
 from replica.system_tables.asked import Asked, SystemTable
 from replica.system_tables.columns import Columns, Row
 from replica.telemetry.zookeeper_log import Children, Exists, Failure, Get, Message, MessageType, Multi, Outcome, Sync

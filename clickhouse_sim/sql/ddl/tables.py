@@ -38,9 +38,9 @@ from replica.metadata.shadow_table import normalised
 from replica.metadata.stored_settings import clickhouse_defaults
 from replica.metadata.table_syntax import KEYS, table_definition
 from replica.protocol.configured import Configured
+from replica.protocol.time_zone import SERVER_ZONE
 from replica.schema import DataType, parse_type
 from replica.schema.types.moments import DateTime
-from replica.schema.zones import SERVER_ZONE
 from replica.sql_engine.syntax import Node, children, parse, settings_of, string_node, string_of, to_sql, walk
 
 _LOG_ENGINES = ("Log", "TinyLog", "StripeLog")

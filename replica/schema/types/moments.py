@@ -12,6 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from replica.protocol.quoting import string_literal
+from replica.protocol.time_zone import SERVER_ZONE
 from replica.schema.types.conversions import (
     ENDS_WITH_ZONE,
     OutOfRange,
@@ -24,7 +25,7 @@ from replica.schema.types.conversions import (
 )
 from replica.schema.types.data_type import Conversion, Kind
 from replica.schema.types.numbers import Numeric
-from replica.schema.zones import SERVER_ZONE, offsets_at_local_times
+from replica.schema.zones import offsets_at_local_times
 
 _LAST_DATE = 2**16 - 1
 _LAST_SECOND = 2**32 - 1
