@@ -10,10 +10,10 @@ _NAME = r"""\s*([^\W\d][\w$]*|\$[\w$]+|`(?:[^`\\]|\\.|``)+`|"(?:[^"\\]|\\.|"")+"
 _TABLE = re.compile(rf"(?:{_NAME}\.)?{_NAME}", re.DOTALL)
 
 
-def parse_table_name(text: str) -> tuple[str, str]:
-    """Return the database and table of `[database.]table`, quoted or not. Any other text is a table in `default`."""
+def parse_table_name(text: str, database: str = "default") -> tuple[str, str]:
+    """Return the database and table of `[database.]table`, quoted or not. Any other text is a table in `database`."""
     found = _TABLE.fullmatch(text)
-    return (_unquoted(found[1] or "default"), _unquoted(found[2])) if found else ("default", text)
+    return (_unquoted(found[1]) if found[1] else database, _unquoted(found[2])) if found else (database, text)
 
 
 def _unquoted(name: str) -> str:

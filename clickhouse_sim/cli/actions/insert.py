@@ -14,6 +14,7 @@ from pathlib import Path
 import click
 import pyarrow as pa
 
+from clickhouse_sim.cli.actions.servers import adopt_configuration
 from clickhouse_sim.cli.actions.writable import blaming_the_coordinator, told_why_it_waits
 from clickhouse_sim.cli.output.messages import counted, narrate
 from clickhouse_sim.cli.output.outcomes import (
@@ -37,6 +38,7 @@ from clickhouse_sim.sql.run import schema_of
 from clickhouse_sim.sql.table_name import parse_table_name
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus
 from replica.api.errors import BadArguments, ClickHouseError
+from replica.protocol.configured import DEFAULT_USER
 from replica.schema import TableSchema
 
 _ROW = re.compile(r"Row (\d+)\b")
@@ -97,14 +99,15 @@ class _Tally:
 
 
 def run_insert(request: FileInsert, folder: Path, replica: str | None, renderer: Renderer) -> None:
-    """Insert the file block by block, telling what became of each.
+    """Insert the file block by block, and report the outcome of each.
 
     Blocks before a row that does not fit, or before an error of the server, stay in the table; the narration says
     how many, and a second run recognises them.
     """
-    database, table = parse_table_name(request.table)
     require_usable(request)
     cluster = Cluster(ClusterFolder(folder))
+    profile = adopt_configuration(cluster.folder).profile_of(DEFAULT_USER)
+    database, table = parse_table_name(request.table, profile.database)
     name, address = cluster.chosen_replica(replica)
     tally = _Tally(request.options)
     with EndpointClient(address) as client:
