@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 
 from clickhouse_sim.sql.result_values import Answer
-from replica.protocol.quoting import backquote
 from replica.sql_engine.engine import connect
 from replica.sql_engine.rows import ANY_TYPE
 
@@ -16,10 +15,8 @@ def with_subcolumns(description: Answer) -> Answer:
     A subcolumn shows the comment and TTL of its column, and also the codec unless it holds sizes or a null map.
     """
     rows = description.rows
-    columns = ", ".join(
-        f"{backquote(str(name))} {data_type} COMMENT '{position}'{' CODEC(NONE)' * bool(codec)}"
-        for position, (name, data_type, _, _, _, codec, _) in enumerate(rows)
-    )
+    # The columns are named by position, because those of a query can have equal names.
+    columns = ", ".join(f"`{position}` {data_type} CODEC(NONE)" for position, (_, data_type, *_) in enumerate(rows))
     with connect() as connection:
         connection.query(
             f"SET {ANY_TYPE}, flatten_nested = 0, print_pretty_type_names = 0, describe_include_subcolumns = 1"
@@ -27,7 +24,8 @@ def with_subcolumns(description: Answer) -> Answer:
         connection.query(f"CREATE TEMPORARY TABLE described ({columns}) ENGINE = Memory")
         lines = connection.query("DESCRIBE TABLE described", "JSONCompactEachRow").data.splitlines()
     listed = [(*row, 0) for row in rows]
-    for name, data_type, _, _, position, has_codec, _, _ in map(json.loads, lines[len(rows) :]):
-        comment, codec, ttl = rows[int(position)][4:]
-        listed.append((name, data_type, "", "", comment, codec if has_codec else "", ttl, 1))
+    for name, data_type, _, _, _, has_codec, _, _ in map(json.loads, lines[len(rows) :]):
+        position, _, path = name.partition(".")
+        column, *_, comment, codec, ttl = rows[int(position)]
+        listed.append((f"{column}.{path}", data_type, "", "", comment, codec if has_codec else "", ttl, 1))
     return Answer((*description.columns, "is_subcolumn"), tuple(listed))

@@ -18,6 +18,7 @@ SCRIPTS = {
         SET describe_include_subcolumns = 1
         DESCRIBE TABLE t
         DESCRIBE (SELECT a, (1, [2]) FROM t)
+        DESCRIBE (SELECT a, a FROM t)
         DESCRIBE numbers(1)
     """,
     "projections": """
