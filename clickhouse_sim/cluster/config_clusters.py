@@ -31,9 +31,13 @@ _OF_SHARD = ("weight", "internal_replication", "name")
 def configured_topology(paths: Sequence[Path], names: ConfiguredNames) -> Topology:
     """Raises BadArguments."""
     try:
-        servers = server_files(paths)
+        return _read_topology(paths, names)
     except RecursionError:
-        raise BadArguments("The configuration is nested too deeply: check remote_servers and macros") from None
+        raise BadArguments("The configuration is nested too deeply: check its elements and profiles") from None
+
+
+def _read_topology(paths: Sequence[Path], names: ConfiguredNames) -> Topology:
+    servers = server_files(paths)
     described = [_described(each) for each in servers]
     clusters = [_clusters(each.server) for each in servers]
     if not any(clusters):

@@ -16,7 +16,7 @@ Macros = Mapping[str, str]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Described:
-    """One server as its own files describe it. `hosts` and `port` are what they say of its address."""
+    """One server as its own files describe it. `hosts` and `port` are the address in those files."""
 
     title: str
     macros: Macros
@@ -68,8 +68,8 @@ def match_servers(topology: Topology, described: Sequence[Described]) -> dict[st
             return matched | guess
     hosts = ", ".join(topology.labels[name] for name in servers)
     raise BadArguments(
-        f"Cannot tell which of {hosts} has the macros in {', '.join(each.title for each in left)}: add to each file "
-        "<interserver_http_host> with its host from remote_servers, and <tcp_port> if servers share a host"
+        f"Cannot determine which of {hosts} has the macros in {', '.join(each.title for each in left)}: add to each "
+        "file <interserver_http_host> with its host from remote_servers, and <tcp_port> if servers share a host"
     )
 
 

@@ -91,6 +91,8 @@ def as_in_sql(text: str, type_name: str) -> str:
 def _constrained(profile: UserProfile, constraint: Element) -> UserProfile:
     name = canonical_name(constraint.tag)
     for rule in children_of(constraint):
+        if rule.tag in ("min", "max"):
+            checked_settings({name: as_in_sql(text_of(rule), setting_type(name))})
         if rule.tag == "min":
             profile = replace(profile, minimum={**profile.minimum, name: text_of(rule)})
         elif rule.tag == "max":

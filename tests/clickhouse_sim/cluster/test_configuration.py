@@ -89,7 +89,7 @@ def test_servers_get_their_own_macros_in_any_order_of_the_files(read, shards, fi
     ids=["shard names", "a macro that groups replicas", "other shard sizes"],
 )
 def test_macros_that_the_files_do_not_place_are_refused(read, files):
-    with pytest.raises(BadArguments, match=r"Cannot tell which of a:9000.*interserver_http_host"):
+    with pytest.raises(BadArguments, match=r"Cannot determine which of a:9000.*interserver_http_host"):
         read(servers("a b", "c d"), *files)
 
 
@@ -153,6 +153,12 @@ def test_a_folder_is_read_as_the_server_reads_it(tmp_path):
         (profile(implicit_transaction=1), "profile default.*implicit_transaction"),
         (profile(max_threads="many"), "profile default.*max_threads"),
         (profile(constraints=tags(max_threads=tags(disallowed=3))), "<disallowed> of max_threads"),
+        (profile(constraints=tags(max_threads=tags(max="many"))), "profile default.*max_threads"),
+        pytest.param(
+            tags(profiles=tags(**{f"p{n}": tags(profile=f"p{n + 1}") for n in range(2000)})),
+            "nested too deeply",
+            id="a long chain of profiles",
+        ),
         (tags(users=tags(default=tags(databases=tags(d=tags(t=tags(filter="a")))))), "<filter>"),
         (tags(remote_servers=tags(main=tags(allow_distributed_ddl_queries=0))), "allow_distributed_ddl_queries"),
         (tags(remote_servers=tags(main=tags(shard=tags(wieght=2)))), "<wieght> in shard 1"),
