@@ -25,6 +25,7 @@ from replica.api.errors import BadArguments, ClickHouseError
 from replica.metadata.table_structure import TableStructure
 from replica.protocol.macros import expanded_where_known
 from replica.protocol.znodes import TableZnodes
+from replica.schema.types.moments import uses_server_zone
 
 # Ids of other schemes, under which older ClickHouse knows blocks.
 _LEGACY = ("blocks", "async_blocks")
@@ -60,10 +61,17 @@ def run_block_id(request: FileInsert, ddl: Path, check: Check | None, renderer: 
             for number, each in ids:
                 tell(_values(number, each), _sentence(number, each))
         return
-    _tell_checked(list(ids), check.address, root, renderer)
+    missing = _report_checked(list(ids), check.address, root, renderer)
+    if missing and (names := [column.name for column in structure.schema.columns if uses_server_zone(column.type)]):
+        narrate(
+            f"The ids assume the server time zone UTC for {', '.join(names)}. If the server has another, name it in "
+            f"{ddl.name}, as in DateTime('Europe/Berlin')."
+        )
 
 
-def _tell_checked(ids: list[tuple[int, BlockId]], address: str, root: str, renderer: Renderer) -> None:
+def _report_checked(ids: list[tuple[int, BlockId]], address: str, root: str, renderer: Renderer) -> int:
+    """Print where each id is stored, and return the number of those that were not found."""
+
     async def look(session: Session) -> tuple[list[_Found | None], dict[str, int]]:
         await _require_table(session, root)
         nodes = TableZnodes(root)
@@ -76,15 +84,18 @@ def _tell_checked(ids: list[tuple[int, BlockId]], address: str, root: str, rende
     known = sum(there is not None for there in found)
     narrate(f"{known} of {counted(len(ids), 'id')} found in {root}/deduplication_hashes.")
     if all(number == 0 for number, _ in ids):
-        _tell_renumbered([each for (_, each), there in zip(ids, found, strict=True) if there is None], address, root)
+        _report_renumbered(
+            [each for (_, each), there in zip(ids, found, strict=True) if there is None], address, root
+        )
     for folder, count in legacy.items():
         narrate(
             f"{root}/{folder} has {counted(count, 'id')} from an older ClickHouse, which hashed blocks differently. "
             "These rows cannot be checked against that directory."
         )
+    return len(ids) - known
 
 
-def _tell_renumbered(missing: list[BlockId], address: str, root: str) -> None:
+def _report_renumbered(missing: list[BlockId], address: str, root: str) -> None:
     """A server that read the file in more chunks gave its single block a higher number."""
     nodes = TableZnodes(root)
 

@@ -39,8 +39,8 @@ from replica.metadata.stored_settings import clickhouse_defaults
 from replica.metadata.table_syntax import KEYS, table_definition
 from replica.protocol.configured import Configured
 from replica.protocol.time_zone import SERVER_ZONE
-from replica.schema import DataType, parse_type
-from replica.schema.types.moments import DateTime
+from replica.schema import parse_type
+from replica.schema.types.moments import uses_server_zone
 from replica.sql_engine.syntax import Node, children, parse, settings_of, string_node, string_of, to_sql, walk
 
 _LOG_ENGINES = ("Log", "TinyLog", "StripeLog")
@@ -110,17 +110,12 @@ def refuse_session_zone(columns: Iterable[tuple[str, str]], context: Context) ->
     """
     if not SERVER_ZONE.is_named(zone := context.settings.get("session_timezone", "")):
         for name, type_text in columns:
-            if "DateTime" in type_text and _lacks_zone(parse_type(type_text)):
+            if "DateTime" in type_text and uses_server_zone(parse_type(type_text)):
                 raise NotImplementedInModel(
                     f"Setting session_timezone is not supported for the new column {name}, which ClickHouse would "
                     f"keep in {zone} until the next restart: name the zone in its type, as in DateTime('{zone}'), "
                     "or add SETTINGS session_timezone = ''"
                 )
-
-
-def _lacks_zone(data_type: DataType) -> bool:
-    value = data_type.value_type
-    return value.zone_name is None if isinstance(value, DateTime) else any(map(_lacks_zone, value.nested))
 
 
 def _as_configured(definition: CreateTable, engine: Node, configured: Configured) -> CreateTable:

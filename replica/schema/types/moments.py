@@ -23,7 +23,7 @@ from replica.schema.types.conversions import (
     whole_number,
     within,
 )
-from replica.schema.types.data_type import Conversion, Kind
+from replica.schema.types.data_type import Conversion, DataType, Kind
 from replica.schema.types.numbers import Numeric
 from replica.schema.zones import offsets_at_local_times
 
@@ -290,3 +290,9 @@ class Time(Numeric):
         if abs(seconds) > _LAST_TIME:
             raise OutOfRange(f"{seconds} seconds")
         return seconds
+
+
+def uses_server_zone(data_type: DataType) -> bool:
+    """Return whether a type is or contains a DateTime or DateTime64 that names no time zone."""
+    value = data_type.value_type
+    return value.zone_name is None if isinstance(value, DateTime) else any(map(uses_server_zone, value.nested))

@@ -104,6 +104,19 @@ def test_partitions_by_periods(files: tuple[str, ...], function: str, partition_
     assert [row["partition_id"] for row in ids(*files)] == [partition_id]
 
 
+@pytest.mark.parametrize(
+    ("type_text", "is_noted"), [("Nullable(DateTime64(3))", True), ("DateTime('Asia/Tokyo')", False)]
+)
+def test_a_missing_id_that_depends_on_the_server_time_zone_is_noted(
+    address: str, files: tuple[str, ...], type_text: str, is_noted: bool
+) -> None:
+    Path(files[0]).write_text("k,v\n1,2025-01-01 00:00:00\n")
+    Path(files[2]).write_text(DDL.replace("String", type_text))
+    result = CliRunner().invoke(main, ["block-id", *files, "--check", address, "--macro", "shard=01"])
+    assert "0 of 1 id found" in result.stderr
+    assert ("The ids assume the server time zone UTC for v." in result.stderr) == is_noted
+
+
 def test_rows_that_were_read_in_more_pieces_are_found(
     coordinated_cluster: Any, address: str, files: tuple[str, ...]
 ) -> None:
