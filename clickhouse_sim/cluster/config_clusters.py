@@ -38,18 +38,18 @@ def configured_topology(paths: Sequence[Path], names: ConfiguredNames) -> Topolo
 
 def _read_topology(paths: Sequence[Path], names: ConfiguredNames) -> Topology:
     servers = server_files(paths)
-    described = [_described(each) for each in servers]
-    clusters = [_clusters(each.server) for each in servers]
+    described = [_described(files) for files in servers]
+    clusters = [_clusters(files.server) for files in servers]
     if not any(clusters):
         raise BadArguments(
             f"{', '.join(map(str, paths))} has no cluster in remote_servers: add the file that has one, or use the "
             "options for shards, replicas and macros instead"
         )
-    named = sorted({each.macros.get("cluster", "") for each in described})
+    named = sorted({server.macros.get("cluster", "") for server in described})
     main, topology = _topology(clusters, [names.macros.get("cluster", ""), *names.clusters, *named])
     unconfirmed: dict[str, str] = {}
     if len(servers) > 1:
-        own = {name: each.macros for name, each in match_servers(topology, described).items()}
+        own = {name: description.macros for name, description in match_servers(topology, described).items()}
         require_distinct_replicas(topology, own)
         withheld: tuple[str, ...] = ("cluster", "layer", "shard")
     else:
@@ -63,8 +63,8 @@ def _read_topology(paths: Sequence[Path], names: ConfiguredNames) -> Topology:
         }
         for name in topology.servers
     }
-    for each in (*macros.values(), unconfirmed):
-        ConfiguredNames(tuple(topology.clusters), each)
+    for of_server in (*macros.values(), unconfirmed):
+        ConfiguredNames(tuple(topology.clusters), of_server)
     configured = replace(_common_settings(servers), unconfirmed_macros=unconfirmed, withheld_macros=withheld)
     return replace(topology, macros=macros, configured=configured)
 
@@ -77,8 +77,8 @@ def _described(files: ServerFiles) -> Described:
 
 
 def _common_settings(servers: Sequence[ServerFiles]) -> Configured:
-    complete = [each for each in servers if not each.is_partial] or servers[:1]
-    first, *others = (read_configured(each.server, each.users) for each in complete)
+    complete = [files for files in servers if not files.is_partial] or servers[:1]
+    first, *others = (read_configured(files.server, files.users) for files in complete)
     for files, other in zip(complete[1:], others, strict=True):
         if other != first:
             raise BadArguments(
@@ -90,49 +90,49 @@ def _common_settings(servers: Sequence[ServerFiles]) -> Configured:
 
 def _difference(first: Mapping[str, Any], second: Mapping[str, Any]) -> str:
     name = next(key for key in (*first, *second) if first.get(key) != second.get(key))
-    inner = [each.get(name, {}) for each in (first, second)]
+    inner = [settings.get(name, {}) for settings in (first, second)]
     return (
         _difference(*inner)
-        if all(isinstance(each, dict) for each in inner)
+        if all(isinstance(value, dict) for value in inner)
         else name.replace("time_zone", "timezone")
     )
 
 
 def _clusters(server: Element) -> dict[str, Element]:
     found: dict[str, Element] = {}
-    for each in (cluster for section in server.findall("remote_servers") for cluster in children_of(section)):
-        if each.tag in found:
+    for element in (cluster for section in server.findall("remote_servers") for cluster in children_of(section)):
+        if element.tag in found:
             raise BadArguments(
-                f"The cluster {each.tag} appears twice. In YAML, put the list of shards under the key shard"
+                f"The cluster {element.tag} appears twice. In YAML, put the list of shards under the key shard"
             )
-        if children_of(each):
-            found[each.tag] = each
+        if children_of(element):
+            found[element.tag] = element
     return found
 
 
 def _topology(clusters: Sequence[Mapping[str, Element]], preferred: Sequence[str]) -> tuple[str, Topology]:
     """Return the name of the main cluster and the topology, given the clusters that each server knows."""
-    listed = [each for of_server in clusters for each in of_server.values()]
-    remote = [each for each in listed if not _is_local(each)]
-    if not any(each.tag in preferred and _is_local(each) for each in listed):
+    listed = [cluster for of_server in clusters for cluster in of_server.values()]
+    remote = [cluster for cluster in listed if not _is_local(cluster)]
+    if not any(cluster.tag in preferred and _is_local(cluster) for cluster in listed):
         listed = remote or listed  # the others are the examples in ClickHouse's own config.xml
     layouts: dict[str, tuple[Shard, ...]] = {}
     for element in listed:
         if layouts.setdefault(element.tag, shards := _shards(element)) != shards:
             raise BadArguments(f"The servers' files describe the cluster {element.tag} differently: make them agree")
-    largest = max(remote or listed, key=lambda each: len(_hosts(layouts[each.tag]))).tag
+    largest = max(remote or listed, key=lambda cluster: len(_hosts(layouts[cluster.tag]))).tag
     main = next((name for name in preferred if name in layouts), largest)
-    labels = _hosts([*layouts[main], *(shard for each in layouts.values() for shard in each)])
+    labels = _hosts([*layouts[main], *(shard for layout in layouts.values() for shard in layout)])
     server = {label: f"r{number}" for number, label in enumerate(labels, start=1)}
     named = {
-        name: tuple(replace(shard, replicas=tuple(server[each] for each in shard.replicas)) for shard in layout)
+        name: tuple(replace(shard, replicas=tuple(server[label] for label in shard.replicas)) for shard in layout)
         for name, layout in layouts.items()
     }
     return main, Topology(named[main], named, labels={name: label for label, name in server.items()})
 
 
 def _is_local(cluster: Element) -> bool:
-    hosts = [(each.text or "").strip() for each in cluster.iter("host")]
+    hosts = [(host.text or "").strip() for host in cluster.iter("host")]
     return bool(hosts) and all(map(_LOOPBACK.fullmatch, hosts))
 
 
@@ -152,25 +152,25 @@ def _shards(cluster: Element) -> tuple[Shard, ...]:
             element.tag == "allow_distributed_ddl_queries" and _BOOLEANS.get(text_of(element).lower())
         ):
             raise BadArguments(f"<{element.tag}> in the cluster {cluster.tag} is not supported: remove it")
-    if not any(each.weight for each in shards):
+    if not any(shard.weight for shard in shards):
         raise BadArguments(f"The cluster {cluster.tag} needs a shard with a weight above 0")
     return tuple(shards)
 
 
 def _shard(element: Element, where: str) -> Shard:
     is_node = element.tag.startswith("node")
-    replicas = [element] if is_node else [each for each in children_of(element) if each.tag.startswith("replica")]
+    replicas = [element] if is_node else [child for child in children_of(element) if child.tag.startswith("replica")]
     weight, replicates = text_at(element, "weight", "1"), text_at(element, "internal_replication", "false").lower()
     if not re.fullmatch("[0-9]{1,6}", weight) or replicates not in _BOOLEANS:
         raise BadArguments(f"In {where}, weight must be from 0 to 999999, and internal_replication true or false")
-    if not replicas or not all(text_at(each, "host") for each in replicas):
+    if not replicas or not all(text_at(replica, "host") for replica in replicas):
         raise BadArguments(f"The {where} needs at least one replica, each with a host")
-    for each in (child for parent in (element, *replicas) for child in children_of(parent)):
-        if each not in replicas and each.tag not in (*_OF_SHARD, *_OF_REPLICA):
-            raise BadArguments(f"<{each.tag}> in {where} is not supported: remove it")
-    if any(text_at(each, "default_database") for each in replicas):
+    for setting in (child for parent in (element, *replicas) for child in children_of(parent)):
+        if setting not in replicas and setting.tag not in (*_OF_SHARD, *_OF_REPLICA):
+            raise BadArguments(f"<{setting.tag}> in {where} is not supported: remove it")
+    if any(text_at(replica, "default_database") for replica in replicas):
         raise BadArguments(f"default_database in {where} is not supported: give each shard its own servers")
-    if len({text_at(each, "priority", "1") for each in replicas}) > 1:
+    if len({text_at(replica, "priority", "1") for replica in replicas}) > 1:
         raise BadArguments(f"Different priorities in {where} are not supported: remove them")
-    labels = tuple(f"{text_at(each, 'host')}:{text_at(each, 'port', '9000')}" for each in replicas)
+    labels = tuple(f"{text_at(replica, 'host')}:{text_at(replica, 'port', '9000')}" for replica in replicas)
     return Shard(labels, int(weight), _BOOLEANS[replicates])

@@ -14,7 +14,7 @@ import yaml
 from replica.api.errors import BadArguments
 
 MISSING = "chsim:missing"
-"""The attribute that says why an element has no value here. It matters only if the element is needed."""
+"""The attribute with the reason why an element has no value here. It matters only if the element is needed."""
 
 SUFFIXES = (".xml", ".conf", ".yaml", ".yml")
 _YAML = SUFFIXES[2:]
@@ -42,8 +42,8 @@ def configuration_files(paths: Sequence[Path]) -> list[Path]:
 
 def files_in(*folders: Path) -> list[Path]:
     """Return the configuration files in these folders, in the order of merging. ClickHouse skips a broken link."""
-    inside = (each for folder in folders if os.path.isdir(folder) for each in folder.glob("[!.]*"))
-    return sorted(each for each in inside if each.suffix.lower() in SUFFIXES and os.path.isfile(each))
+    inside = (path for folder in folders if os.path.isdir(folder) for path in folder.glob("[!.]*"))
+    return sorted(path for path in inside if path.suffix.lower() in SUFFIXES and os.path.isfile(path))
 
 
 def read_tree(path: Path) -> Element:
@@ -128,7 +128,7 @@ def substitute(element: Element, includes: Element) -> None:
                 element[:], element.text = list(fromstring(f"<value>{element.text}</value>")), None
             except ParseError:
                 element.set(MISSING, f"The environment variable {variable} is not valid XML: correct it")
-    included = next((deepcopy(each) for each in includes if each.tag == element.get("incl")), None)
+    included = next((deepcopy(source) for source in includes if source.tag == element.get("incl")), None)
     for child in list(element):
         substitute(child, includes)
     if included is not None:
@@ -159,7 +159,7 @@ def text_of(element: Element) -> str:
 def text_at(element: Element, path: str, default: str = "") -> str:
     """Return the value at a path of tags, or the default if it is absent or empty. Raises as `text_of`."""
     for tag in path.split("/"):
-        if (child := next((each for each in children_of(element) if each.tag == tag), None)) is None:
+        if (child := next((candidate for candidate in children_of(element) if candidate.tag == tag), None)) is None:
             return default
         element = child
     return text_of(element) or default

@@ -25,7 +25,7 @@ class Described:
 
     @property
     def names(self) -> set[str]:
-        return {each.lower() for each in (*self.hosts, *self.macros.values()) if each}
+        return {name.lower() for name in (*self.hosts, *self.macros.values()) if name}
 
 
 def spread_macros(
@@ -41,9 +41,9 @@ def spread_macros(
     if len(topology.servers) == 1:
         return given, {}
     members = {
-        name: {each for shard in shards for each in shard.replicas} for name, shards in topology.clusters.items()
+        name: {server for shard in shards for server in shard.replicas} for name, shards in topology.clusters.items()
     }
-    main = {each for shard in topology.shards for each in shard.replicas}
+    main = {server for shard in topology.shards for server in shard.replicas}
     # A macro that names a cluster of only some servers names another one on the rest.
     given = {name: value for name, value in given.items() if name in shared or members.get(value, main) >= main}
     certain = {name for name, value in given.items() if name in ("shard", "cluster") or value in members}
@@ -60,16 +60,17 @@ def match_servers(topology: Topology, described: Sequence[Described]) -> dict[st
         )
     matched = _by_name(topology, described)
     servers = [name for name in topology.servers if name not in matched]
-    left = [each for each in described if each not in matched.values()]
+    left = [description for description in described if description not in matched.values()]
     if len(left) <= 1:
         return matched | dict(zip(servers, left, strict=True))
     for guess in (_by_number(topology, servers, left), _by_shard(topology, servers, left, matched)):
         if guess and _agrees_with_shards(topology, matched | guess):
             return matched | guess
     hosts = ", ".join(topology.labels[name] for name in servers)
+    titles = ", ".join(description.title for description in left)
     raise BadArguments(
-        f"Cannot determine which of {hosts} has the macros in {', '.join(each.title for each in left)}: add to each "
-        "file <interserver_http_host> with its host from remote_servers, and <tcp_port> if servers share a host"
+        f"Cannot determine which of {hosts} has the macros in {titles}: add to each file "
+        "<interserver_http_host> with its host from remote_servers, and <tcp_port> if servers share a host"
     )
 
 
@@ -88,21 +89,21 @@ def require_distinct_replicas(topology: Topology, macros: Mapping[str, Macros]) 
 
 def _by_name(topology: Topology, described: Sequence[Described]) -> dict[str, Described]:
     """Match a server and a file that name only each other. Servers on one host differ by their ports."""
-    counts = Counter(name for each in described for name in each.names)
+    counts = Counter(name for description in described for name in description.names)
     addresses = {server: label.lower().rpartition(":") for server, label in topology.labels.items()}
     hosts, ports = (Counter(address[at] for address in addresses.values()) for at in (0, 2))
     pairs = []
     for server, (host, _, port) in addresses.items():
-        for each in described:
-            names = [name for name in each.names if _is_same_host(host, name)]
+        for file in described:
+            names = [name for name in file.names if _is_same_host(host, name)]
             if hosts[host] == 1:
                 is_own = any(counts[name] == 1 for name in names)
             else:
-                is_own = each.port == port and (ports[port] == 1 or bool(names))
-            if is_own or f"{host}:{port}" in each.names:
-                pairs.append((server, each))
-    servers, files = Counter(server for server, _ in pairs), Counter(each for _, each in pairs)
-    return {server: each for server, each in pairs if servers[server] == files[each] == 1}
+                is_own = file.port == port and (ports[port] == 1 or bool(names))
+            if is_own or f"{host}:{port}" in file.names:
+                pairs.append((server, file))
+    servers, files = Counter(server for server, _ in pairs), Counter(description for _, description in pairs)
+    return {server: file for server, file in pairs if servers[server] == files[file] == 1}
 
 
 def _is_same_host(host: str, name: str) -> bool:
@@ -116,7 +117,7 @@ def _numbers(text: str) -> tuple[int, ...]:
 
 def _by_number(topology: Topology, servers: Sequence[str], left: Sequence[Described]) -> dict[str, Described]:
     """Match the replica `rep2` to the host `node-02`."""
-    files = {_numbers(each.macros.get("replica", "")): each for each in left}
+    files = {_numbers(file.macros.get("replica", "")): file for file in left}
     hosts = {_numbers(topology.labels[name].rpartition(":")[0].split(".")[0]): name for name in servers}
     is_complete = len(files) == len(left) and files.keys() == hosts.keys()
     return {name: files[numbers] for numbers, name in hosts.items()} if is_complete else {}
@@ -127,28 +128,28 @@ def _by_shard(
 ) -> dict[str, Described]:
     """Give each shard the files with its {shard}, if it does not matter which of its replicas gets which."""
     everyone = [*matched.values(), *left]
-    values = Counter(each.macros.get("shard", "") for each in everyone)
+    values = Counter(description.macros.get("shard", "") for description in everyone)
     found: dict[str, Described] = {}
     for number, shard in enumerate(topology.shards, start=1):
-        taken = {each.macros.get("shard", "") for each in matched.values()}
+        taken = {description.macros.get("shard", "") for description in matched.values()}
         fitting = [value for value, count in values.items() if count == len(shard.replicas) and value not in taken]
         known = {matched[name].macros.get("shard", "") for name in shard.replicas if name in matched}
         first = min(map(_numbers, values))
         numbered = [value for value in fitting if _numbers(value) == (number - (first == (0,)),)]
         chosen = list(known) or (fitting if len(fitting) == 1 else numbered)
-        files = [each for each in left if [each.macros.get("shard", "")] == chosen]
+        files = [file for file in left if [file.macros.get("shard", "")] == chosen]
         names = [name for name in shard.replicas if name in servers]
         if len(files) != len(names) or not _are_interchangeable(files, everyone, topology):
             return {}
-        found |= dict(zip(names, sorted(files, key=lambda each: sorted(each.macros.items())), strict=True))
+        found |= dict(zip(names, sorted(files, key=lambda file: sorted(file.macros.items())), strict=True))
     return found if len(set(found.values())) == len(left) else {}
 
 
 def _are_interchangeable(files: Sequence[Described], everyone: Sequence[Described], topology: Topology) -> bool:
     """They may differ only in macros that are unique to a server, and so group it with no other."""
-    for name in {name for each in files for name in each.macros} - {"replica"}:
-        if len(values := {each.macros.get(name) for each in files}) > 1:
-            is_unique = len({each.macros.get(name) for each in everyone}) == len(everyone)
+    for name in {name for file in files for name in file.macros} - {"replica"}:
+        if len(values := {file.macros.get(name) for file in files}) > 1:
+            is_unique = len({description.macros.get(name) for description in everyone}) == len(everyone)
             if not is_unique or not values.isdisjoint(topology.clusters):
                 return False
     return True
@@ -158,5 +159,5 @@ def _agrees_with_shards(topology: Topology, found: Mapping[str, Described]) -> b
     """Return whether {shard} is the same within each shard of the main cluster, and differs between them."""
     values = [{found[name].macros.get("shard") for name in shard.replicas} for shard in topology.shards]
     return values == [{None}] * len(values) or (
-        all(len(each) == 1 for each in values) and len(set().union(*values)) == len(values)
+        all(len(of_shard) == 1 for of_shard in values) and len(set().union(*values)) == len(values)
     )

@@ -18,7 +18,7 @@ def read_profiles(users: Element, default_profile: str) -> tuple[UserProfile, di
     Raises BadArguments if the default profile or the user `default` cannot be applied.
     """
     children_of(users)
-    profiles = {each.tag: each for each in children_of(users.find("profiles"))}
+    profiles = {element.tag: element for element in children_of(users.find("profiles"))}
     base = _applied(UserProfile(), default_profile, profiles, ())
     found = {}
     for user in children_of(users.find("users")):
@@ -28,12 +28,12 @@ def read_profiles(users: Element, default_profile: str) -> tuple[UserProfile, di
             if user.tag == DEFAULT_USER:
                 raise
             found[user.tag] = UserProfile(refusal=f"The user {user.tag} cannot connect. {problem.message}")
-    return base, found if any(each != base for each in found.values()) else {}
+    return base, found if any(own != base for own in found.values()) else {}
 
 
 def named_profiles(users: Element) -> dict[str, UserProfile]:
     """Return what `SET profile` applies for each name: the profile with its parents, without the default one."""
-    profiles = {each.tag: each for each in children_of(users.find("profiles"))}
+    profiles = {element.tag: element for element in children_of(users.find("profiles"))}
     found = {}
     for name in profiles:
         try:
@@ -67,8 +67,8 @@ def _applied(profile: UserProfile, name: str, profiles: dict[str, Element], trai
             continue
         try:
             if element.tag == "constraints":
-                for each in children_of(element):
-                    profile = _constrained(profile, each)
+                for constraint in children_of(element):
+                    profile = _constrained(profile, constraint)
             else:
                 profile = replace(profile, settings={**profile.settings, **_setting(element)})
         except ClickHouseError as problem:
@@ -100,7 +100,7 @@ def _constrained(profile: UserProfile, constraint: Element) -> UserProfile:
         elif rule.tag in ("readonly", "const"):
             profile = replace(profile, constant=tuple(sorted({*profile.constant, name})))
         elif rule.tag == "changeable_in_readonly":  # readonly = 1 allows every change here
-            profile = replace(profile, constant=tuple(each for each in profile.constant if each != name))
+            profile = replace(profile, constant=tuple(other for other in profile.constant if other != name))
         else:
             raise BadArguments(f"The constraint <{rule.tag}> of {name} is not supported: remove it")
     return profile

@@ -23,7 +23,7 @@ from replica.protocol.configured import Configured
 from replica.protocol.time_zone import canonical_zone
 from replica.sql_engine.engine import connect
 
-_SERVER_SETTINGS = frozenset(each.name for each in fields(ServerSettings))
+_SERVER_SETTINGS = frozenset(field.name for field in fields(ServerSettings))
 _OF_SERVER = (
     *("background_pool_size", "background_fetches_pool_size", "background_common_pool_size"),
     *("background_merges_mutations_concurrency_ratio", "database_atomic_delay_before_drop_table_sec"),
@@ -72,7 +72,7 @@ _WITHOUT_EFFECT = re.compile(
     |path_to_regions_\w+|kafka\w*|rabbitmq|nats|s3\w*|hdfs\w*|iceberg_\w+|\w+_bridge|odbc\w*|rocksdb|buffer_profile
     |lemmatizers|synonyms_extensions|allow_experimental_(transactions|cluster_discovery)|database_replicated_\w+
     |functions?
-    # The customary names in a file of substitutions, which may lie in config.d
+    # The customary names in a file of substitutions, which may be in config.d
     |clickhouse_remote_servers|clickhouse_compression|zookeeper-servers|networks
     """,
     re.VERBOSE,
@@ -84,9 +84,10 @@ _LARGER_THAN_ANY_TABLE = 10**9
 def read_configured(server: Element, users: Element) -> Configured:
     """Return the settings of one server's merged files. Raises BadArguments, naming what cannot be applied."""
     profile_name = text_at(server, "default_profile", "default")
-    refused = [f"<{each.tag}>" for each in children_of(server) if not _is_covered(each, profile_name)]
+    refused = [f"<{element.tag}>" for element in children_of(server) if not _is_covered(element, profile_name)]
     ddl_profile = text_at(server, "distributed_ddl/profile", profile_name)
-    refused += ["<profile> in <distributed_ddl>"] * (ddl_profile != profile_name)
+    if ddl_profile != profile_name:
+        refused.append("<profile> in <distributed_ddl>")
     if refused:
         raise BadArguments(
             f"The configuration has {', '.join(dict.fromkeys(refused))}, which may affect results and cannot be "
@@ -144,8 +145,10 @@ def _defaults() -> dict[str, str]:
 
 
 def _values(section: Element | None) -> dict[str, str]:
-    types = {name: each.type for name, each in SETTINGS.items()}
-    return {each.tag: as_in_sql(text_of(each), types.get(each.tag, "Bool")) for each in children_of(section)}
+    types = {name: setting.type for name, setting in SETTINGS.items()}
+    return {
+        element.tag: as_in_sql(text_of(element), types.get(element.tag, "Bool")) for element in children_of(section)
+    }
 
 
 def _time_zone(name: str) -> str:

@@ -56,9 +56,10 @@ def with_default_macros_of(known: Topology, given: Topology) -> Topology:
     """Keep the default macros that a cluster directory started with, because its tables may use them."""
     withheld = tuple(name for name in given.configured.withheld_macros if name in known.configured.withheld_macros)
     macros = {server: dict(own) for server, own in given.macros.items()}
-    for server, own in macros.items() if not known.configured.withheld_macros else ():
-        if main := known.macros.get(server, {}).get("cluster"):
-            own.setdefault("cluster", main)
+    if not known.configured.withheld_macros:
+        for server, own in macros.items():
+            if main := known.macros.get(server, {}).get("cluster"):
+                own.setdefault("cluster", main)
     return replace(given, macros=macros, configured=replace(given.configured, withheld_macros=withheld))
 
 
@@ -70,5 +71,5 @@ def has_same_servers(given: Topology, known: Topology) -> bool:
         return {**topology.macros_of(server), **own, "shard": topology.shard_of(server)}
 
     return (given.shards, given.clusters, given.labels) == (known.shards, known.clusters, known.labels) and all(
-        macros(known, each).items() <= macros(given, each).items() for each in known.servers
+        macros(known, server).items() <= macros(given, server).items() for server in known.servers
     )

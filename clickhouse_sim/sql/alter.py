@@ -67,9 +67,9 @@ def parse_definition_change(
     """Return the commands for consecutive actions that change a definition."""
     if len(actions) == 1 and changes_settings(actions[0]):
         return [settings_change(actions[0], *name)]
-    columns = [each["col_decl"] for each in actions if "col_decl" in each]
+    columns = [action["col_decl"] for action in actions if "col_decl" in action]
     apply_column_settings(columns, context)
-    refuse_session_zone(((each["name"], text_at(each, "data_type")) for each in columns), context)
+    refuse_session_zone(((column["name"], text_at(column, "data_type")) for column in columns), context)
     command = AlterTable(*name, tuple(map(to_sql, actions)), validation_settings(context), alter_sync(context))
     unlogged = [each for each in actions if changes_settings(each) or each["command_type"] == "MODIFY_COMMENT"]
     if context.profile.ddl_on_cluster and unlogged and not all(map(is_local, actions)):

@@ -212,7 +212,7 @@ class Dispatcher:
             yield from _fill(definition, servers, insert.options, blocks)
             return
         scope, new = servers.members(), lacking(definition, servers)
-        is_free = len(new) == sum(bool(each.address) for each in scope)
+        is_free = len(new) == sum(bool(member.address) for member in scope)
         can_swap = not definition.must_exist if is_free else definition.or_replace
         if not can_swap or is_temporary(definition) or not isinstance(definition, TableDefinition):
             yield self._command(definition, parsed)

@@ -49,10 +49,9 @@ def without_passwords(sql: str) -> str:
         # No engine takes a credential before its third argument.
         is_argument = (commas or 0) >= 2 and previous == "," and following is not None and following[0] in ",)"
         is_value = is_named and (in_source or (previous == "=" and (hides_rest or secret_depth)))
-        if ((is_argument or is_value) and _NAME.match(word)) or (
-            (is_string or token["parameter"] or (is_named and (word.isdigit() or word[0] == '"')))
-            and (is_named or hides_rest or secret_depth)
-        ):
+        is_literal = is_string or token["parameter"] or (is_named and (word.isdigit() or word[0] == '"'))
+        hides_literal = is_named or hides_rest or secret_depth
+        if (is_literal and hides_literal) or ((is_argument or is_value) and _NAME.match(word)):
             pieces += [sql[position : token.start()], f"'{HIDDEN}'"]
             position = token.end()
         elif is_string and ("@" in word or "=" in word):

@@ -80,7 +80,9 @@ def checked_changes(settings: Mapping[str, str]) -> dict[str, str]:
 
 def check_inner_settings(tree: Node, context: Context) -> None:
     """Check every SETTINGS clause of a statement against the constraints. Raises as `check_constraints`."""
-    for node in walk(tree) if context.profile.of_user.has_constraints else ():
+    if not context.profile.of_user.has_constraints:
+        return
+    for node in walk(tree):
         if node["type"] == "SetQuery" and node is not tree:
             _check_changes(settings_of(node), context)
 

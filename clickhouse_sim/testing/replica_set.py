@@ -238,7 +238,7 @@ class HostServers:
         running, topology = self.replicas.running, self.replicas.topology
         native = self.replicas.native_address
         return [
-            Member(name, f"{LOOPBACK}:0" * (name in running), topology.shard_of(name), partial(native, name))
+            Member(name, f"{LOOPBACK}:0" if name in running else "", topology.shard_of(name), partial(native, name))
             for name in self.replicas.names
         ]
 

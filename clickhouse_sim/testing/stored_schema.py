@@ -89,7 +89,7 @@ def _is_storable(step: Statement) -> bool:
 
 def _view_sources(step: Statement) -> Sequence[tuple[str, str]]:
     if isinstance(step, DerivedCreate) and step.tree.get("is_materialized_view"):
-        return [(each.database, each.table) for each in table_references(step.tree["select"], step.context.database)]
+        return [(name.database, name.table) for name in table_references(step.tree["select"], step.context.database)]
     return [(step.source_database, step.source_table)] if isinstance(step, CreateView | ModifyQuery) else []
 
 

@@ -30,7 +30,7 @@ _RETRIED = (
     *(KeeperException, Unfinished, NotALeader, TableIsReadOnly, CannotAssignAlter),
     *(TooManySimultaneousQueries, MemoryLimitExceeded, StdException),
 )
-RETRIED_CODES = frozenset((*(each.code for each in _RETRIED), _CANNOT_ALLOCATE_MEMORY))
+RETRIED_CODES = frozenset((*(error.code for error in _RETRIED), _CANNOT_ALLOCATE_MEMORY))
 _LONGEST_SECONDS = 3600
 READ_ONLY_SECONDS = 60  # a table is read-only for a while after each start and each new session
 _PAUSE_SECONDS = 0.25

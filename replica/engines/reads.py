@@ -136,7 +136,7 @@ class Reads:
 
 def _converted(rows: pa.Table, names: list[str], held: TableSchema, shown: TableSchema) -> pa.Table:
     for name in names:
-        old, new = (TableSchema((Column(name, each.column(name).type),)) for each in (held, shown))
+        old, new = (TableSchema((Column(name, schema.column(name).type),)) for schema in (held, shown))
         column = converted(rows.select([name]), old, new, [name])
         rows = rows.set_column(rows.column_names.index(name), column.field(0), column.column(0))
     return rows

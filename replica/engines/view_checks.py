@@ -65,7 +65,7 @@ async def checked(definition: Dependent, views: Views, workers: Workers) -> Depe
 async def check_lookups(definition: Definition, views: Views, workers: Workers) -> None:
     """Try the defaults that read a dictionary or a Join table, without loading it. Raises ClickHouseError."""
     columns = () if isinstance(definition, CreateAlias) else definition.columns
-    if not (reading := [each.name for each in columns if looked_up_by(each.default or "")]):
+    if not (reading := [column.name for column in columns if looked_up_by(column.default or "")]):
         return
     schema = TableSchema.from_definitions(columns)
     others = {name: views.empty_snapshot(name) for name in looked_up(schema) if views.find(name)}

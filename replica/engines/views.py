@@ -119,7 +119,7 @@ class Views:
 
     def materialized(self) -> list[CreateView]:
         """Return the materialized views, including those that could not be loaded."""
-        return [each for each in (*self, *self.unloaded()) if isinstance(each, CreateView)]
+        return [view for view in (*self, *self.unloaded()) if isinstance(view, CreateView)]
 
     def fed_by(self, source: Name) -> list[CreateView]:
         """Return the materialized views that an insert into a name triggers."""

@@ -139,7 +139,7 @@ class Writes:
         joined: dict[Name, Snapshot] = {}
         while True:  # until a pass needs no reads, so that the route is that of one moment
             read = looked_up(self._views.storage_schema(name, options))
-            wanted = [each for each in read if each not in joined]
+            wanted = [other for other in read if other not in joined]
             dependents = tuple(self._behind(name, (), (".".join(name),), joined, wanted, options))
             if not wanted:
                 route = Route(dependents, lookups=lookups_in(self._views.engine, joined) if read else None)

@@ -74,8 +74,8 @@ def with_columns(
                 block = block.append_column(each.column.name, _default_values(block, each.column, each.expression))
         if batch:
             computed = _engine_values(block, schema, batch, settings, present, lookups)
-            for each, values in zip(batch, computed, strict=True):
-                block = block.append_column(each.column.name, values)
+            for default, values in zip(batch, computed, strict=True):
+                block = block.append_column(default.column.name, values)
     return block
 
 
@@ -85,8 +85,10 @@ def check_defaults(schema: TableSchema) -> TableSchema:
     # Casts of other columns are not tried: stored tables may have one that fails only when an INSERT needs it.
     _stages(schema, frozenset(), schema.names)
     defaults = [_default(column, schema) for column in schema.columns]
-    constants = [each.column for each in defaults if each.expression and not each.needs]
-    with_columns(_ONE_ROW, schema, tuple(each.name for each in constants if not looked_up_by(each.default or "")))
+    constants = [default.column for default in defaults if default.expression and not default.needs]
+    with_columns(
+        _ONE_ROW, schema, tuple(column.name for column in constants if not looked_up_by(column.default or ""))
+    )
     return replace(schema, columns=tuple(each.column for each in defaults))
 
 
@@ -143,7 +145,7 @@ def _engine_values(
     inputs = block.select(sorted({name for each in batch for name in each.needs}))
     computed = [name for name in inputs.column_names if name not in present and schema.column(name).default]
     try:
-        return evaluate_in_engine([each.column for each in batch], inputs, schema, settings, computed, lookups)
+        return evaluate_in_engine([default.column for default in batch], inputs, schema, settings, computed, lookups)
     except ClickHouseError as problem:
         names = " or ".join(repr(each.column.name) for each in batch)
         raise type(problem)(f"{problem.message}: in the default of column {names}") from None

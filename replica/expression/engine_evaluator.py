@@ -74,7 +74,8 @@ def _names(expression: str) -> tuple[_Name, ...]:
 
 def _name(call: Node) -> _Name:
     texts = [
-        each["name"] if each["type"] == "Identifier" else string_of(each) for each in children(call, "arguments")
+        argument["name"] if argument["type"] == "Identifier" else string_of(argument)
+        for argument in children(call, "arguments")
     ]
     database, _, table = (next(iter(texts), None) or "").partition(".")
     if not table:
@@ -159,7 +160,7 @@ def evaluate_in_engine(
     )
     inputs = _inputs(schema, frozenset(block.column_names))
     rows = pa.table([*block.columns, pa.repeat(_ROW.type.default, block.num_rows)], [*block.column_names, _ROW.name])
-    reading = next((each.default for each in wanted if looked_up_by(each.default or "")), None)
+    reading = next((column.default for column in wanted if looked_up_by(column.default or "")), None)
     if not (settings or reading) and (values := _in_one_query(select, rows, inputs, results)):
         return list(values.columns)
     source = BLOCK

@@ -177,7 +177,7 @@ class MergeAssigner:
         assigned: list[Assigned] = []
         for partition, choose in choices(self._state, asked):
             # ClickHouse skips the remaining partitions after a failure, so it waits in vain only once.
-            may_wait = all(each.new_part for each in assigned)
+            may_wait = all(earlier.new_part for earlier in assigned)
             assigned.append(await self._assign_one(partition, choose, asked, may_wait))
         return assigned
 
@@ -190,12 +190,8 @@ class MergeAssigner:
             async with self._one_at_a_time:
                 had_entries = len(self._state.queue) > 0
                 assignment, outcome = await self._assign(choose, asked)
-            if (
-                assignment is Assignment.NOTHING
-                and may_wait
-                and tries_left
-                and (had_entries or len(self._state.queue))
-            ):
+            is_queue_busy = had_entries or len(self._state.queue) > 0
+            if assignment is Assignment.NOTHING and is_queue_busy and may_wait and tries_left:
                 await self._wait_for_queue(asked)
             elif assignment is not Assignment.RETRY:
                 break

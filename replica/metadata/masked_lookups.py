@@ -15,7 +15,7 @@ class MaskedLookups:
 
     def __init__(self, create: Node) -> None:
         self._defaults: dict[str, tuple[Node, str, list[str]]] = {}
-        names = {each["name"] for each in _columns(create)}
+        names = {column["name"] for column in _columns(create)}
         for column in _columns(create):
             default = column.get("default_expression")
             if not default or column["default_specifier"] == "ALIAS" or not any(map(is_lookup, walk(default))):
@@ -31,7 +31,9 @@ class MaskedLookups:
 
     def restore(self, create: Node, *, is_altered: bool) -> None:
         """Put the defaults back. Raises NotImplementedInModel if stored rows could now need one computed."""
-        for column in _columns(create) if self._defaults else ():
+        if not self._defaults:
+            return
+        for column in _columns(create):
             nodes = list(walk(column.get("default_expression") or {"type": ""}))
             if mark := next((text for text in map(string_of, nodes) if text in self._defaults), None):
                 default, data_type, read = self._defaults[mark]

@@ -62,12 +62,13 @@ class Configured:
     def from_record(cls, record: Any) -> Configured:
         """Return the value whose `asdict` went through JSON. Raises TypeError and AttributeError."""
         parsed: dict[str, Any] = {
-            key: {name: _profile(each) for name, each in record.get(key, {}).items()} for key in ("users", "profiles")
+            key: {name: _profile(profile) for name, profile in record.get(key, {}).items()}
+            for key in ("users", "profiles")
         }
         parsed["profile"] = _profile(record.get("profile", {}))
         parsed["withheld_macros"] = tuple(record.get("withheld_macros", ()))
         configured = cls(**{**record, **parsed})
-        _require_text(*(getattr(configured, each.name) for each in fields(cls) if each.name not in parsed))
+        _require_text(*(getattr(configured, member.name) for member in fields(cls) if member.name not in parsed))
         return configured
 
     def profile_of(self, login: str) -> UserProfile:
@@ -86,5 +87,5 @@ def _profile(record: Any) -> UserProfile:
 
 
 def _require_text(*values: Any) -> None:
-    if not all(isinstance(each, str) or all(isinstance(text, str) for text in each.values()) for each in values):
+    if not all(isinstance(value, str) or all(isinstance(text, str) for text in value.values()) for value in values):
         raise TypeError

@@ -104,7 +104,7 @@ def _held(state: TableState, part: PartName, unregistered: Collection[PartName])
     active = state.store.active_containing(part)
     if active is not None and active.name not in unregistered:
         return active.name
-    pre_active = (each.name for each in state.store.parts() if each.state is PartState.PRE_ACTIVE)
+    pre_active = (stored.name for stored in state.store.parts() if stored.state is PartState.PRE_ACTIVE)
     return next((name for name in pre_active if name.contains(part) and name not in unregistered), None)
 
 

@@ -199,7 +199,7 @@ async def execute_command(server: Components, command: Command) -> list[dict[str
         case ReplacePartition():
             warnings = await check_source(server.registry.table(command.database, command.table).state, command)
             await _alter_partition(server, command)
-            return [{"warning": each} for each in warnings]
+            return [{"warning": warning} for warning in warnings]
         case _ if isinstance(command, PartitionCommand):
             await _alter_partition(server, command)
             return []

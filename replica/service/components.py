@@ -69,4 +69,4 @@ class Components:
 
     def stored_tables(self) -> list[StoredTable]:
         """Return the state of each table that has parts."""
-        return [each.state for _, each in sorted(self.registry.tables.items())]
+        return [table.state for _, table in sorted(self.registry.tables.items())]

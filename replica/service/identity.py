@@ -51,7 +51,7 @@ class ServerConfig:
     def require_confirmed_macros(self, table: CreateTable) -> None:
         """Raise BadArguments if a macro that is known for one server only would decide which servers are replicas.
 
-        Next to a macro that tells the shards or the replicas apart, its value decides nothing.
+        Its value does not matter next to a macro that distinguishes the shards or the replicas.
         """
         topology = self.topology()
         has_shards = len(set(map(topology.shard_of, topology.servers))) > 1
@@ -62,7 +62,7 @@ class ServerConfig:
         ):
             spelled = expanded_where_known(text, self.names.macros)
             if matters and f"{{{own}}}" not in spelled:
-                for name in (each for each in unconfirmed if f"{{{each}}}" in spelled):
+                for name in (macro for macro in unconfirmed if f"{{{macro}}}" in spelled):
                     raise BadArguments(
                         f"The configuration has the macro {name} of one server only, and {text!r} depends on whether "
                         f"the others share it. Give each server's macros, or add --macro {name}={{{own}}} if it "

@@ -91,12 +91,12 @@ class TableRegistry:
 
     def check_no_dependents(self, names: list[Name]) -> None:
         """Raise HAVE_DEPENDENT_OBJECTS if a dictionary or a default outside the names reads one of them."""
-        for name in (each for each in self.views.names() if each not in names):
+        for name in (other for other in self.views.names() if other not in names):
             if isinstance(table := self.memory.get(name), Dictionary):
                 read, kind = list(table.definition.joined), "dictionary"
             else:
                 read, kind = looked_up(self.views.schema(name)) if self._has_defaults(name) else [], "table"
-            if needed := [each for each in read if each in names]:
+            if needed := [source for source in read if source in names]:
                 raise error_class(630, "HAVE_DEPENDENT_OBJECTS")(
                     f"Cannot drop or rename {'.'.join(needed[0])}, because some tables depend on it: "
                     f"{'.'.join(name)}. Drop that {kind} first"

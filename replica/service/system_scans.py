@@ -16,9 +16,9 @@ from replica.system_tables.partition_values import load_partition_values
 async def scan_system(server: Components, table: str, columns: list[str] | None, paths: Sequence[str]) -> pa.Table:
     """Return the rows of `system.<table>`. See `Server.scan`."""
     await server.started.wait()
-    if "partition" in (columns or [each.name for each in system_table(table).columns.columns]):
-        for _, each in sorted(server.registry.tables.items()):
-            await load_partition_values(each.state)
+    if "partition" in (columns or [column.name for column in system_table(table).columns.columns]):
+        for _, stored in sorted(server.registry.tables.items()):
+            await load_partition_values(stored.state)
     rows = await scan_system_table(table, replace(_asked(server, paths), columns=columns))
     return rows if columns is None else rows.select(columns)
 
@@ -26,9 +26,9 @@ async def scan_system(server: Components, table: str, columns: list[str] | None,
 def _asked(server: Components, paths: Sequence[str]) -> Asked:
     assert server.share is not None
     states = server.stored_tables()
-    shown = [server.registry.shown((each.database, each.table)) for each in server.views]
+    shown = [server.registry.shown((view.database, view.table)) for view in server.views]
     dependents = [
-        (each, server.views.columns((each.database, each.table))) for each in shown if isinstance(each, Dependent)
+        (view, server.views.columns((view.database, view.table))) for view in shown if isinstance(view, Dependent)
     ]
     return Asked(
         server.config.name,
@@ -43,13 +43,13 @@ def _asked(server: Components, paths: Sequence[str]) -> Asked:
         memory=list(server.registry.memory.values()),
         refreshes=list(server.refreshes.tasks.values()),
         modified=server.note_definitions(),
-        databases=[each for _, each in sorted(server.registry.databases.items())],
+        databases=[database for _, database in sorted(server.registry.databases.items())],
         system_tables=SYSTEM_TABLES,
         queries=server.queries,
         view_links=server.views.links,
-        distributed=[each for _, each in sorted(server.views.distributed.items())],
+        distributed=[table for _, table in sorted(server.views.distributed.items())],
         detached=[
-            (each, name in server.registry.permanently_detached)
-            for name, each in sorted(server.registry.detached.items())
+            (definition, name in server.registry.permanently_detached)
+            for name, definition in sorted(server.registry.detached.items())
         ],
     )

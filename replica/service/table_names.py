@@ -153,8 +153,8 @@ class TableNames:
     def _check_no_cycle(self, name: Name, origins: Mapping[Name, Name]) -> None:
         """ClickHouse: DatabaseCatalog.cpp, `checkTableCanBeRenamedWithNoCyclicDependencies`."""
         reached = [name]
-        for each in reached:
-            referenced = _referenced(self._views.stored(origins[each])) if each in origins else []
+        for current in reached:
+            referenced = _referenced(self._views.stored(origins[current])) if current in origins else []
             if name in referenced:
                 raise error_class(269, "INFINITE_LOOP")(
                     f"Under the name {'.'.join(name)}, {'.'.join(origins[name])} would depend on itself: "
@@ -192,8 +192,8 @@ class TableNames:
         memory = dict(self._registry.memory)
         self._registry.names_are_stable.clear()
         try:
-            detached = [each for each in self._registry.detached.values() if isinstance(each, CreateView)]
-            for step in (each for each in steps if not each.exchange):
+            detached = [view for view in self._registry.detached.values() if isinstance(view, CreateView)]
+            for step in (rename for rename in steps if not rename.exchange):
                 self._views.links.rename_table(*_names(step), (*self._views.materialized(), *detached))
             for old in moves:
                 await self._lifecycle.stop(old, "being renamed")

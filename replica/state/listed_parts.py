@@ -57,7 +57,7 @@ async def scan_listed(
 
 
 def _variant(table: StoredTable, part: StoredPart, settings: Settings) -> str:
-    """Return what tells apart the reads of a part that lacks columns with defaults.
+    """Return the suffix that distinguishes the reads of a part that lacks columns with defaults.
 
     `?` and the settings stay in the key of a scan. A space and a new number follow for defaults such as now().
     """
@@ -65,8 +65,8 @@ def _variant(table: StoredTable, part: StoredPart, settings: Settings) -> str:
     if part.metadata_version == table.definition.metadata_version:
         return ""
     stored = _stored_columns(part.checksums)
-    defaults = [each.default for each in schema.stored.columns if each.default and each.name not in stored]
-    is_stable = all(compile_expression(each, schema).deterministic for each in defaults)
+    defaults = [column.default for column in schema.stored.columns if column.default and column.name not in stored]
+    is_stable = all(compile_expression(default, schema).deterministic for default in defaults)
     return (f"?{urlencode(settings)}" if defaults and settings else "") + ("" if is_stable else f" {next(_reads)}")
 
 

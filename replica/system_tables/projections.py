@@ -38,11 +38,11 @@ def _described(text: str) -> Row:
         key = children(order, "arguments") if (order["type"], order.get("name")) == ("Function", "tuple") else [order]
     else:
         key = children(query, "group_by")
-    aliases = {each["alias"]: each for each in children(query, "select") if "alias" in each}
+    aliases = {column["alias"]: column for column in children(query, "select") if "alias" in column}
     return {
         "name": projection["name"],
         "type": "Normal" if "index" in projection or "order_by" in query else "Aggregate",
-        "sorting_key": [_column_name(aliases.get(each.get("name"), each)) for each in key],
+        "sorting_key": [_column_name(aliases.get(element.get("name"), element)) for element in key],
         "query": to_sql(query or projection["index"]),
         "settings": list(settings_of(projection.get("with_settings")).items()),
     }

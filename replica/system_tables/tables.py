@@ -61,7 +61,7 @@ async def _rows(asked: Asked) -> list[Row]:
     ]
     loaded = {(each.database, each.name) for each in asked.tables}
     rows += [_unloaded(each.definition) for name, each in asked.share.failed.items() if name not in loaded]
-    views = [(each, asked.view_links.of(each)) for each, _ in asked.dependents if isinstance(each, CreateView)]
+    views = [(view, asked.view_links.of(view)) for view, _ in asked.dependents if isinstance(view, CreateView)]
     rows = _completed(rows, asked)
     rows += [
         {"database": "system", "name": name, "table": name, "engine": system_engine(name)}

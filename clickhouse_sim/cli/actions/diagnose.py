@@ -104,7 +104,7 @@ def show_why(table: str | None, question: Question, stuck_after: float, origin: 
     if diagnosis.has_ddl or diagnosis.send_queues:  # then it is no fault that there are no tables
         unread = [note for note in unread if note in {each.evidence for each in findings}]
     unread += (each.evidence for each in diagnosis.ddl_problems if each.kind == "unreadable")
-    unread += (each.evidence for each in gaps(diagnosis.snapshot, diagnosis.tables))
+    unread += (gap.evidence for gap in gaps(diagnosis.snapshot, diagnosis.tables))
     unread += unregistered_notes(diagnosis.snapshot, diagnosis.tables, question.replica)
     notes = [*unread, *_whereabouts(diagnosis.tables, question)]
     if explanations:

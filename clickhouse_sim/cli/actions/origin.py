@@ -85,7 +85,7 @@ class Origin:
             require_tables(table, snapshot.tables, snapshot.unsearched)
         if self.is_local and detail is Detail.EVERYTHING:
             cluster = Cluster(ClusterFolder(self.folder))
-            snapshot.servers = [_with_verified_copies(cluster, snapshot, each) for each in snapshot.servers]
+            snapshot.servers = [_with_verified_copies(cluster, snapshot, report) for report in snapshot.servers]
         return snapshot
 
     @cached_property
@@ -134,7 +134,7 @@ def _stored_tables(root: Path) -> list[Row]:
         stem = root / "metadata" / folder.relative_to(root / "data")
         with suppress(OSError):
             if Path(f"{stem}.json").exists() and not Path(f"{stem}.detached").exists():
-                parts = sorted(each.name for each in folder.iterdir() if PartName.try_parse(each.name))
+                parts = sorted(path.name for path in folder.iterdir() if PartName.try_parse(path.name))
                 tables.append(
                     {"database": unquote(folder.parent.name), "table": unquote(folder.name), "parts": parts}
                 )

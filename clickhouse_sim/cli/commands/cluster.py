@@ -163,6 +163,8 @@ def _layout_lines(settings: Settings) -> list[str]:
 
 
 def _configured_lines(settings: Settings) -> list[str]:
+    if not settings.topology.labels:
+        return []
     configured = settings.topology.configured
     profile = configured.profile_of("default")
     applied = {
@@ -177,7 +179,7 @@ def _configured_lines(settings: Settings) -> list[str]:
     return [
         f"{title}: {', '.join(f'{name}={value}' if name else value for name, value in values.items())}"
         for title, values in applied.items()
-        if values and settings.topology.labels
+        if values
     ]
 
 

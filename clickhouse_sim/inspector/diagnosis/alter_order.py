@@ -9,11 +9,7 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from clickhouse_sim.inspector.diagnosis.causes import (
-    Cause,
-    Follow,
-    Verdict,
-)
+from clickhouse_sim.inspector.diagnosis.causes import Cause, Follow, Verdict
 from clickhouse_sim.inspector.diagnosis.mutations import MutationProgress
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue
 from clickhouse_sim.inspector.model.table import Mutation, Replica, Table
@@ -63,12 +59,12 @@ class AlterOrder:
         version = int(found[1] or found[2])
         if version in self.queues[replica].alters:
             return self.behind(replica, self.queues[replica].alters[version])
-        for mutation in self.mutations[replica].unfinished if found[1] else ():
-            if mutation.entry.alter_version == version:
+        for mutation in self.mutations[replica].unfinished:
+            if found[1] and mutation.entry.alter_version == version:
                 return self.mutation_cause(replica, mutation).through(f"waits for mutation {mutation.id}")
         if replica.metadata_version is None or version > replica.metadata_version:
             return None
-        # The server repeats an old reason until it looks at the entry again.
+        # The server repeats an old reason until it checks the entry again.
         paths = (f"replicas/{replica.name}/metadata_version", f"replicas/{replica.name}/mutation_pointer", "metadata")
         is_settled = all(self._is_old(path) for path in paths)
         root = f"{reported.root} ALTER {version} is finished: it is in no queue and has no unfinished mutation."

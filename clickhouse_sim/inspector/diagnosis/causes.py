@@ -59,28 +59,28 @@ class Cause:
     part: PartName | None = None  # set by `needing`
 
     @property
-    def each(self) -> tuple[Cause, ...]:
+    def separated(self) -> tuple[Cause, ...]:
         """This cause and its `others`, as separate causes."""
         return (replace(self, others=()), *self.others) if self.others else (self,)
 
     @property
     def summary(self) -> tuple[tuple[str, str, Verdict], ...]:
         """Equal for causes that are reported together."""
-        return tuple((each.kind, each.replica, each.verdict) for each in (self, *self.others))
+        return tuple((cause.kind, cause.replica, cause.verdict) for cause in (self, *self.others))
 
     def together_with(self, causes: Iterable[Cause | None]) -> Cause:
         """Add those of `causes` that are stuck, once for each kind and replica."""
-        found = {(each.kind, each.replica): each for each in self.each}
-        for each in (each for cause in causes if cause for each in cause.each):
-            if each.verdict is Verdict.STUCK:
-                found.setdefault((each.kind, each.replica), each)
+        found = {(own.kind, own.replica): own for own in self.separated}
+        for other in (single for cause in causes if cause for single in cause.separated):
+            if other.verdict is Verdict.STUCK:
+                found.setdefault((other.kind, other.replica), other)
         return replace(self, others=tuple(found.values())[1:]) if len(found) > 1 else self
 
     def through(self, clause: str) -> Cause:
         rest = self.chain
         if len(rest) >= _LONGEST_CHAIN:
             rest = ("leads through other entries to one", rest[-1])
-        others = tuple(each.through(clause) for each in self.others)
+        others = tuple(cause.through(clause) for cause in self.others)
         return replace(self, chain=(clause, *rest), depth=self.depth + 1, others=others)
 
     def needing(self, part: PartName) -> Cause:

@@ -49,21 +49,25 @@ def gaps(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
 
 def _unlisted(snapshot: Snapshot, tables: list[Table]) -> Iterator[Finding]:
     """Report active replicas that their server does not list. It shows a user only the tables granted to it."""
-    placed = [(table, each, host) for table in tables for each in table.replicas if (host := table.host(each))]
-    servers = {(host.host, host.port): each.server.server for _, each, host in placed if each.server}
-    for report in (each for each in snapshot.servers if each.rows and each.name not in servers.values()):
+    placed = [
+        (table, replica, host) for table in tables for replica in table.replicas if (host := table.host(replica))
+    ]
+    servers = {(host.host, host.port): replica.server.server for _, replica, host in placed if replica.server}
+    for report in (server for server in snapshot.servers if server.rows and server.name not in servers.values()):
         # A server with replicas of other names only shares the machine.
         names = {row["replica_name"] for row in report.rows.get("replicas", ())}
         with suppress(ValueError):
             machine = urlsplit(report.name).hostname
-            own = {(host.host, host.port): each.name for _, each, host in placed if host.host == machine}
+            own = {(host.host, host.port): replica.name for _, replica, host in placed if host.host == machine}
             if len(own) == 1 and (not names or names & set(own.values())):
                 servers.setdefault(min(own), report.name)
-    for table, each, host in placed:
-        is_steady = each.is_active and "" not in table.changed(each)
-        if is_steady and not each.server and (server := servers.get((host.host, host.port))):
-            evidence = f"{each.name} is active, but system.replicas on its server, {server}, does not list the table."
-            yield finding(Severity.UNKNOWN, "table-not-listed", table, each.name, evidence)
+    for table, replica, host in placed:
+        is_steady = replica.is_active and "" not in table.changed(replica)
+        if is_steady and not replica.server and (server := servers.get((host.host, host.port))):
+            evidence = (
+                f"{replica.name} is active, but system.replicas on its server, {server}, does not list the table."
+            )
+            yield finding(Severity.UNKNOWN, "table-not-listed", table, replica.name, evidence)
 
 
 def unchecked(snapshot: Snapshot) -> list[str]:
@@ -83,10 +87,10 @@ def unchecked(snapshot: Snapshot) -> list[str]:
         phrases += [f"{listed(absent)}, which the file does not record"] * bool(absent)
     if unread := [each.name for each in snapshot.servers if each.rows and "distribution_queue" not in each.rows]:
         phrases.append(f"the send queues of {listed(unread)}")
-    for each in snapshot.servers:
-        if names := [f"system.{name}" for name in each.unread if name not in _NEEDED]:
-            phrases.append(f"{listed(names)} on {each.name}")
-    if unread := [each.name for each in snapshot.servers if each.rows and "parts" not in each.rows]:
+    for server in snapshot.servers:
+        if names := [f"system.{name}" for name in server.unread if name not in _NEEDED]:
+            phrases.append(f"{listed(names)} on {server.name}")
+    if unread := [server.name for server in snapshot.servers if server.rows and "parts" not in server.rows]:
         phrases.append(f"the parts on the disks of {listed(unread)}")
     selected = {each.table_name for each in send_queues(snapshot)}
     waiting = {

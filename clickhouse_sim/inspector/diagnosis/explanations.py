@@ -66,8 +66,8 @@ def explain(waits: Waits, question: Question = _EVERYTHING) -> list[Explanation]
     for replica in waits.table.replicas:
         if question.replica in (None, replica.name):
             for subject, cause in _waits(waits, replica, question):
-                for each in cause.each:
-                    groups[replica, each.kind, each.replica].append((subject, each))
+                for single in cause.separated:
+                    groups[replica, single.kind, single.replica].append((subject, single))
     found = (_explanation(waits.table, replica, group) for (replica, _, _), group in groups.items())
     return sorted(found, key=lambda each: each.verdict.rank)
 

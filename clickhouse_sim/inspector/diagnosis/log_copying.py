@@ -4,11 +4,7 @@ from __future__ import annotations
 
 import re
 
-from clickhouse_sim.inspector.diagnosis.causes import (
-    Cause,
-    Verdict,
-    stuck_if,
-)
+from clickhouse_sim.inspector.diagnosis.causes import Cause, Verdict, stuck_if
 from clickhouse_sim.inspector.model.table import Replica, Table
 from replica.protocol.log_entry import EntryType
 
@@ -45,10 +41,10 @@ def _too_new(table: Table, replica: Replica) -> str:
     """Name an entry that a release without metadata_version cannot parse. Such a server only logs the error."""
     if replica.metadata_version is not None or not replica.is_complete:
         return ""
-    for each in replica.uncopied[:_LOG_BATCH]:
-        found = _FORMAT_VERSION.match(table.node(f"log/{each.znode}").text)
+    for entry in replica.uncopied[:_LOG_BATCH]:
+        found = _FORMAT_VERSION.match(table.node(f"log/{entry.znode}").text)
         if found and int(found[1]) > _OLD_FORMAT_VERSION:
-            return f"{each.znode} has format version {found[1]}, and its release reads only {_OLD_FORMAT_VERSION}."
-        if each.type in (EntryType.ALTER_METADATA, EntryType.SYNC_PINNED_PART_UUIDS):
-            return f"{each.znode} has the type {each.type}, which its release does not know."
+            return f"{entry.znode} has format version {found[1]}, and its release reads only {_OLD_FORMAT_VERSION}."
+        if entry.type in (EntryType.ALTER_METADATA, EntryType.SYNC_PINNED_PART_UUIDS):
+            return f"{entry.znode} has the type {entry.type}, which its release does not know."
     return ""

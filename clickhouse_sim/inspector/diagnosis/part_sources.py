@@ -6,21 +6,11 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
-from clickhouse_sim.inspector.diagnosis.causes import (
-    Cause,
-    Follow,
-    is_late,
-    stuck_if,
-    unavailable,
-    worst,
-)
+from clickhouse_sim.inspector.diagnosis.causes import Cause, Follow, is_late, stuck_if, unavailable, worst
 from clickhouse_sim.inspector.diagnosis.disks import Disk, absent_cause
 from clickhouse_sim.inspector.diagnosis.missing_parts import dropped_cause, from_sources, reattaching
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import RebuiltQueue
-from clickhouse_sim.inspector.diagnosis.server_reasons import (
-    STUCK_TRIES,
-    lacks_source,
-)
+from clickhouse_sim.inspector.diagnosis.server_reasons import STUCK_TRIES, lacks_source
 from clickhouse_sim.inspector.diagnosis.wording import label, listed
 from clickhouse_sim.inspector.model.entries import DecodedEntry
 from clickhouse_sim.inspector.model.table import Replica, Table
@@ -58,7 +48,7 @@ class PartSources:
             if source in self.disks[replica].absent
         ]
         if self.active_holders(result):  # the replica can fetch the result instead
-            causes = [each for cause in causes for each in cause.each if each.kind not in DATA_IS_MISSING]
+            causes = [single for cause in causes for single in cause.separated if single.kind not in DATA_IS_MISSING]
         return worst(causes) if causes else None
 
     def _missing_source(self, replica: Replica, source: PartName) -> Cause | None:
@@ -66,10 +56,10 @@ class PartSources:
         if producer is None:
             return self.missing_part(replica, source)
         cause, clause = self.cause(replica, producer), f"needs part {source} from {label(producer)}"
-        # A fetch that lacks its part says so already.
+        # The cause of a fetch that lacks its part already names that part.
         first, *others = (
-            replace(each, depth=2) if each.depth == 1 and each.part == source else each.through(clause)
-            for each in cause.each
+            replace(single, depth=2) if single.depth == 1 and single.part == source else single.through(clause)
+            for single in cause.separated
         )
         return first.together_with(others)
 
@@ -77,7 +67,7 @@ class PartSources:
         """Return why the part cannot be fetched."""
         if self.active_holders(part):
             return None
-        if holder := next((each for each in self.table.holders(part) if each.is_active), None):
+        if holder := next((other for other in self.table.holders(part) if other.is_active), None):
             return absent_cause(self.table, self.disks, holder, part).needing(part)
         for other, queue in self.queues.items():
             if (
@@ -155,7 +145,7 @@ class PartSources:
             return None
         active = self.active_holders(entry.new_part)
         holders = [
-            each.name for each in self.table.replicas if entry.new_part in each.registered and each.name in active
+            other.name for other in self.table.replicas if entry.new_part in other.registered and other.name in active
         ]
         if not holders or replica.name in holders:
             return None

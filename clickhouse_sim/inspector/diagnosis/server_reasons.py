@@ -68,7 +68,7 @@ def latest_reason(row: Row) -> tuple[str, bool]:
 
 
 def lacks_source(cause: Cause) -> bool:
-    """Whether the server says that it found no replica to fetch from."""
+    """Return whether the server reports that it found no replica to fetch from."""
     return NO_SOURCE in cause.server_text
 
 
@@ -106,7 +106,7 @@ def reported_cause(replica: str, entry_type: str, row: Row, is_overdue: bool) ->
 
 
 def with_age(table: Table, entry: DecodedEntry, row: Row, cause: Cause, stuck_after: float) -> Cause:
-    """Say so if the server has not looked at the entry for long. A stopped queue leaves the last reason in place."""
+    """Add the age of a reason that the server has not renewed for long. A stopped queue keeps its last reason."""
     seconds = _seconds_since(table, entry, max(row["last_postpone_time"], row["last_attempt_time"]))
     if row["is_currently_executing"] or seconds < stuck_after or own_failure(row):
         return cause

@@ -98,9 +98,9 @@ class Waits:
         if alter := self.queues[replica].alters.get(mutation.entry.alter_version):
             entries.append(alter)
         if entries:
-            distinct = {self.cause(replica, each).summary: each for each in reversed(entries)}
+            distinct = {self.cause(replica, entry).summary: entry for entry in reversed(entries)}
             blockers = [min(entries, key=rank), *distinct.values()]
-            return worst([self._behind(replica, each) for each in blockers])
+            return worst([self._behind(replica, blocker) for blocker in blockers])
         numbers = mutation.entry.block_numbers
         absent = (
             each for each in self.disks[replica].absent if each.data_version < numbers.get(each.partition_id, -1)
@@ -150,11 +150,13 @@ class Waits:
             return []  # it will not execute the entry
         if self.unavailable[replica]:  # its server's rows are outdated, and ATTACH_PART may find its part locally
             missing = self._unless_dropped(replica, decoded, entry, self._missing_parts(replica, decoded, entry))
-            causes = missing.each if missing and entry.type is not EntryType.ATTACH_PART else ()
-            return [each for each in causes if each.kind in _NO_HOLDER]
+            causes = missing.separated if missing and entry.type is not EntryType.ATTACH_PART else ()
+            return [cause for cause in causes if cause.kind in _NO_HOLDER]
         reported = self.reported(replica, decoded)
         own = reported if reported and reported.kind in _INDEPENDENT else None
-        derived = (each for each in self._dependencies(replica, decoded, entry) if each and each.kind not in _VOIDING)
+        derived = (
+            cause for cause in self._dependencies(replica, decoded, entry) if cause and cause.kind not in _VOIDING
+        )
         return [*derived, own, self._stop_of(replica, decoded)]
 
     def _misdirected(self, entry: LogEntry) -> Cause | None:
@@ -210,7 +212,7 @@ class Waits:
 
     def _missing_parts(self, replica: Replica, decoded: DecodedEntry, entry: LogEntry) -> Cause | None:
         if entry.replace_range and self._is_late(decoded):  # it first tries the local source table
-            causes = [self._sources.missing_part(replica, each.new) for each in entry.replace_range.parts]
+            causes = [self._sources.missing_part(replica, part.new) for part in entry.replace_range.parts]
             return worst(found) if (found := list(filter(None, causes))) else None
         if entry.new_part is None or replica.has(entry.new_part):
             return None

@@ -104,7 +104,7 @@ def without_definition(replica: Replica, report: ServerReport) -> Absence | None
 
 def _outermost(names: list[str]) -> PartSet:
     parts = PartSet()
-    for part in sorted(filter(None, map(decode_part, names)), key=lambda each: (-each.level, -each.mutation)):
+    for part in sorted(filter(None, map(decode_part, names)), key=lambda found: (-found.level, -found.mutation)):
         if not parts.intersecting(part):
             parts.add(part)
     return parts

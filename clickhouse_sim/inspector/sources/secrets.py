@@ -69,7 +69,7 @@ def shown_znode(path: str, data: bytes, task: bytes | None) -> bytes:
         _hide_in_task(Node(task), [node])
     elif task_of(path):  # the error may quote anything
         code, newline, message = data.partition(b"\n")
-        return code + newline + HIDDEN.encode() * bool(message)
+        return code + newline + HIDDEN.encode() if message else data
     elif _DEFINITION.match(data):
         _rewrite(node, without_secrets(node.text, set()))
     elif _HAS_EXPRESSIONS.fullmatch(path):

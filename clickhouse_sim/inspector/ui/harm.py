@@ -133,7 +133,7 @@ def _blocked(diagnosis: Diagnosis) -> dict[tuple[str, str, str], set[Work]]:
     for waits in diagnosis.waits:
         path = waits.table.path
         for wait in (each for replica in waits.table.replicas for each in pending(waits, replica)):
-            for cause in (each for each in wait.cause.each if each.verdict is not Verdict.WAITING):
+            for cause in (single for single in wait.cause.separated if single.verdict is not Verdict.WAITING):
                 is_mutation = isinstance(wait.subject, Mutation)
                 work = Work("mutations" if is_mutation else "entries", path, wait.replica.name, wait.name)
                 for name in (wait.replica.name, cause.replica, ""):

@@ -82,7 +82,7 @@ def entries_view(waits: Waits, replica: str, cause: str, query: str, page: int) 
         each
         for each in everything
         if replica in ("", each.replica.name) and matches(*wait_texts(each))
-        if not cause or any(own.kind == cause for own in each.cause.each)
+        if not cause or any(own.kind == cause for own in each.cause.separated)
     ]
     kept.sort(key=lambda each: each.cause.verdict.rank)
     explanations = explain(waits, Question(replica or None)) if cause else []
@@ -91,7 +91,7 @@ def entries_view(waits: Waits, replica: str, cause: str, query: str, page: int) 
         "name": table.name,
         "time": table.snapshot.time,
         "replicas": [each.name for each in table.replicas],
-        "causes": sorted({own.kind for each in everything for own in each.cause.each}),
+        "causes": sorted({own.kind for wait in everything for own in wait.cause.separated}),
         "is_complete": table.is_complete,
         "remedies": [asdict(each) for each in explanations if each.cause == cause and each.remedy],
         "entries": paged(kept, page, _wait),
@@ -106,7 +106,7 @@ def wait_texts(wait: Wait) -> tuple[str, ...]:
         row["type"],
         row["part"],
         row["detail"],
-        *(f"{each.kind} {each.root}" for each in wait.cause.each),
+        *(f"{cause.kind} {cause.root}" for cause in wait.cause.separated),
     )
 
 
@@ -174,7 +174,7 @@ def _wait(wait: Wait) -> Row:
         "verdict": cause.verdict,
         "cause": cause.kind,
         "reason": " Also: ".join(
-            sentence(replica, subject, each) if each.chain else each.root for each in cause.each
+            sentence(replica, subject, single) if single.chain else single.root for single in cause.separated
         ),
     }
 

@@ -74,7 +74,7 @@ def hidden_stops(waits: Waits) -> list[tuple[str, Action]]:
         name
         for replica, queue in waits.queues.items()
         for entry in queue.entries.values()
-        for cause in waits.cause(replica, entry).each
+        for cause in waits.cause(replica, entry).separated
         if cause.kind in STOP_KINDS and cause.verdict is not Verdict.WAITING
         for name in (replica.name, cause.replica)
     }

@@ -29,8 +29,11 @@ def replacement(
         yield table
         for replica in replicas:
             exchange = statement.or_replace and has_table(replica, *name)
-            with suppress(*[TableAlreadyExists] * statement.if_not_exists):  # another client came first
+            try:
                 replica.execute(RenameTable(table.database, table.table, *name, exchange=exchange))
+            except TableAlreadyExists:  # another client came first
+                if not statement.if_not_exists:
+                    raise
 
 
 @contextmanager
@@ -52,7 +55,7 @@ def lacking(definition: Definition, servers: Servers) -> list[Member]:
         with servers.connect(member) as replica:
             return not has_table(replica, definition.database, definition.table)
 
-    return [each for each in servers.members() if each.address and lacks(each)]
+    return [member for member in servers.members() if member.address and lacks(member)]
 
 
 def _drop(replica: Replica, table: Definition) -> None:

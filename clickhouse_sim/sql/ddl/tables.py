@@ -99,7 +99,7 @@ def parse_storing_table(tree: Node, context: Context) -> TableDefinition:
     except ClickHouseError:
         if any(name.startswith(_VALIDATION_SETTINGS) for name in settings) or not was_accepted(definition):
             raise
-    refuse_session_zone(((each.name, each.type) for each in definition.columns), context)
+    refuse_session_zone(((column.name, column.type) for column in definition.columns), context)
     return definition
 
 

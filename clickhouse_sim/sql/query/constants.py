@@ -1,4 +1,4 @@
-"""Evaluate the arguments that say what a query reads: names of tables, and paths of system.zookeeper."""
+"""Evaluate the arguments that determine what a query reads: names of tables, and paths of system.zookeeper."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Constants:
     def znode_paths(self, references: Iterable[Reference]) -> list[str]:
         """Return the paths that the references to system.zookeeper select."""
         paths: list[str] = []
-        for reference in (each for each in references if each.name == ZOOKEEPER):
+        for reference in (candidate for candidate in references if candidate.name == ZOOKEEPER):
             constants = ", ".join(map(to_sql, children(reference.select, "with")))
             for value in path_expressions(reference):
                 if (path := string_of(value)) is not None:
@@ -50,4 +50,4 @@ class Constants:
         with self.stage(parse(select), context, self.source) as (connection, sql):
             lines = connection.query(sql, "JSONCompactEachRow").text.split("\n")[:-1]
         values = (json.loads(line)[0] for line in lines)
-        return [str(each) for value in values for each in (value if isinstance(value, list) else [value])]
+        return [str(item) for value in values for item in (value if isinstance(value, list) else [value])]

@@ -110,7 +110,9 @@ class Placement:
     def place_merged(self, call: Node, use: Use, own: TableName | None = None) -> None:
         """Add the tables that `merge(…)` or `Merge(…)` matches, and make it match no others that the engine holds."""
         names = matched_tables(call, self._source, self._context.database, self._constants.name)
-        arguments, possible = exact_merge([self.place(each, replace(use, paths=())) for each in names if each != own])
+        arguments, possible = exact_merge(
+            [self.place(matched, replace(use, paths=())) for matched in names if matched != own]
+        )
         for name in possible:
             self.objects.setdefault(name, ABSENT)
         call["arguments"] = parse_expressions(f"merge{arguments}")[0]["arguments"]
@@ -172,7 +174,9 @@ class Placement:
                 return Mirrored("TABLE", definition, schema.stored, parts)
             if not clauses["mirror_engine"].startswith("MergeTree") and use.settings.get("final", "0") != "0":
                 raise NotImplementedInModel(f"FINAL is not supported for {name}: ClickHouse refuses its definition")
-            virtual = [each for each in VIRTUAL_COLUMNS if each.name in self.mentioned and each.name not in schema]
+            virtual = [
+                column for column in VIRTUAL_COLUMNS if column.name in self.mentioned and column.name not in schema
+            ]
             schema = TableSchema((*schema.columns, *map(definitions.hidden, virtual)))
         if engine == "View":
             columns = "" if "is_parameterized" in clauses else definitions.column_list(schema.columns)
@@ -199,7 +203,7 @@ class Placement:
             _require_plain(name, use)
             return gathered
         if clauses.get("engine") == engine == "Distributed" and not reads_rows(self._source):
-            extra = [_SHARD_NUM] * (_SHARD_NUM.name not in schema)  # only other servers may have its target
+            extra = [] if SHARD_NUM in schema else [_SHARD_NUM]  # only other servers may have its target
             return definitions.memory_table(schema, schema.stored.arrow_schema.empty_table(), extra)
         place = self.place(target, self._passed_on(schema, use))
         if engine == "Alias":
@@ -209,9 +213,10 @@ class Placement:
         extra = []
         if engine == "Distributed":
             extra = definitions.name_columns(target, schema, self.mentioned)
-            extra += [_SHARD_NUM] * (_SHARD_NUM.name in self.mentioned and _SHARD_NUM.name not in schema)
+            if SHARD_NUM in self.mentioned and SHARD_NUM not in schema:
+                extra.append(_SHARD_NUM)
             held = schema if system_views.is_built_in(target) else self._source.describe(target).schema
-            if any(each in held and each not in held.stored for each in schema.stored.names):
+            if any(stored in held and stored not in held.stored for stored in schema.stored.names):
                 # Of the engines that forward, only Merge reads the target's ALIAS columns.
                 merge = f"Merge{exact_merge([place])[0]}"
                 return Mirrored("TABLE", f"{definitions.column_list((*schema.columns, *extra))} ENGINE = {merge}")

@@ -64,7 +64,7 @@ class Plan:
         return tree
 
     def _select(self, tree: Node, outer: Use) -> Node:
-        """Plan the statement, or the SELECT of a view that is read as `outer` says."""
+        """Plan the statement, or the SELECT of a view, whose own use is `outer`."""
         check_access(tree)
         self._context.check_select(tree)
         database, placement = self._context.database, self.placement
@@ -101,9 +101,9 @@ class Plan:
         return tree
 
     def _replace_shard_calls(self, tree: Node, found: list[Reference]) -> None:
-        for each in found:
-            calls = own_calls(each.select, is_shard_call) if each.table_expression else []
-            if calls and (each.is_remote or self._clause(each.name, "own_engine") == "Distributed"):
+        for reference in found:
+            calls = own_calls(reference.select, is_shard_call) if reference.table_expression else []
+            if calls and (reference.is_remote or self._clause(reference.name, "own_engine") == "Distributed"):
                 for call in calls:
                     replace_call(call, parse_expressions("toUInt32(1)")[0])  # there is one shard
         if isinstance(self._source, ClusterSource) and (shard := self._source.shard):
@@ -122,7 +122,7 @@ class Plan:
             own = replace(
                 use,
                 settings=settings_at(group[0], tree, use.settings) if has_settings else use.settings,
-                whole=use.whole or not all(each.table_expression for each in group),
+                whole=use.whole or not all(reference.table_expression for reference in group),
                 needs_shards=use.needs_shards or any(map(_needs_shards, group)),
             )
             if place := self._referenced(name, group, own):

@@ -139,7 +139,7 @@ class ClusterSource:
         if not (enough := self.enough_rows.get(name)) or not (first := _first_parts(listed, enough)):
             return Parts(local.name, listed, read, version)
         return Parts(
-            f"{local.name} LIMIT", first, lambda batch: [read([each], each.rows)[0] for each in batch], version
+            f"{local.name} LIMIT", first, lambda batch: [read([part], part.rows)[0] for part in batch], version
         )
 
     def count(self, name: TableName) -> int:

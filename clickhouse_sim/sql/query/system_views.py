@@ -100,7 +100,7 @@ def clusters_select(servers: Servers) -> str:
     local, members = servers.local().name, {each.name: each for each in servers.members()}
     with servers.connect(servers.local()) as replica:
         clusters = replica.execute(ListClusters())
-    addresses = {name: each.native().rpartition(":") for name, each in members.items()}
+    addresses = {name: member.native().rpartition(":") for name, member in members.items()}
     native = {name: (host.strip("[]"), int(port or 0)) for name, (host, _, port) in addresses.items()}
     rows = [
         (

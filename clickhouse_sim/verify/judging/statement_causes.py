@@ -201,9 +201,11 @@ def _repeated(first: Statement, again: Statement, *, is_changed: bool) -> Cause 
 
 def interrupted_create(seen: Observation) -> Cause | None:
     """Find a CREATE that failed while it inserted rows, and left a table that kept its retry from inserting them."""
-    for hit in (each for each in seen.trial.faults.hits if each.attempt and not each.statement.is_insert):
-        retries = [each for each in seen.history.repetitions(hit.statement) if each.repeats(hit.statement)]
-        if not (hit.statement.error and retries) or any(each.attempts for each in retries):
+    for hit in (
+        candidate for candidate in seen.trial.faults.hits if candidate.attempt and not candidate.statement.is_insert
+    ):
+        retries = [later for later in seen.history.repetitions(hit.statement) if later.repeats(hit.statement)]
+        if not (hit.statement.error and retries) or any(retry.attempts for retry in retries):
             continue
         if not retries[-1].error:
             effect = "left a table without all of its rows, so IF NOT EXISTS skipped the retry"

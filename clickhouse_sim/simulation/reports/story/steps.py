@@ -146,7 +146,7 @@ def _protocol_step(event: Event, actors: dict[str, str]) -> Step:
     elif event.mark in _FROM_COORDINATOR:
         source, target, kind = COORDINATOR, target or CLIENTS, "response"
     elif detail.link and actors.keys() >= set(detail.link):
-        source, target = (actors[each] for each in detail.link)
+        source, target = (actors[name] for name in detail.link)
     if label := fault_label(event):
         text, kind = f"{label.capitalize()}: {text}", "fault"
     return Step(source, target, text, kind, event.seconds)
