@@ -51,7 +51,12 @@ _WHY_STARTS = (
     "START does nothing to an action that is not stopped."
 )
 _RISK_OF_STARTS = "Each of the other actions may also have been stopped on purpose."
-_UNKNOWN = {"other": "another replica", "others": "the other replicas", "peers": "the other replicas"}
+_UNKNOWN = {
+    "other": "another replica",
+    "others": "the other replicas",
+    "peers": "the other replicas",
+    "recent_peers": "the other replicas",
+}
 _SENTENCES = {
     Action.SQL: "run on {replica}: {value};",
     Action.START: "start {replica}.",

@@ -20,6 +20,11 @@ _TABLE_CHILDREN = re.compile(
 )
 
 
+def is_recent_release(replica: Replica) -> bool:
+    """A snapshot has no server versions, but 18.16, whose START REPLICATED SENDS stops sends, lacks this znode."""
+    return replica.metadata_version is not None
+
+
 def has_log_gap(table: Table, replica: Replica) -> bool:
     """Whether entries were removed from the log before the replica copied them."""
     log = table.node("log")
@@ -48,6 +53,11 @@ def _has_whole_log(table: Table, name: str) -> bool | None:
 
 def _peers(table: Table, name: str) -> list[str]:
     return [each.name for each in table.replicas if each.name != name and each.is_working]
+
+
+def _peers_by_age(table: Table, name: str, *, is_recent: bool) -> list[str]:
+    peers = _peers(table, name)
+    return [each.name for each in table.replicas if each.name in peers and is_recent_release(each) == is_recent]
 
 
 def _cloning(table: Table, name: str) -> list[Replica]:
@@ -144,6 +154,9 @@ TABLE_VALUES: dict[str, Callable[[Table, str], object]] = {
     "any": lambda table, name: next(iter(_peers(table, "")), name),  # for a statement that acts on all replicas
     "inactive": lambda table, _: [each.name for each in table.replicas if each.is_active is False],
     "peers": lambda table, name: _peers(table, name) or None,
+    "recent_peers": lambda table, name: _peers_by_age(table, name, is_recent=True) if _peers(table, name) else None,
+    "old_peers": lambda table, name: _peers_by_age(table, name, is_recent=False),
+    "has_recent_peer": lambda table, name: bool(_peers_by_age(table, name, is_recent=True)) or None,
     "other": lambda table, name: next(iter(_peers(table, name)), None),
     "cloning": lambda table, name: [each.name for each in _cloning(table, name)],
     "sources": lambda table, name: [each.name for each in _sources(table, name)] or None,

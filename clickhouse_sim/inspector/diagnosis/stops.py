@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from clickhouse_sim.inspector.diagnosis.remedy_values import has_log_gap
+from clickhouse_sim.inspector.diagnosis.remedy_values import has_log_gap, is_recent_release
 from clickhouse_sim.inspector.model.table import Replica, Table
 from replica.api.commands import Action
 from replica.protocol.log_entry import MERGE_TYPES, PART_PRODUCING_TYPES, MergeType
@@ -25,17 +25,15 @@ def needed_actions(table: Table, *names: str) -> list[tuple[str, Action]]:
     return list(dict.fromkeys(need for each in waiting for need in _needs(table, each)))
 
 
-def _is_recent(replica: Replica) -> bool:
-    return replica.metadata_version is not None
-
-
 def _needs(table: Table, replica: Replica) -> Iterator[tuple[str, Action]]:
     entries = [each.entry for each in (*replica.queue, *replica.uncopied) if each.entry]
     merges = [each for each in entries if each.type in MERGE_TYPES]
     mutates = any(each.id > (replica.mutation_pointer or "") for each in table.mutations)
     # In 18.16, START REPLICATED SENDS stops them.
-    sources = [each.name for each in table.replicas if each is not replica and each.is_working and _is_recent(each)]
-    may_pull = _is_recent(replica) and not has_log_gap(table, replica)  # after a gap, it would skip trimmed entries
+    peers = (each for each in table.replicas if each is not replica and each.is_working)
+    sources = [each.name for each in peers if is_recent_release(each)]
+    # After a gap, it would skip trimmed entries.
+    may_pull = is_recent_release(replica) and not has_log_gap(table, replica)
     # A merge or mutation can become a fetch of its result.
     fetches = mutates or any(each.type in PART_PRODUCING_TYPES or each.replace_range for each in entries)
     own = {

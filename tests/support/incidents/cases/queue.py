@@ -55,19 +55,14 @@ def stopped_sends(site):
     site.insert("r1", 3)
 
 
-@incident(
-    "source-unreachable",
-    [1, 2, 3],
-    when="If sends are stopped (not in ClickHouse 18.16, where this statement stops them)",
-    not_on_18="START REPLICATED SENDS has no effect in 18.16",
-)
+@incident("source-unreachable", [1, 2, 3], when="If sends are stopped")
 def stopped_sends_without_a_message(site):
     stopped_sends(site)
     if not site.is_real:
         reworded(site, last_exception="Connection reset by peer", postpone_reason="")
 
 
-@incident("source-unreachable", [1, 2, 3], when="If they stay stopped")
+@incident("source-unreachable", [1, 2, 3], when="If they stay stopped", not_on_18="the first alternative restarts")
 def sends_that_stay_stopped(site):
     stopped_sends_without_a_message(site)
 
