@@ -29,7 +29,7 @@ def rehearsal() -> list[Row]:
 def _seconds(parts: int) -> float:
     snapshot, started = _stalled_table(parts), time.process_time()
     (found,) = rehearsals_of(Diagnosis(snapshot))
-    report = found.run(found.proposed_steps(), seeds=1)
+    report = found.run(found.proposed_steps(), seeds=1, confirmed=["parts-to-fetch"])
     if report.verdict is not Verdict.CURED:
         raise NotMeasured(f"the rehearsal ended with {report.verdict}: {' '.join(report.reasons)}")
     return time.process_time() - started

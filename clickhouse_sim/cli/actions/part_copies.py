@@ -1,4 +1,4 @@
-"""Verify the parts that the replicas of a local cluster have yet to fetch from each other. Files are only read."""
+"""Verify the parts of a local cluster that a remedy may fetch or leave as the only copy. Files are only read."""
 
 from __future__ import annotations
 
@@ -34,11 +34,10 @@ def _verified(snapshot: Snapshot, name: str, root: Path) -> Iterator[Row]:
         if holder is None or holder.table_name is None:
             continue
         database, table_name = holder.table_name
-        for part in holder.registered:
-            if not all(each.has(part) for each in table.replicas):
-                with suppress(OSError):
-                    is_damaged = _is_damaged(root / table_folder(database, table_name), str(part))
-                    yield {"database": database, "table": table_name, "name": str(part), "is_damaged": is_damaged}
+        for part in holder.registered if len(table.replicas) > 1 else ():
+            with suppress(OSError):
+                is_damaged = _is_damaged(root / table_folder(database, table_name), str(part))
+                yield {"database": database, "table": table_name, "name": str(part), "is_damaged": is_damaged}
 
 
 def _is_damaged(folder: Path, part: str) -> bool:

@@ -15,6 +15,7 @@ from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.sources.capture import Detail
+from clickhouse_sim.simulation.rehearsal.facts import Unknown
 from clickhouse_sim.simulation.rehearsal.rehearsal import Rehearsal, Verdict, rehearsals_of
 from clickhouse_sim.simulation.reports.story import story_page
 from clickhouse_sim.sql.script import split_script
@@ -33,12 +34,15 @@ class Request:
     start: tuple[str, ...]
     seeds: int
     stuck_after: float
+    confirm: tuple[str, ...] = ()
 
 
 def run_rehearsal(request: Request, origin: Origin, html: Path | None, *, as_json: bool) -> int:
     """Return the exit code. Raises click.UsageError."""
     if html and not html.parent.is_dir():
         raise click.UsageError(f"The directory {html.parent} does not exist.")
+    if wrong := [each for each in request.confirm if each.partition(":")[0] not in list(Unknown)]:
+        raise click.UsageError(f"--confirm: {wrong[0]!r} is not a fact. The kinds are {', '.join(Unknown)}.")
     statements = [] if request.sql is None else _statements(request.sql)
     try:
         # The old log entries, which show what was merged and dropped, are read only for the chosen table.
@@ -48,7 +52,7 @@ def run_rehearsal(request: Request, origin: Origin, html: Path | None, *, as_jso
         raise click.UsageError(f"There are {error.message}.") from None
     steps = _steps(rehearsal, request, statements)
     with told_if_slow(f"Simulating {rehearsal.waits.table.name}. Use --seeds 1 for a quicker result."):
-        report = rehearsal.run(steps, request.seeds)
+        report = rehearsal.run(steps, request.seeds, request.confirm)
     print_rehearsal(report, as_json=as_json)
     if html and report.without:
         command = shlex.join(
@@ -91,7 +95,8 @@ def _read(origin: Origin, table: str | None, detail: Detail, stuck_after: float)
 
 def _steps(rehearsal: Rehearsal, request: Request, statements: list[str]) -> list[Step]:
     table = rehearsal.waits.table
-    for name in (request.replica, *request.start):
+    confirmed = (each.partition(":")[2] for each in request.confirm if ":" in each)
+    for name in (request.replica, *request.start, *confirmed):
         if name is not None and name not in (known := [each.name for each in table.replicas]):
             raise click.UsageError(
                 f"The znodes have no replica {name}, so it cannot be simulated. The replicas are {listed(known, 10)}."

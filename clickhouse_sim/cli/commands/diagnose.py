@@ -84,6 +84,12 @@ def check(table: str | None, stuck_after: float, origin: Origin, renderer: Rende
 @click.option("--sql", metavar="STATEMENTS", help="Statements to try. Default: the remedy that `chsim why` proposes.")
 @replica_option("Run the statements on this replica. Default: the first active one that is stuck.")
 @click.option("--start", multiple=True, metavar="NAME", help="First start this inactive replica. Repeatable.")
+@click.option(
+    "--confirm",
+    multiple=True,
+    metavar="KIND[:REPLICA]",
+    help="Take an unknown fact as settled, after running the query that the report gives for it. Repeatable.",
+)
 @click.option("--seeds", type=click.IntRange(1, 1000), default=3, show_default=True, help="Number of seeds.")
 @click.option(
     "--html",
@@ -111,6 +117,7 @@ def rehearse(
     stuck_after: float,
     origin: Origin,
     output: str,
+    confirm: tuple[str, ...] = (),
 ) -> None:
     """Try a remedy in the simulator before running it on the cluster.
 
@@ -124,7 +131,7 @@ def rehearse(
     """
     from clickhouse_sim.cli.actions.rehearse import Request, run_rehearsal
 
-    request = Request(table, sql, replica, start, seeds, stuck_after)
+    request = Request(table, sql, replica, start, seeds, stuck_after, confirm)
     raise click.exceptions.Exit(run_rehearsal(request, origin, html, as_json=output == "json"))
 
 

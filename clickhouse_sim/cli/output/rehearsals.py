@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Iterator
 from dataclasses import asdict, replace
 
@@ -15,7 +16,6 @@ from clickhouse_sim.simulation.rehearsal.rehearsal import Report, Run, Verdict
 from clickhouse_sim.terminal.escaping import printable, printable_json
 
 _RANGES_SHOWN = 10
-_QUERIES_SHOWN = 3
 
 
 def headline(report: Report) -> str:
@@ -29,31 +29,26 @@ def summary(report: Report) -> str:
     if report.verdict is Verdict.NONE or report.with_steps is None:
         return " ".join(report.reasons)
     if report.verdict is Verdict.INCONCLUSIVE:
-        failed = (each for each in report.other_cases if not each.is_cured)
-        queries = (f"To find out, run on {each.fact.replica}: {each.query}" for each in failed)
-        cases = (f"{reason}\n  {query}" for reason, query in zip(report.reasons, queries, strict=True))
-        return "\n".join(["The cure depends on what the snapshot does not show.", *cases])
+        return "\n".join(_open_questions(report))
     if report.verdict is Verdict.CURED:
         others = "".join(f", also if {each.otherwise}" for each in report.other_cases)
-        return f"The steps lose and duplicate nothing with {counted(report.seeds, 'seed')}{others}." + _caveat(
-            report.with_steps
-        )
+        return f"The steps lose and duplicate nothing with {counted(report.seeds, 'seed')}{others}."
     outcome = report.with_steps.outcome
     if report.verdict is Verdict.NOT_CURED:
         return f"The table still has {listed(outcome.problems) or 'pending work or replicas that differ'}."
     return f"The intervention {'ends' if outcome.is_cured else 'does not end'} the stall, and the rows are wrong."
 
 
-def _caveat(run: Run) -> str:
-    if not (parts := run.outcome.unverified):
-        return ""
-    lines = [
-        f"\nNot verified: the files of {counted(len(parts), 'part')} with no other copy. "
-        "If one is damaged, its rows are already lost, with or without the steps.",
-        *(f"To find out, run on {each.replica}: {each.query}" for each in parts[:_QUERIES_SHOWN]),
-    ]
-    more = len(parts) - _QUERIES_SHOWN
-    return "\n  ".join(lines + [f"{counted(more, 'more part')}; --format json lists all"] * (more > 0))
+def _open_questions(report: Report) -> Iterator[str]:
+    failed = [each for each in report.other_cases if not each.is_cured]
+    if all(each.run.is_harmless for each in failed):
+        yield "The steps harm no intact row in any of these cases, but may not be enough."
+    else:
+        yield "The cure depends on what the snapshot does not show. Find out before you run the steps."
+    for reason, each in zip(report.reasons, failed, strict=True):
+        yield f"{reason}\n  To find out, run on {each.fact.replica}: {each.query}"
+    options = (f"--confirm {shlex.quote(label)}" for label in dict.fromkeys(each.fact.label for each in failed))
+    yield f"If the results rule out these cases, repeat the rehearsal with {' '.join(options)}"
 
 
 def print_rehearsal(report: Report, *, as_json: bool) -> None:
@@ -67,6 +62,7 @@ def print_rehearsal(report: Report, *, as_json: bool) -> None:
     if report.with_steps:
         lines += ["", "Intervention:", *(f"  {n}. {step_text(each)}" for n, each in enumerate(report.steps, 1))]
         lines += ["", "With it:", *_run(report.with_steps)]
+        lines += _fields({"Confirmed": report.confirmed})
     for each in report.other_cases:
         if not each.is_cured:
             lines += ["", f"With it, if {each.otherwise}:", *_run(replace(each.run, assumptions=[]))]
@@ -95,12 +91,14 @@ def _document(report: Report) -> dict[str, object]:
         "steps": list(map(asdict, report.steps)),
         "without_intervention": run(report.without),
         "with_intervention": run(report.with_steps),
+        "confirmed": report.confirmed,
         "unknown_facts": [
             {
                 **asdict(each.fact),
                 "assumed": each.assumed,
                 "query": each.query,
                 "is_cured_otherwise": each.is_cured,
+                "is_harmless_otherwise": each.run.is_harmless,
                 "otherwise": run(replace(each.run, assumptions=[])),
             }
             for each in report.other_cases
@@ -116,13 +114,16 @@ def _run(run: Run) -> Iterator[str]:
         "Mutations": ["none is left" if outcome.mutations_finish else "do not finish"],
         "Replicas": ["agree" if outcome.replicas_agree else "do not agree"],
         "Findings": [", ".join(outcome.problems) or "none"],
-        "Lost": _ranges(outcome.lost)
-        or ["nothing" + ", if the parts to fetch are intact" * bool(outcome.unverified)],
+        "Lost": _ranges(outcome.lost) or ["nothing"],
         "Duplicated": _ranges(outcome.duplicated) or ["nothing"],
         "Unavailable": _ranges(outcome.unavailable),
         "Added": _ranges(outcome.added),
         "Assumed": run.assumptions,
     }
+    return _fields(fields)
+
+
+def _fields(fields: dict[str, list[str]]) -> Iterator[str]:
     for name, values in fields.items():
         for index, value in enumerate(values):
             yield f"  {f'{name}:' * (index == 0):<13}{value}"

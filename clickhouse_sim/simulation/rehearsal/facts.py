@@ -5,9 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
+from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.table import Table
+from clickhouse_sim.inspector.sources.discovery import sql_name
 from replica.protocol.quoting import string_literal
 from replica.storage.file_names import escape_for_file_name
+
+_PARTS_CHECKED_BY_NAME = 10
 
 
 class Unknown(StrEnum):
@@ -20,6 +24,8 @@ class Unknown(StrEnum):
     TABLE_AT_START = "table-at-start"
     DEFINITION = "definition"
     OTHER_STOPS = "other-stops"
+    PARTS_TO_FETCH = "parts-to-fetch"  # the only copies of their rows
+    REMAINING_PARTS = "remaining-parts"  # the copies that are left when the steps have removed others
 
 
 # What the first run assumes, the other case, and what tells them apart.
@@ -61,22 +67,46 @@ _TEXTS = {
         "SELECT * FROM system.replication_queue WHERE {where} "
         "-- after the steps, because no table lists the stops. The remedy of `chsim why` starts them all.",
     ),
+    Unknown.PARTS_TO_FETCH: (
+        "{replica} has intact files of {names}, of which there is no other copy.",
+        "{replica} has damaged files in {names}, of which there is no other copy",
+        "{check}",
+    ),
+    Unknown.REMAINING_PARTS: (
+        "{replica} has intact files of {names}.",
+        "{replica} has damaged files in {names}",
+        "{check}",
+    ),
 }
 
 
 @dataclass(frozen=True, slots=True)
 class Fact:
-    """`subject` is a part name or a partition id, where "" stands for all partitions, or a list of stops."""
+    """`subject` is a part name or a partition id, where "" stands for all partitions, or a list of stops.
+
+    `parts` are those whose files were not read, named as on the server.
+    """
 
     kind: Unknown
     replica: str
     subject: str = ""
+    parts: tuple[str, ...] = ()
+
+    @property
+    def label(self) -> str:
+        """The value of --confirm for this fact."""
+        return f"{self.kind}:{self.replica}"
 
     def texts(self, table: Table, default_name: tuple[str, str]) -> tuple[str, str, str]:
         """Return the assumption as a sentence, the other case as a clause, and the query to run on the replica."""
         own = next((each.table_name for each in table.replicas if each.name == self.replica), None)
         name = own or default_name
+        check = f"CHECK TABLE {sql_name(name)}"
+        if len(self.parts) <= _PARTS_CHECKED_BY_NAME:
+            check = "; ".join(f"{check} PART {string_literal(part)}" for part in self.parts)
         values = {
+            "check": check,
+            "names": listed(self.parts),
             "replica": self.replica,
             "subject": self.subject,
             "literal": string_literal(self.subject),

@@ -45,8 +45,9 @@ class Incident:
 
     `expected` has the rows that the table should end with: those of the active parts and of the pending entries,
     except what an entry drops or a quorum has rejected. `stored` has the rows that some replica has in its table.
-    `damaged` has the rows that are only in damaged parts, each with one such replica and part. `unverified` has the
-    parts whose files were not read, each with the rows that no other replica has.
+    `damaged` has the rows that are only in damaged parts, each with one such replica and part. `damaged_copies` are
+    all parts that are known or taken to be damaged. `unverified` has the active parts whose files were not read, each
+    with the rows that no other replica has.
     """
 
     def __init__(self, waits: Waits, other_parts: Iterable[PartName] = (), false_fact: Fact | None = None) -> None:
@@ -89,7 +90,9 @@ class Incident:
         self.absent = {each.name: waits.disks[each].absent for each in table.replicas}
         self.stored = self._stored()
         self.expected = self._expected()
-        self.damaged, self.unverified = self._only_copies()
+        verified = self._verified()
+        self.damaged_copies = {copy for copy, is_damaged in verified.items() if is_damaged}
+        self.damaged, self.unverified = self._only_copies(verified)
         if false_fact and false_fact.kind in (Unknown.LOADED_PARTS, Unknown.STORED_PARTS):
             self._empty_disk(next(each for each in table.replicas if each.name == false_fact.replica))
         self.znodes = dict(self._znodes())
@@ -128,28 +131,41 @@ class Incident:
     def _stored(self) -> set[int]:
         return self._rows(part for disk in self.disks.values() for part in disk)
 
-    def _only_copies(self) -> tuple[dict[int, Copy], dict[Copy, set[int]]]:
-        is_damaged = {
-            (server.name, row["name"]): row["is_damaged"]
+    def files_fact(self, kind: Unknown, replica: Replica, parts: Iterable[PartName]) -> Fact:
+        """Return the fact that these parts are intact. A name may have the month syntax on the server."""
+        names = (name_of(replica.registered.get(part, str(part))) for part in sorted(parts))
+        return Fact(kind, replica.name, parts=tuple(names))
+
+    def _verified(self) -> dict[Copy, bool]:
+        """Return whether a part is damaged, for those that were read or that the false fact covers."""
+        found = {
+            (server.name, part): row["is_damaged"]
             for server in self.table.snapshot.servers
             for row in server.verified
             for each in self.table.replicas
             if (each.name, each.table_name) == (server.name, (row["database"], row["table"]))
+            and (part := decode_part(row["name"]))
         }
+        if (fact := self.false_fact) and fact.parts:
+            rows = self._rows(filter(None, map(decode_part, fact.parts)))
+            covered = (part for part in self.disks[fact.replica] if rows.issuperset(self.blocks.rows(part)))
+            found |= {(fact.replica, part): True for part in covered}
+        return found
+
+    def _only_copies(self, verified: dict[Copy, bool]) -> tuple[dict[int, Copy], dict[Copy, set[int]]]:
         damaged: dict[int, Copy] = {}
-        usable: dict[int, list[Copy]] = defaultdict(list)
+        usable: dict[int, dict[str, PartName]] = defaultdict(dict)
         for name, parts in self.disks.items():
             for part in sorted(parts, key=lambda each: (each.level, each.mutation, each)):  # the active one is last
                 for row in self.blocks.rows(part):
-                    if is_damaged.get((name, str(part))):
+                    if verified.get((name, part)):
                         damaged[row] = name, part
                     else:
-                        usable[row].append((name, part))
+                        usable[row][name] = part
         unverified: dict[Copy, set[int]] = defaultdict(set)
         for row, copies in usable.items():
-            holder, part = copies[-1]
-            if copies[0][0] == holder and (holder, str(part)) not in is_damaged:
-                unverified[holder, part].add(row)
+            for copy in (each for each in copies.items() if each not in verified):
+                unverified[copy].update([row] * (len(copies) == 1))
         return {row: copy for row, copy in damaged.items() if row not in usable}, unverified
 
     def _empty_disk(self, replica: Replica) -> None:

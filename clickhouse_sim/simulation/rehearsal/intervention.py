@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
@@ -21,6 +22,18 @@ from replica.protocol.part_name import PartName
 from replica.storage.file_names import DETACHED, MERGE_PREFIX
 
 _PART_ZNODE = re.compile(r"(.*/replicas/[^/]+/parts)/([^/]+)(?:/columns|/checksums)?")
+# Any other step may remove a replica's copy of some rows.
+_KEEPING_ACTIONS = (Action.SQL, Action.START, Action.STOP, Action.REPAIR, Action.WAIT)
+_KEEPING_COMMANDS = (
+    commands.SwitchAction
+    | commands.SyncReplica
+    | commands.RestartReplica
+    | commands.KillMutation
+    | commands.AlterSettings
+    | commands.DetachTable
+    | commands.AttachTable
+    | commands.CheckTable
+)
 
 
 class Intervention:
@@ -33,6 +46,7 @@ class Intervention:
         self.facts: list[Fact] = []
         self.assumptions: list[str] = []
         self.doubts: list[str] = []
+        self.may_remove_copies = False
         self._stage = stage
         self._world, self._incident, self._failures = stage.world, stage.incident, stage.failures
         self._replicas = {each.name: each for each in stage.incident.table.replicas}
@@ -46,6 +60,10 @@ class Intervention:
     async def execute(self, step: Step) -> None:
         """Raises ClickHouseError and CoordinationError if the step fails, and NotRehearsed."""
         name, is_running = step.replica, step.replica in self._world.running
+        fact = self._incident.false_fact
+        clones = any(each.is_lost for each in self._replicas.values())  # cloning replaces the replica's own parts
+        if clones or step.action not in _KEEPING_ACTIONS or (fact and fact.kind is Unknown.PARTS_TO_FETCH):
+            self._rely_on_files()
         match step.action:
             case Action.SET_ZNODE | Action.DELETE_ZNODE if not is_below(step.target, self._incident.table.path):
                 raise NotRehearsed("it changes a znode outside the table")
@@ -87,6 +105,8 @@ class Intervention:
         await link.rehearse(sql, self._sql_session)
 
     def _before(self, replica: str, command: commands.Command) -> None:
+        if not isinstance(command, _KEEPING_COMMANDS):
+            self._rely_on_files()
         match command:
             case commands.RestartReplica() | commands.DetachTable() | commands.DropTable():
                 self._restarted(replica)
@@ -102,8 +122,31 @@ class Intervention:
                 if self._failures.lift(lambda each: each.kind == "source-unreachable"):
                     self.doubts.append("The snapshot does not show whether stopped sends cause the failed fetches.")
 
+    def _rely_on_files(self) -> None:
+        """Damage appears only now, because an earlier restart would find it in the model but not in ClickHouse."""
+        fact = self._incident.false_fact
+        if not self.may_remove_copies and fact and fact.kind in (Unknown.PARTS_TO_FETCH, Unknown.REMAINING_PARTS):
+            for copy in sorted(self._incident.damaged_copies):
+                self._stage.damage(*copy)
+        self.may_remove_copies = True
+
+    def _unread_files(self) -> Iterator[Fact]:
+        """Yield the only copies that were fetched and, if copies may have been removed, those that had others."""
+        incident = self._incident
+        held = {name: {row for part in parts for row in part} for name, parts in self._stage.active_rows().items()}
+        for name, replica in self._replicas.items():
+            elsewhere = set().union(*(rows for other, rows in held.items() if other != name))
+            own = {part: rows for (holder, part), rows in incident.unverified.items() if holder == name}
+            if fetched := [part for part, rows in own.items() if not rows.isdisjoint(elsewhere)]:
+                yield incident.files_fact(Unknown.PARTS_TO_FETCH, replica, fetched)
+            shared = [part for part, rows in own.items() if len(rows) < len(incident.blocks.rows(part))]
+            if shared and self.may_remove_copies:
+                yield incident.files_fact(Unknown.REMAINING_PARTS, replica, shared)
+
     def review(self, outcome: Outcome, model: Diagnosis) -> None:
-        """Add the assumptions and doubts that only the final state shows."""
+        """Add the facts, assumptions and doubts that only the final state shows."""
+        if outcome.is_cured and not self._incident.false_fact:
+            self.facts += self._unread_files()
         if not outcome.is_cured:
             places = sorted({(each.kind, each.replica) for each in self._failures.in_force})
             self.assumptions += (f"The steps do not remove the cause of {kind} on {name}." for kind, name in places)

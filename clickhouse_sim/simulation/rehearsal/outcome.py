@@ -10,12 +10,9 @@ from itertools import chain
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.sources.capture import Detail, capture
-from clickhouse_sim.inspector.sources.discovery import sql_name
-from clickhouse_sim.inspector.sources.snapshot import name_of
 from clickhouse_sim.inspector.sources.system_tables import COLUMNS, server_report
 from clickhouse_sim.simulation.rehearsal.stage import Stage
 from clickhouse_sim.simulation.world.clock import EPOCH
-from replica.protocol.quoting import string_literal
 from replica.storage.file_names import DETACHED
 
 
@@ -30,20 +27,12 @@ class Range:
 
 
 @dataclass(frozen=True, slots=True)
-class Unverified:
-    """A part that is the only source of rows that were fetched, and whose real files were not read."""
-
-    replica: str
-    part: str
-    query: str
-
-
-@dataclass(frozen=True, slots=True)
 class Outcome:
     """The field names are those of the output.
 
     `problems` are what `chsim check` would still report. `unavailable` rows are only on inactive replicas, and
     `added` rows came from detached/ although no part or entry of the table had their block numbers.
+    `harms_rows` is false if nothing is duplicated, and the lost rows had no intact copy to begin with.
     """
 
     queues_drain: bool
@@ -54,7 +43,7 @@ class Outcome:
     duplicated: list[Range]
     unavailable: list[Range]
     added: list[Range]
-    unverified: list[Unverified]
+    harms_rows: bool
 
     @property
     def is_cured(self) -> bool:
@@ -96,27 +85,18 @@ def outcome_of(stage: Stage, diagnosis: Diagnosis, problems: list[str]) -> Outco
         return "deleted" if row in incident.stored else "already on no replica in the snapshot"
 
     copies = {row: max(each[row] for each in held.values()) for row in visible}
+    lost = missing - offline.keys()
     return Outcome(
         not any(queue.entries for waits in diagnosis.waits for queue in waits.queues.values()),
         not any(each.unfinished for waits in diagnosis.waits for each in waits.mutations.values()),
         bool(held) and all(each == next(iter(held.values())) for each in held.values()),
         problems,
-        _ranges(stage, {row: why_lost(row) for row in missing if row not in offline}),
+        _ranges(stage, {row: why_lost(row) for row in lost}),
         _ranges(stage, {row: f"stored {count} times" for row, count in copies.items() if count > 1}),
         _ranges(stage, {row: f"only on {listed(names)}" for row, names in offline.items()}),
         _ranges(stage, dict.fromkeys(visible - incident.expected, "not part of the table before")),
-        list(_unverified(stage, held)),
+        any(count > 1 for count in copies.values()) or any(row in incident.stored for row in lost - damaged.keys()),
     )
-
-
-def _unverified(stage: Stage, held: dict[str, Counter[int]]) -> Iterator[Unverified]:
-    replicas = {each.name: each for each in stage.incident.table.replicas}
-    for (holder, part), rows in sorted(stage.incident.unverified.items()):
-        if any(row in own for name, own in held.items() if name != holder for row in rows):
-            replica = replicas[holder]
-            name = name_of(replica.registered.get(part, str(part)))  # it may have the month syntax
-            table = sql_name(replica.table_name or stage.incident.name)
-            yield Unverified(holder, name, f"CHECK TABLE {table} PART {string_literal(name)}")
 
 
 def _folders(stage: Stage, replica: str, below: str) -> Iterator[str]:

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any
 
@@ -22,7 +22,6 @@ from clickhouse_sim.inspector.diagnosis.explanations import explain
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import with_full_range
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
-from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_part
@@ -40,12 +39,15 @@ from clickhouse_sim.simulation.world.tape import Tape
 from coordinator.api import CoordinationError
 from replica.api.errors import ClickHouseError, NotImplementedInModel
 from replica.protocol.log_entry import EntryType
+from replica.protocol.part_name import PartName
 from replica.protocol.znodes import checked_replica_name, checked_table_path
 
 # Merges and cleanup change these in any run.
 _SIZES = ("too-many-parts", "znode-growth")
 # These follow from waiting entries and mutations, which are compared one by one.
 _CONSEQUENCES = ("mutation-stuck", "replica-lagging")
+# The steps are not meant to cure these as well, but must not make them worse.
+_SECOND_FAULTS = (Unknown.LOADED_PARTS, Unknown.REMAINING_PARTS)
 
 
 class Verdict(StrEnum):
@@ -73,6 +75,12 @@ class Run:
     doubts: list[str]
     is_complete: bool  # false if the model could not execute the intervention, or has not reproduced the incident
     facts: list[Fact] = field(default_factory=list)
+    may_remove_copies: bool = False
+
+    @property
+    def is_harmless(self) -> bool:
+        """Whether all steps ran, and left every intact row in the table once."""
+        return self.is_complete and not (self.doubts or self.outcome.harms_rows)
 
     @property
     def verdict(self) -> Verdict:
@@ -99,7 +107,10 @@ class OtherCase:
 
 @dataclass(slots=True)
 class Report:
-    """`reasons` explain a missing or inconclusive verdict. `without` and `with_steps` are the worst runs."""
+    """`reasons` explain a missing or inconclusive verdict. `without` and `with_steps` are the worst runs.
+
+    `confirmed` has a sentence for each fact that the user has settled.
+    """
 
     table: str
     zookeeper_path: str
@@ -111,6 +122,7 @@ class Report:
     without: Run | None = None
     with_steps: Run | None = None
     other_cases: list[OtherCase] = field(default_factory=list)
+    confirmed: list[str] = field(default_factory=list)
 
 
 class Rehearsal:
@@ -124,26 +136,25 @@ class Rehearsal:
     def proposed_steps(self) -> list[Step]:
         """Return the remedies of `chsim why`, followed by those that only `chsim check` has."""
         causes = {each.cause for each in self.explanations}
-        starts = (step for each in self.explanations if each.cause in STOP_KINDS for step in each.steps)
-        merged = tuple(dict.fromkeys(starts))  # the remedies of several stops overlap
-        remedies = [merged if each.cause in STOP_KINDS else each.steps for each in self.explanations]
+        remedies = [each.steps for each in self.explanations]
         remedies += (each.steps for each in self.findings if each.kind not in causes)
-        return [step for steps in dict.fromkeys(remedies) for step in steps]
+        return list(_started_once([step for steps in dict.fromkeys(remedies) for step in steps]))
 
-    def run(self, steps: Sequence[Step], seeds: int) -> Report:
+    def run(self, steps: Sequence[Step], seeds: int, confirmed: Collection[str] = ()) -> Report:
+        """`confirmed` has the kinds or labels of the facts that are known to hold."""
         table = self.waits.table
         report = Report(table.name, table.path, list(steps), seeds, reasons=list(self._unloadable()))
         if report.reasons:
             return report
         try:
-            self._compare(report)
+            self._compare(report, confirmed)
         except (ClickHouseError, CoordinationError, SimulationError, OSError) as error:
             return Report(
                 table.name, table.path, list(steps), seeds, reasons=[f"The table cannot be simulated: {error}"]
             )
         return report
 
-    def _compare(self, report: Report) -> None:
+    def _compare(self, report: Report, confirmed: Collection[str]) -> None:
         incident, seeds = self._incident(report.steps), range(1, report.seeds + 1)
         report.without = min((self._play(incident, None, seed) for seed in seeds), key=lambda each: each.is_complete)
         report.is_reproduced = report.without.is_complete
@@ -157,14 +168,20 @@ class Rehearsal:
             report.verdict = worst.verdict
         if worst.verdict is Verdict.NONE:
             report.reasons = _unique([*report.reasons, *worst.doubts])
+        if report.verdict is Verdict.CURED and incident.damaged_copies and worst.may_remove_copies:
+            known = self._other_case(Fact(Unknown.REMAINING_PARTS, ""), report.steps, seeds)
+            if not known.is_cured:
+                report.with_steps, report.verdict, report.reasons = known.run, known.run.verdict, known.run.doubts
         if report.verdict is Verdict.CURED:
-            facts = dict.fromkeys(
-                [*(fact for each in runs for fact in each.facts), *self._unread_disks(), *self._other_stops()]
-            )
-            report.other_cases = [self._other_case(fact, report.steps, seeds) for fact in facts]
+            facts = [*(fact for each in runs for fact in each.facts), *self._unread_disks(), *self._other_stops()]
+            for fact in dict.fromkeys(facts):
+                if fact.kind in confirmed or fact.label in confirmed:
+                    report.confirmed.append(fact.texts(incident.table, incident.name)[0])
+                else:
+                    report.other_cases.append(self._other_case(fact, report.steps, seeds))
             failed = [each for each in report.other_cases if not each.is_cured]
             worst.assumptions = [each.assumed for each in failed]
-            report.reasons = [" ".join([f"It is no cure if {each.otherwise}.", *each.run.doubts]) for each in failed]
+            report.reasons = list(map(_reason, failed))
             report.verdict = Verdict.INCONCLUSIVE if failed else Verdict.CURED
 
     def _unread_disks(self) -> Iterator[Fact]:
@@ -181,16 +198,17 @@ class Rehearsal:
             yield Fact(Unknown.OTHER_STOPS, stops[0][0], subject)
 
     def _other_case(self, fact: Fact, steps: Sequence[Step], seeds: range) -> OtherCase:
+        def is_cure(found: Run) -> bool:
+            if fact.kind in _SECOND_FAULTS:
+                return found.is_complete and not found.outcome.harms_rows
+            return found.verdict is Verdict.CURED
+
         incident = self._incident(steps, fact)
-        for seed in seeds:
-            found = self._play(incident, steps, seed)
-            if fact.kind is Unknown.LOADED_PARTS:  # the steps are not meant to cure this second fault as well
-                is_cured = found.is_complete and found.verdict is not Verdict.HARMFUL
-            else:
-                is_cured = found.verdict is Verdict.CURED
-            if not is_cured:
-                break
-        return OtherCase(fact, *fact.texts(incident.table, incident.name), found, is_cured)
+        runs = (self._play(incident, steps, seed) for seed in seeds)
+        worst = min(runs, key=lambda each: (is_cure(each), not each.outcome.harms_rows, each.is_harmless))
+        if fact.kind is Unknown.REMAINING_PARTS:
+            fact = replace(fact, parts=_with_lost_rows(fact.parts, incident, worst.outcome) or fact.parts)
+        return OtherCase(fact, *fact.texts(incident.table, incident.name), worst, is_cure(worst))
 
     def record(self, report: Report) -> Recording:
         """Repeat the report's last run for a timeline."""
@@ -268,9 +286,12 @@ class Rehearsal:
         if stage.is_restless:
             obstacles.append("The table was still changing after a simulated day.")
         doubts = _unique([*obstacles, *intervention.doubts])
-        assumptions = [each.texts(incident.table, incident.name)[0] for each in intervention.facts]
+        facts = intervention.facts
+        assumptions = [each.texts(incident.table, incident.name)[0] for each in facts if not each.parts]
         assumptions += intervention.assumptions
-        return Run(seed, outcome, failed, _unique(assumptions), doubts, not obstacles, intervention.facts)
+        return Run(
+            seed, outcome, failed, _unique(assumptions), doubts, not obstacles, facts, intervention.may_remove_copies
+        )
 
     def _difference(self, model: Diagnosis, findings: list[Finding], outcome: Outcome) -> str:
         """Return why a run without intervention does not show the real table's stall; "" if it does."""
@@ -309,6 +330,30 @@ class Rehearsal:
 def rehearsals_of(diagnosis: Diagnosis) -> list[Rehearsal]:
     findings = diagnosis.findings()
     return [Rehearsal(waits, findings) for waits in diagnosis.waits]
+
+
+def _started_once(steps: Sequence[Step]) -> Iterator[Step]:
+    """The remedies of several stops overlap. A SYSTEM START is repeated only after a SYSTEM STOP."""
+    started: set[Step] = set()
+    for step in steps:
+        if step not in started:
+            yield step
+        if step.value.startswith("SYSTEM START "):
+            started.add(step)
+        elif step.value.startswith("SYSTEM STOP "):
+            started.clear()
+
+
+def _with_lost_rows(names: Sequence[str], incident: Incident, outcome: Outcome) -> tuple[str, ...]:
+    """Return the parts that have to be checked: those whose damage costs rows."""
+    ranges = (PartName(each.partition, each.first_block, each.last_block, 0) for each in outcome.lost)
+    lost = {row for each in ranges for row in incident.blocks.rows(each)} - incident.damaged.keys()
+    return tuple(name for name in names if (part := decode_part(name)) and lost & set(incident.blocks.rows(part)))
+
+
+def _reason(case: OtherCase) -> str:
+    effect = "The steps lose or duplicate rows" if case.run.outcome.harms_rows else "It is no cure"
+    return " ".join([f"{effect} if {case.otherwise}.", *case.run.doubts])
 
 
 def _problems(findings: list[Finding], path: str) -> list[Finding]:

@@ -33,6 +33,7 @@ from replica.service.catalog import Catalog
 from replica.service.registry import DEFAULT_DATABASE
 from replica.state.replicated import TableState
 from replica.storage.file_names import DETACHED, table_folder
+from replica.storage.part_codec import ArrowCodec
 
 PATIENCE_SECONDS = 330
 """A table has stalled after this long without a change. The longest backoff and part check delay are 300 s."""
@@ -40,6 +41,7 @@ PATIENCE_SECONDS = 330
 _LONGEST_RUN_SECONDS = 86_400
 _ENTRIES_IN_TIMELINE = 100
 _TRIES_AT_LONGEST_BACKOFF = 20
+_DATA_FILE = ArrowCodec().file_name
 _QUEUES = commands.Action.REPLICATION_QUEUES
 _PULLS = commands.Action.PULLING_REPLICATION_LOG
 
@@ -80,8 +82,14 @@ class Stage(SimulatedCluster):
         return found
 
     def rows(self, replica: str, folder: str) -> list[int]:
-        """Return the rows of the placeholder in a directory below the table's."""
-        return rows_in(self.world.images[replica].read_folder(f"{self.folder}/{folder}").items())
+        """Return the rows of the placeholder in a directory below the table's. A damaged one has none."""
+        files = self.world.images[replica].read_folder(f"{self.folder}/{folder}")
+        return rows_in(files.items()) if _DATA_FILE in files else []
+
+    def damage(self, replica: str, part: PartName) -> None:
+        """Delete the part's data file. The replica does not notice until it reads the part."""
+        if self.world.images[replica].exists(path := f"{self.folder}/{part}/{_DATA_FILE}"):
+            self.world.images[replica].remove(path)
 
     def active_rows(self) -> dict[str, list[list[int]]]:
         """Return the rows of each active part, by running replica."""

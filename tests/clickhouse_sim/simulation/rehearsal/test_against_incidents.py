@@ -46,8 +46,10 @@ def test_no_verdict_contradicts_the_executed_remedy():
                 assert report.verdict == "rows-lost-or-duplicated", name
             elif report.verdict != "no-verdict":
                 assert report.verdict in (("not-cured",) if incident.then else ("cured", "inconclusive")), name
-                for each in report.other_cases:  # the rows of the running servers settle the rest
-                    assert each.is_cured or each.fact.kind in ("table-at-start", "stored-parts"), name
+                for each in report.other_cases:  # the rows of the running servers settle all but files
+                    assert each.is_cured or each.fact.kind in ("table-at-start", "stored-parts") or each.fact.parts, (
+                        name
+                    )
                 cured.add(incident.kind)
     assert len(cured) >= 25
 

@@ -23,7 +23,8 @@ REATTACH = "ALTER TABLE solo DETACH PARTITION tuple(); ALTER TABLE solo ATTACH P
 
 @pytest.fixture
 def rehearse(tmp_path):
-    def run(source, *arguments):
+    def run(source, *arguments, confirm=("parts-to-fetch", "remaining-parts")):
+        arguments += tuple(f"--confirm={each}" for each in confirm)
         if isinstance(source, Tree | Snapshot):
             snapshot, source = source.snapshot() if isinstance(source, Tree) else source, tmp_path / "snapshot.jsonl"
             save(snapshot, source)
@@ -203,25 +204,94 @@ def test_sends_are_not_started_on_a_release_that_would_stop_them():
     assert {each.replica for each in found.steps} == {"r2"}
 
 
+@pytest.mark.parametrize("exception", ["Transferring part to replica was cancelled", "Connection reset by peer"])
+def test_a_source_of_that_release_restarts_its_table_instead(exception):
+    tree = Tree(replicas=("r1", "r2", "r3")).behind(last_exception=exception, **FAILED)
+    (found,) = tree.remove("replicas/r1/metadata_version").why()
+    steps = found.alternatives[0].steps if found.alternatives else found.steps
+    assert {(each.replica, each.value) for each in steps if each.replica != "r2"} == {
+        ("r1", "SYSTEM RESTART REPLICA db.t"),
+        ("r3", "SYSTEM START REPLICATED SENDS db.t"),
+    }
+
+
 @pytest.mark.parametrize(("time", "is_old"), [("22:13:00", False), ("21:00:00", True)])
 def test_an_old_reason_may_come_from_a_stopped_queue(time, is_old):
     (found,) = Tree().behind(**FETCHES_STOPPED | {"last_postpone_time": f"2023-11-14 {time}"}).why()
     assert ("STOP REPLICATION QUEUES on r2" in found.explanation) == is_old
 
 
+def with_verified(tree, replica, part, is_damaged):
+    snapshot, row = tree.snapshot(), {"database": "db", "table": "t", "name": part, "is_damaged": is_damaged}
+    snapshot.servers.append(ServerReport(replica, verified=[row] * (is_damaged is not None)))
+    return snapshot
+
+
+def open_queries(report):
+    """Return the replica and the query of each open question, and whether the steps are harmless either way."""
+    facts = (each for each in report["unknown_facts"] if not each["is_cured_otherwise"])
+    return [(each["replica"], each["query"], each["is_harmless_otherwise"]) for each in facts]
+
+
 @pytest.mark.parametrize(
-    ("is_damaged", "has_other_copy", "lost", "unverified"),
-    [(True, False, 1, 0), (False, False, 0, 0), (None, False, 0, 1), (True, True, 0, 1), (None, True, 0, 0)],
+    ("is_damaged", "has_other_copy", "exit_code", "to_check"),
+    [(True, False, 1, ""), (False, False, 0, ""), (None, False, 3, "r1"), (True, True, 3, "r3"), (None, True, 0, "")],
 )
-def test_the_only_copy_of_a_part_to_fetch(rehearse, is_damaged, has_other_copy, lost, unverified):
+def test_the_only_copy_of_a_part_to_fetch(rehearse, is_damaged, has_other_copy, exit_code, to_check):
     tree = Tree(replicas=("r1", "r2", "r3")[: 2 + has_other_copy]).behind(**FETCHES_STOPPED)
-    snapshot = (tree.parts("r3", "all_1_1_0") if has_other_copy else tree).snapshot()
-    row = {"database": "db", "table": "t", "name": "all_1_1_0", "is_damaged": is_damaged}
-    snapshot.servers.append(ServerReport("r1", verified=[row] * (is_damaged is not None)))
-    report = rehearse(snapshot)
-    assert (report["exit_code"], ranges(report, "lost")) == (lost, [("all", 1, 1)] * lost)
-    queries = [each["query"] for each in report["with_intervention"]["unverified"]]
-    assert queries == ["CHECK TABLE db.t PART 'all_1_1_0'"] * unverified
+    tree = tree.parts("r3", "all_1_1_0") if has_other_copy else tree
+    report = rehearse(with_verified(tree, "r1", "all_1_1_0", is_damaged), confirm=())
+    assert (report["exit_code"], ranges(report, "lost")) == (exit_code, [("all", 1, 1)] * (exit_code == 1))
+    assert open_queries(report) == [(to_check, "CHECK TABLE db.t PART 'all_1_1_0'", True)] * bool(to_check)
+
+
+@pytest.mark.parametrize(
+    ("is_damaged", "replicas", "exit_code"), [(None, 2, 3), (True, 2, 1), (False, 2, 0), (None, 3, 0)]
+)
+def test_dropping_a_replica_relies_on_the_files_of_the_last_one(rehearse, is_damaged, replicas, exit_code):
+    tree = Tree(replicas=("r1", "r2", "r3")[:replicas]).stop("r1")
+    snapshot = with_verified(tree, "r2", "all_0_0_0", is_damaged)
+    report = rehearse(snapshot, "--sql", "SYSTEM DROP REPLICA 'r1'", confirm=["loaded-parts"])
+    assert (report["exit_code"], ranges(report, "lost")) == (exit_code, [("all", 0, 0)] * (exit_code == 1))
+    assert open_queries(report) == [("r2", "CHECK TABLE db.t PART 'all_0_0_0'", False)] * (exit_code == 3)
+
+
+def test_a_restart_does_not_vouch_for_the_copy_that_a_recreated_replica_fetches(rehearse):
+    create = "CREATE TABLE t (k UInt64) ENGINE = ReplicatedMergeTree('/tables/01/t', '{replica}') ORDER BY k"
+    steps = ("--start", "r1", "--replica", "r2", "--sql", f"SYSTEM SYNC REPLICA t; DROP TABLE t SYNC; {create}")
+    settled = ("table-at-start", "stored-parts", "definition", "loaded-parts")
+    report = rehearse(Tree().stop("r1"), *steps, confirm=settled)
+    assert open_queries(report) == [("r1", "CHECK TABLE db.t PART 'all_0_0_0'", False)]
+
+
+@pytest.mark.parametrize(
+    ("tree", "arguments", "advice"),
+    [
+        (Tree().behind(**FETCHES_STOPPED), (), "harm no intact row"),
+        (stranded("all_1_1_0"), (), "harm no intact row"),
+        (Tree().stop("r1"), ("--sql", "SYSTEM DROP REPLICA 'r1'"), "Find out before you run the steps"),
+    ],
+)
+def test_the_printed_options_settle_an_inconclusive_rehearsal(tmp_path, tree, arguments, advice):
+    save(tree.snapshot(), file := tmp_path / "snapshot.jsonl")
+    command = ("rehearse", "--snapshot", file, "--seeds", 1, *arguments)
+    result = chsim(*command)
+    assert (result.exit_code, advice in result.stdout) == (3, True)
+    options = result.stdout.rpartition("repeat the rehearsal with ")[2].split()
+    result = chsim(*command, *options)
+    assert (result.exit_code, "Confirmed:" in result.stdout) == (0, True)
+
+
+def test_a_confirmation_applies_to_its_replica_only(rehearse):
+    report = rehearse(Tree().behind(**FETCHES_STOPPED), confirm=["parts-to-fetch:r2"])
+    assert conditions(report) == {("parts-to-fetch", "r1")}
+
+
+def test_each_start_is_proposed_once(rehearse):
+    tree = Tree().behind(**FETCHES_STOPPED).parts("r2", "all_2_2_0").queue("r1", get("all_2_2_0"), **FETCHES_STOPPED)
+    report = rehearse(tree.mutation())
+    steps = [(each["replica"], each["value"]) for each in report["steps"]]
+    assert (report["verdict"], len(steps), len(set(steps))) == ("cured", 10, 10)
 
 
 def test_no_verdict_if_the_stall_is_not_reproduced(rehearse):
@@ -399,6 +469,8 @@ def test_no_verdict_if_znodes_cannot_be_read(rehearse):
         (["--replica", "r9"], "no replica r9"),
         (["--replica", "r1", "--sql", "SYSTEM START MERGES"], "--start r1"),
         (["--start", "r2"], "already running"),
+        (["--confirm", "files"], "parts-to-fetch"),
+        (["--confirm", "parts-to-fetch:r9"], "no replica r9"),
         (["nothing"], "no znodes found"),
         (["--html", "/no/such/folder/a.html"], "does not exist"),
     ],
