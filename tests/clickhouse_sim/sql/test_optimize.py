@@ -10,8 +10,9 @@ from clickhouse_sim.sql.optimize import Optimization
 from clickhouse_sim.sql.statements import parse_statements
 from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.commands import ColumnDefinition, OptimizeTable
-from replica.api.errors import BadArguments, ClickHouseError, NoSuchColumnInTable
+from replica.api.errors import BadArguments, CannotAssignOptimize, ClickHouseError, NoSuchColumnInTable
 from replica.schema import TableSchema
+from tests.support.cluster import Cluster
 
 SCHEMA = TableSchema.from_definitions([ColumnDefinition(name, "UInt8") for name in ("a", "b", "c")])
 
@@ -99,6 +100,26 @@ def test_only_final_over_no_partitions_is_not_a_noop() -> None:
                 with pytest.raises(ClickHouseError) as raised:
                     cluster.sql(optimize(engine, clause))
                 assert raised.value.name == "CANNOT_ASSIGN_OPTIMIZE"
+
+
+async def test_final_fails_if_one_of_several_partitions_cannot_merge(cluster: Cluster) -> None:
+    await cluster.start("r1")
+    await cluster.sql(
+        "CREATE TABLE t (p UInt8, k UInt8) ENGINE = ReplicatedMergeTree('/t', 'r') PARTITION BY p ORDER BY k"
+    )
+    await cluster.sql("INSERT INTO t VALUES (1, 1), (2, 1)")
+    session = await cluster.session()
+    lock = await session.create("/t/block_numbers/2/block-", b"", ephemeral=True, sequential=True)
+    await cluster.sql("INSERT INTO t VALUES (1, 2), (2, 2)")
+    optimize = "OPTIMIZE TABLE t FINAL SETTINGS optimize_throw_if_noop = {}".format
+    counts = "SELECT count() FROM system.parts WHERE table = 't' AND active GROUP BY partition ORDER BY partition"
+    with pytest.raises(CannotAssignOptimize, match="2_0_0_0 and 2_2_2_0"):
+        await cluster.sql(optimize(1))
+    await cluster.sql(optimize(0))
+    assert await cluster.sql(counts) == [(1,), (2,)]
+    await session.delete(lock)
+    await cluster.sql(optimize(1))
+    assert await cluster.sql(counts) == [(1,), (1,)]
 
 
 def test_one_replica_is_asked_and_its_rows_are_shown(served_cluster: Any) -> None:
