@@ -8,12 +8,13 @@ from typing import Any
 from clickhouse_sim.sql.servers import Servers
 from replica.api.commands import Command, CreateTable, CreateView, DescribeCluster, Engine, UseCluster
 from replica.api.errors import ClusterDoesntExist
+from replica.protocol.macros import as_engine_argument
 from replica.protocol.topology import Shard
 
 
 def cluster_shards(name: str, servers: Servers) -> list[Shard]:
     """Return the shards of a cluster name as the local server knows them. Raises BadArguments for a bad macro."""
-    with servers.connect(servers.local()) as replica:
+    with servers.connect(servers.local()) as replica, as_engine_argument():
         return described_shards(replica.execute(DescribeCluster(name))[0], servers)
 
 

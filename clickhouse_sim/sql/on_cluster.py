@@ -53,7 +53,7 @@ class _Task:
 
 
 def cluster_members(name: str, servers: Servers) -> tuple[str, list[Member]]:
-    """Return a cluster name without macros, and its servers. Raises BadArguments."""
+    """Return a cluster name without macros, and its servers. Raises NoElementsInConfig."""
     with servers.connect(servers.local()) as replica:
         row = replica.execute(DescribeCluster(name))[0]
     members = {each.name: each for each in servers.members()}

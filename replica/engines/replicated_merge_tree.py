@@ -271,7 +271,7 @@ def known_znodes(definition: Definition, macros: dict[str, str]) -> ReplicaZnode
 
 
 def replica_znodes(definition: CreateTable, macros: dict[str, str], *, is_stored: bool = True) -> ReplicaZnodes:
-    """Return the znodes for the path and replica name with this server's macros. Raises BadArguments."""
+    """Return the znodes for the path and replica name with this server's macros. Raises ClickHouseError."""
     values = {
         **macros,
         "database": definition.database,

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 
 from replica.api.commands import CreateTable
-from replica.api.errors import BadArguments
+from replica.api.errors import BadArguments, NoElementsInConfig
 
 _MACRO = re.compile(r"\{([\w-]+)\}")
 _SET_BY_SERVER = ("replica", "database", "table", "uuid")
@@ -43,17 +44,26 @@ def _is_plain(text: str) -> bool:
 
 
 def expanded(text: str, values: Mapping[str, str], *, is_stored: bool = False) -> str:
-    """Return the text with every macro expanded. Raises BadArguments for one that has no value.
+    """Return the text with every macro expanded. Raises NoElementsInConfig for one without a value (Macros.cpp).
 
     A stored path may have a name with a hyphen in braces, which earlier releases took literally.
     """
     for name in _MACRO.findall(text):
         if name not in values and not (is_stored and "-" in name):
-            raise BadArguments(
+            raise NoElementsInConfig(
                 f"No macro {{{name}}}: this server has {', '.join(sorted(values))}. Define it with "
                 f"--macro {name}=VALUE (in Python, macros={{{name!r}: ...}})"
             )
     return expanded_where_known(text, values)
+
+
+@contextmanager
+def as_engine_argument() -> Iterator[None]:
+    """In the cluster name of Distributed or cluster(), ClickHouse reports a missing macro as BadArguments."""
+    try:
+        yield
+    except NoElementsInConfig as missing:
+        raise BadArguments(missing.message) from None
 
 
 def expanded_where_known(text: str, values: Mapping[str, str]) -> str:

@@ -10,7 +10,7 @@ import logging
 from dataclasses import asdict
 from typing import Any
 
-from replica.protocol.macros import expanded
+from replica.protocol.macros import as_engine_argument, expanded
 from replica.protocol.topology import Shard
 from replica.runtime.cancellation import to_the_end
 from replica.runtime.environment import Disk
@@ -41,19 +41,20 @@ class ClusterNames:
             return [self._row(name) for name in sorted(self._last_listed)]
 
     def describe(self, text: str) -> dict[str, Any]:
-        """See `DescribeCluster`. Raises BadArguments for an unknown macro."""
+        """See `DescribeCluster`. Raises NoElementsInConfig for an unknown macro."""
         port = self._config.native_port
         return self._row(expanded(text, self._macros)) | ({"native_port": port} if port else {})
 
     def layout(self, text: str) -> tuple[Shard, ...]:
         """Return the shards of a cluster name, which may contain macros. Raises BadArguments for an unknown macro."""
-        return self._config.topology().layout(expanded(text, self._macros)) or (Shard((self._config.name,)),)
+        with as_engine_argument():
+            return self._config.topology().layout(expanded(text, self._macros)) or (Shard((self._config.name,)),)
 
     def _row(self, name: str) -> dict[str, Any]:
         return {"name": name, "shards": [asdict(each) for each in self._config.topology().layout(name)]}
 
     async def use(self, text: str) -> dict[str, Any]:
-        """See `UseCluster`. Raises BadArguments for an unknown macro."""
+        """See `UseCluster`. Raises NoElementsInConfig for an unknown macro."""
         name = expanded(text, self._macros)
         if name not in self._declared:
             await to_the_end(self._add(name))

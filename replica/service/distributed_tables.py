@@ -38,10 +38,16 @@ class DistributedTables:
         self._tables = registry.views.distributed
         self._renamed: dict[str, DistributedTable] = {}
 
-    def check_new(self, definition: Definition) -> None:
-        """Raise TableAlreadyExists if another table has the folder that this one would use."""
+    async def check_new(self, definition: Definition) -> None:
+        """Raise TableAlreadyExists if another table has the folder that this one would use.
+
+        Raises BadArguments if the name of its cluster has an unknown macro.
+        """
         if isinstance(definition, CreateDistributed) and folder_name(definition) in self._folders_in_use():
             raise TableAlreadyExists(f"Another Distributed table has UUID {definition.uuid}: omit the UUID")
+        if isinstance(definition, CreateDistributed) and "{" in definition.engine_full:
+            job = partial(distributed_engine, definition.engine_full)
+            self._initiator.layout((await self._environment.workers.run("compile table", job)).cluster)
 
     async def start(self, definition: Definition) -> None:
         """Start a table if it is a Distributed one, and drop any that it replaces. Raises OSError."""

@@ -106,7 +106,7 @@ class TableLifecycle:
     async def prepare(self, definition: Definition) -> Instance:
         """Compile a new definition, and register its replica. Raises ClickHouseError."""
         table_folder(definition.database, definition.table)  # checks the name
-        self._distributed.check_new(definition)
+        await self._distributed.check_new(definition)
         if isinstance(definition, CreateTable) and definition.engine is Engine.REPLICATED_MERGE_TREE:
             self._config.require_confirmed_macros(definition)
         instance = await self._compile(definition)

@@ -14,7 +14,7 @@ from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.layout import chosen_topology
 from clickhouse_sim.cluster.settings import Settings, decode_settings, encode_settings
 from clickhouse_sim.testing import ThrowawayCluster
-from replica.api.errors import BadArguments
+from replica.api.errors import BadArguments, NoElementsInConfig
 from replica.protocol.macros import ConfiguredNames, expanded
 from replica.protocol.topology import Shard, Topology
 from tests.support.paths import ROOT
@@ -182,7 +182,7 @@ def test_a_cluster_shows_the_configuration(tmp_path):
         listed = cluster.sql(f"SELECT {columns} FROM system.clusters WHERE cluster = 'main'")
         assert listed == [(1, 3, 1, "r1"), (1, 3, 1, "r2"), (2, 1, 0, "r3")]
         assert cluster.sql("SELECT getMacro('layer'), getMacro('own-shard')", "r3") == [("07", "s02")]
-        with pytest.raises(BadArguments, match="all-shard"):
+        with pytest.raises(NoElementsInConfig, match="all-shard"):
             cluster.sql(
                 "CREATE TABLE t (k UInt8) ENGINE = ReplicatedMergeTree('/{all-shard}/t', '{replica}') ORDER BY k"
             )

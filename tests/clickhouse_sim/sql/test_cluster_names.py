@@ -11,7 +11,7 @@ from clickhouse_sim.cli.commands.verify import options_of, verify
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.member_command import service_arguments
 from clickhouse_sim.cluster.settings import Settings, decode_settings, encode_settings
-from replica.api.errors import BadArguments, ClusterDoesntExist
+from replica.api.errors import ClickHouseError, ClusterDoesntExist
 
 LISTED = "SELECT cluster, count() FROM system.clusters GROUP BY cluster ORDER BY cluster"
 LOCAL = "CREATE TABLE l ON CLUSTER main (k UInt8) ENGINE = MergeTree ORDER BY k"
@@ -37,17 +37,20 @@ async def test_a_client_that_missed_the_name_cannot_create_a_non_replicated_tabl
     await cluster.sql(LOCAL, "r1")
 
 
-@pytest.mark.parametrize(
-    "sql",
-    [
-        "CREATE DATABASE d ON CLUSTER '{site}'",
-        "CREATE TABLE t (k UInt8) ENGINE = ReplicatedMergeTree('/{site}/t', '{replica}') ORDER BY k",
-    ],
-)
-async def test_an_unknown_macro_names_the_option(cluster, sql):
+async def test_an_unknown_macro_has_clickhouses_code_and_names_the_option(cluster):
     await cluster.start("r1")
-    with pytest.raises(BadArguments, match="--macro site=VALUE"):
-        await cluster.sql(sql)
+    await cluster.sql("CREATE TABLE t (k UInt8) ENGINE = ReplicatedMergeTree ORDER BY k")
+    for sql, code in {
+        "CREATE DATABASE d ON CLUSTER '{site}'": 139,
+        "CREATE TABLE u (k UInt8) ENGINE = ReplicatedMergeTree('/{site}/u', '{replica}') ORDER BY k": 139,
+        "CREATE TABLE u (k UInt8) ENGINE = ReplicatedMergeTree('/u', '{site}') ORDER BY k": 139,
+        "ALTER TABLE t FETCH PARTITION tuple() FROM '/{site}/u'": 139,
+        "SELECT * FROM cluster('{site}', default, t)": 36,
+        "CREATE TABLE d (k UInt8) ENGINE = Distributed('{site}', default, t)": 36,
+    }.items():
+        with pytest.raises(ClickHouseError, match="--macro site=VALUE") as raised:
+            await cluster.sql(sql)
+        assert raised.value.code == code, sql
 
 
 @pytest.mark.chsim(replicas=2, clusters=["main"], macros={"site": "north", "cluster": "all", "host": "h-{replica}"})
