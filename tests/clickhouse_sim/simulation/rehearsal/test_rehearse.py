@@ -289,6 +289,7 @@ def test_a_confirmation_applies_to_its_replica_only(rehearse):
 
 def test_each_start_is_proposed_once(rehearse):
     tree = Tree().behind(**FETCHES_STOPPED).parts("r2", "all_2_2_0").queue("r1", get("all_2_2_0"), **FETCHES_STOPPED)
+    tree.queue("r2", mutate("all_0_0_0", "all_0_0_0_5"), postpone_reason="merges and mutations are cancelled now")
     report = rehearse(tree.mutation())
     steps = [(each["replica"], each["value"]) for each in report["steps"]]
     assert (report["verdict"], len(steps), len(set(steps))) == ("cured", 10, 10)
