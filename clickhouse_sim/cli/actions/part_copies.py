@@ -30,11 +30,13 @@ def verified_copies(
 
 def _verified(snapshot: Snapshot, name: str, root: Path) -> Iterator[Row]:
     for table in decode_tables(snapshot):
-        holder = next((each for each in table.replicas if each.name == name and table.is_chsim(each)), None)
-        if holder is None or holder.table_name is None:
+        holder = next(
+            (replica for replica in table.replicas if replica.name == name and table.is_chsim(replica)), None
+        )
+        if holder is None or holder.table_name is None or len(table.replicas) == 1:
             continue
         database, table_name = holder.table_name
-        for part in holder.registered if len(table.replicas) > 1 else ():
+        for part in holder.registered:
             with suppress(OSError):
                 is_damaged = _is_damaged(root / table_folder(database, table_name), str(part))
                 yield {"database": database, "table": table_name, "name": str(part), "is_damaged": is_damaged}
@@ -44,7 +46,7 @@ def _is_damaged(folder: Path, part: str) -> bool:
     """Raises OSError if the table's directory or a file cannot be read."""
     folder.stat()
     try:
-        files = {each.name: each.read_bytes() for each in (folder / part).iterdir()}
+        files = {file.name: file.read_bytes() for file in (folder / part).iterdir()}
         codec = ArrowCodec() if ArrowCodec().file_name in files else ParquetCodec()
         checked_header(PartFiles(tuple(files.items())), codec)
     except (FileNotFoundError, NotADirectoryError, IsADirectoryError, ClickHouseError):

@@ -41,7 +41,7 @@ def run_rehearsal(request: Request, origin: Origin, html: Path | None, *, as_jso
     """Return the exit code. Raises click.UsageError."""
     if html and not html.parent.is_dir():
         raise click.UsageError(f"The directory {html.parent} does not exist.")
-    if wrong := [each for each in request.confirm if each.partition(":")[0] not in list(Unknown)]:
+    if wrong := [label for label in request.confirm if label.partition(":")[0] not in list(Unknown)]:
         raise click.UsageError(f"--confirm: {wrong[0]!r} is not a fact. The kinds are {', '.join(Unknown)}.")
     statements = [] if request.sql is None else _statements(request.sql)
     try:
@@ -95,7 +95,7 @@ def _read(origin: Origin, table: str | None, detail: Detail, stuck_after: float)
 
 def _steps(rehearsal: Rehearsal, request: Request, statements: list[str]) -> list[Step]:
     table = rehearsal.waits.table
-    confirmed = (each.partition(":")[2] for each in request.confirm if ":" in each)
+    confirmed = (label.partition(":")[2] for label in request.confirm if ":" in label)
     for name in (request.replica, *request.start, *confirmed):
         if name is not None and name not in (known := [each.name for each in table.replicas]):
             raise click.UsageError(

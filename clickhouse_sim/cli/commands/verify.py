@@ -276,7 +276,8 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     "--clickhouse-config",
     multiple=True,
     type=click.Path(exists=True, path_type=Path),
-    help="ClickHouse XML or YAML file, or a folder of them, that has the shards and macros. Repeatable.",
+    help="ClickHouse XML or YAML file, or a folder of them, with the shards, macros, settings and profiles. "
+    "Repeatable.",
 )
 @click.option("--port", type=click.IntRange(0, 65535), default=0, help="Port of CLICKHOUSE_URL. Default: a free one.")
 @click.option(

@@ -31,7 +31,7 @@ def summary(report: Report) -> str:
     if report.verdict is Verdict.INCONCLUSIVE:
         return "\n".join(_open_questions(report))
     if report.verdict is Verdict.CURED:
-        others = "".join(f", also if {each.otherwise}" for each in report.other_cases)
+        others = "".join(f", also if {case.otherwise}" for case in report.other_cases)
         return f"The steps lose and duplicate nothing with {counted(report.seeds, 'seed')}{others}."
     outcome = report.with_steps.outcome
     if report.verdict is Verdict.NOT_CURED:
@@ -40,14 +40,14 @@ def summary(report: Report) -> str:
 
 
 def _open_questions(report: Report) -> Iterator[str]:
-    failed = [each for each in report.other_cases if not each.is_cured]
-    if all(each.run.is_harmless for each in failed):
+    failed = [case for case in report.other_cases if not case.is_cured]
+    if all(case.run.is_harmless for case in failed):
         yield "The steps harm no intact row in any of these cases, but may not be enough."
     else:
         yield "The cure depends on what the snapshot does not show. Find out before you run the steps."
-    for reason, each in zip(report.reasons, failed, strict=True):
-        yield f"{reason}\n  To find out, run on {each.fact.replica}: {each.query}"
-    options = (f"--confirm {shlex.quote(label)}" for label in dict.fromkeys(each.fact.label for each in failed))
+    for reason, case in zip(report.reasons, failed, strict=True):
+        yield f"{reason}\n  To find out, run on {case.fact.replica}: {case.query}"
+    options = (f"--confirm {shlex.quote(label)}" for label in dict.fromkeys(case.fact.label for case in failed))
     yield f"If the results rule out these cases, repeat the rehearsal with {' '.join(options)}"
 
 
@@ -63,9 +63,9 @@ def print_rehearsal(report: Report, *, as_json: bool) -> None:
         lines += ["", "Intervention:", *(f"  {n}. {step_text(each)}" for n, each in enumerate(report.steps, 1))]
         lines += ["", "With it:", *_run(report.with_steps)]
         lines += _fields({"Confirmed": report.confirmed})
-    for each in report.other_cases:
-        if not each.is_cured:
-            lines += ["", f"With it, if {each.otherwise}:", *_run(replace(each.run, assumptions=[]))]
+    for case in report.other_cases:
+        if not case.is_cured:
+            lines += ["", f"With it, if {case.otherwise}:", *_run(replace(case.run, assumptions=[]))]
     write(printable("\n".join([*lines, "", f"{headline(report)}. {summary(report)}", ""])))
 
 
@@ -94,14 +94,14 @@ def _document(report: Report) -> dict[str, object]:
         "confirmed": report.confirmed,
         "unknown_facts": [
             {
-                **asdict(each.fact),
-                "assumed": each.assumed,
-                "query": each.query,
-                "is_cured_otherwise": each.is_cured,
-                "is_harmless_otherwise": each.run.is_harmless,
-                "otherwise": run(replace(each.run, assumptions=[])),
+                **asdict(case.fact),
+                "assumed": case.assumed,
+                "query": case.query,
+                "is_cured_otherwise": case.is_cured,
+                "is_harmless_otherwise": case.run.is_harmless,
+                "otherwise": run(replace(case.run, assumptions=[])),
             }
-            for each in report.other_cases
+            for case in report.other_cases
         ],
     }
 

@@ -126,7 +126,7 @@ def _advice(kind: str, cases: Sequence[Values], names: Mapping[str, TableName], 
     if "collect" in keys and not text:
         text = f"there is no safe remedy{' without more facts' * bool(others)}. Collect {prose(keys['collect'])}"
     sentences = [prose(keys.get("before", "")), text[:1].upper() + text[1:]]
-    sentences += [_WHY_STARTS * bool(starts), prose(keys.get("note", ""))]
+    sentences += [_WHY_STARTS if starts else "", prose(keys.get("note", ""))]
     alternatives = []
     for each in others:
         text, other_steps = _plan(each.get("steps", ()), fitting(each), names)
@@ -135,7 +135,9 @@ def _advice(kind: str, cases: Sequence[Values], names: Mapping[str, TableName], 
         if other_steps:
             alternatives.append(Alternative(condition, other_steps))
     remedy = " ".join(filter(None, sentences)).removesuffix(";")
-    risk = prose(keys.get("risk", "None." if remedy else "")) + f" {_RISK_OF_STARTS}" * bool(starts)
+    risk = prose(keys.get("risk", "None." if remedy else ""))
+    if starts:
+        risk += f" {_RISK_OF_STARTS}"
     return Advice(keys.get("setting", ""), remedy, risk, steps, tuple(alternatives))
 
 

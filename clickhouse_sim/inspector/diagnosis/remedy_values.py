@@ -57,7 +57,11 @@ def _peers(table: Table, name: str) -> list[str]:
 
 def _peers_by_age(table: Table, name: str, *, is_recent: bool) -> list[str]:
     peers = _peers(table, name)
-    return [each.name for each in table.replicas if each.name in peers and is_recent_release(each) == is_recent]
+    return [
+        replica.name
+        for replica in table.replicas
+        if replica.name in peers and is_recent_release(replica) == is_recent
+    ]
 
 
 def _cloning(table: Table, name: str) -> list[Replica]:

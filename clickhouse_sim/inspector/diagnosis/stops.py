@@ -21,25 +21,25 @@ STOP_KINDS = (
 
 def needed_actions(table: Table, *names: str) -> list[tuple[str, Action]]:
     """Return the actions that the pending work of these replicas needs, each with the replica that performs it."""
-    waiting = (each for each in table.replicas if each.name in names and each.is_working)
-    return list(dict.fromkeys(need for each in waiting for need in _needs(table, each)))
+    waiting = (replica for replica in table.replicas if replica.name in names and replica.is_working)
+    return list(dict.fromkeys(need for replica in waiting for need in _needs(table, replica)))
 
 
 def _needs(table: Table, replica: Replica) -> Iterator[tuple[str, Action]]:
-    entries = [each.entry for each in (*replica.queue, *replica.uncopied) if each.entry]
-    merges = [each for each in entries if each.type in MERGE_TYPES]
-    mutates = any(each.id > (replica.mutation_pointer or "") for each in table.mutations)
+    entries = [decoded.entry for decoded in (*replica.queue, *replica.uncopied) if decoded.entry]
+    merges = [entry for entry in entries if entry.type in MERGE_TYPES]
+    mutates = any(mutation.id > (replica.mutation_pointer or "") for mutation in table.mutations)
     # In 18.16, START REPLICATED SENDS stops them.
-    peers = (each for each in table.replicas if each is not replica and each.is_working)
-    sources = [each.name for each in peers if is_recent_release(each)]
+    peers = (other for other in table.replicas if other is not replica and other.is_working)
+    sources = [peer.name for peer in peers if is_recent_release(peer)]
     # After a gap, it would skip trimmed entries.
     may_pull = is_recent_release(replica) and not has_log_gap(table, replica)
     # A merge or mutation can become a fetch of its result.
-    fetches = mutates or any(each.type in PART_PRODUCING_TYPES or each.replace_range for each in entries)
+    fetches = mutates or any(entry.type in PART_PRODUCING_TYPES or entry.replace_range for entry in entries)
     own = {
         Action.FETCHES: fetches and len(table.replicas) > 1,
         Action.MERGES: mutates or merges,
-        Action.TTL_MERGES: any(each.merge_type is not MergeType.REGULAR for each in merges),
+        Action.TTL_MERGES: any(merge.merge_type is not MergeType.REGULAR for merge in merges),
         Action.REPLICATION_QUEUES: mutates or entries,
         Action.PULLING_REPLICATION_LOG: may_pull and (mutates or replica.uncopied),
     }

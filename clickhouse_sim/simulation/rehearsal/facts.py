@@ -28,7 +28,7 @@ class Unknown(StrEnum):
     REMAINING_PARTS = "remaining-parts"  # the copies that are left when the steps have removed others
 
 
-# What the first run assumes, the other case, and what tells them apart.
+# What the first run assumes, the other case, and the query that distinguishes them.
 _TEXTS = {
     Unknown.OLD_DETACHED_PARTS: (
         "detached/ on {replica} has no older part of {partition}.",
@@ -99,7 +99,7 @@ class Fact:
 
     def texts(self, table: Table, default_name: tuple[str, str]) -> tuple[str, str, str]:
         """Return the assumption as a sentence, the other case as a clause, and the query to run on the replica."""
-        own = next((each.table_name for each in table.replicas if each.name == self.replica), None)
+        own = next((replica.table_name for replica in table.replicas if replica.name == self.replica), None)
         name = own or default_name
         check = f"CHECK TABLE {sql_name(name)}"
         if len(self.parts) <= _PARTS_CHECKED_BY_NAME:
@@ -111,11 +111,11 @@ class Fact:
             "subject": self.subject,
             "literal": string_literal(self.subject),
             "partition": f"partition {self.subject}" if self.subject else "any partition",
-            "in_partition": f" AND partition_id = {string_literal(self.subject)}" * bool(self.subject),
+            "in_partition": f" AND partition_id = {string_literal(self.subject)}" if self.subject else "",
             "where": f"database = {string_literal(name[0])} AND table = {string_literal(name[1])}",
             "path": string_literal(table.path),
             "parts": string_literal(f"{table.path}/replicas/{self.replica}/parts"),
             "folder": "/".join(map(escape_for_file_name, name)),
         }
-        assumed, otherwise, query = (each.format_map(values) for each in _TEXTS[self.kind])
+        assumed, otherwise, query = (template.format_map(values) for template in _TEXTS[self.kind])
         return assumed, otherwise, query

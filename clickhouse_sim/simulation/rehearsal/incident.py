@@ -58,7 +58,7 @@ class Incident:
         self.paths = TableZnodes(table.path)
         self.name: TableName = table.table_name or (DEFAULT_DATABASE, name_of(table.path))
         self._followers = _followers(table)
-        self._late = {each.name: _late_inserts(table, each) for each in table.replicas}
+        self._late = {replica.name: _late_inserts(table, replica) for replica in table.replicas}
         # A file may lack the stat fields.
         alters = (version for queue in waits.queues.values() for version in queue.alters)
         versions = (each.metadata_version or 0 for each in table.replicas if not table.node("metadata").stat.mzxid)
@@ -87,21 +87,21 @@ class Incident:
         if false_fact and false_fact.kind is Unknown.OTHER_STOPS:
             self.stops.update(hidden_stops(waits))
         self.failures = failures_of(self.waits, self.blocks)
-        self.absent = {each.name: waits.disks[each].absent for each in table.replicas}
+        self.absent = {replica.name: waits.disks[replica].absent for replica in table.replicas}
         self.stored = self._stored()
         self.expected = self._expected()
         verified = self._verified()
         self.damaged_copies = {copy for copy, is_damaged in verified.items() if is_damaged}
         self.damaged, self.unverified = self._only_copies(verified)
         if false_fact and false_fact.kind in (Unknown.LOADED_PARTS, Unknown.STORED_PARTS):
-            self._empty_disk(next(each for each in table.replicas if each.name == false_fact.replica))
+            self._empty_disk(next(replica for replica in table.replicas if replica.name == false_fact.replica))
         self.znodes = dict(self._znodes())
         for name, part in ((name, part) for name, parts in self._late.items() for part in parts):
             header = self.blocks.image(part).header.to_bytes()
             self.znodes[self.paths.replica(name).part(str(part))] = _EMPTY._replace(data=header)
         self._add_optional_znodes()
-        for each in table.replicas:  # DROP TABLE would leave the znodes of a replica that another server created
-            self.znodes.pop(self.paths.replica(each.name).creator_info, None)
+        for member in table.replicas:  # DROP TABLE would leave the znodes of a replica that another server created
+            self.znodes.pop(self.paths.replica(member.name).creator_info, None)
 
     def definition(self, replica: str) -> CreateTable:
         """A replica that is not in the snapshot gets the shared metadata version."""
@@ -142,8 +142,8 @@ class Incident:
             (server.name, part): row["is_damaged"]
             for server in self.table.snapshot.servers
             for row in server.verified
-            for each in self.table.replicas
-            if (each.name, each.table_name) == (server.name, (row["database"], row["table"]))
+            for replica in self.table.replicas
+            if (replica.name, replica.table_name) == (server.name, (row["database"], row["table"]))
             and (part := decode_part(row["name"]))
         }
         if (fact := self.false_fact) and fact.parts:
@@ -156,7 +156,8 @@ class Incident:
         damaged: dict[int, Copy] = {}
         usable: dict[int, dict[str, PartName]] = defaultdict(dict)
         for name, parts in self.disks.items():
-            for part in sorted(parts, key=lambda each: (each.level, each.mutation, each)):  # the active one is last
+            # The active part is last.
+            for part in sorted(parts, key=lambda stored: (stored.level, stored.mutation, stored)):
                 for row in self.blocks.rows(part):
                     if verified.get((name, part)):
                         damaged[row] = name, part
@@ -164,8 +165,8 @@ class Incident:
                         usable[row][name] = part
         unverified: dict[Copy, set[int]] = defaultdict(set)
         for row, copies in usable.items():
-            for copy in (each for each in copies.items() if each not in verified):
-                unverified[copy].update([row] * (len(copies) == 1))
+            for copy in (copy for copy in copies.items() if copy not in verified):
+                unverified[copy].update([row] if len(copies) == 1 else [])
         return {row: copy for row, copy in damaged.items() if row not in usable}, unverified
 
     def _empty_disk(self, replica: Replica) -> None:
@@ -340,7 +341,7 @@ def _late_inserts(table: Table, replica: Replica) -> set[PartName]:
             return created > listed_at and table.age(entry.time) < STUCK_AFTER_SECONDS
         return entry.time >= table.snapshot.time and not table.snapshot.is_time_estimated
 
-    own = (each for each in _decoded(filter(is_late, replica.uncopied)) if each.source_replica == replica.name)
+    own = (entry for entry in _decoded(filter(is_late, replica.uncopied)) if entry.source_replica == replica.name)
     added = (part for each in own if each.type not in MERGE_TYPES for part in _made(each))
     return {part for part in added if not replica.has(part)} if replica.is_working else set()
 

@@ -39,7 +39,7 @@ _KEEPING_COMMANDS = (
 class Intervention:
     """`facts` are what the steps rely on and the snapshot does not show. `doubts` rule out a cure.
 
-    `assumptions` say why a failure is taken to persist.
+    `assumptions` explain why a failure is taken to persist.
     """
 
     def __init__(self, stage: Stage) -> None:
@@ -49,7 +49,7 @@ class Intervention:
         self.may_remove_copies = False
         self._stage = stage
         self._world, self._incident, self._failures = stage.world, stage.incident, stage.failures
-        self._replicas = {each.name: each for each in stage.incident.table.replicas}
+        self._replicas = {replica.name: replica for replica in stage.incident.table.replicas}
         self._killed: set[str] = set()
         self._attached: set[str] = set()
         self._refusals: list[NotRehearsed] = []
@@ -61,7 +61,8 @@ class Intervention:
         """Raises ClickHouseError and CoordinationError if the step fails, and NotRehearsed."""
         name, is_running = step.replica, step.replica in self._world.running
         fact = self._incident.false_fact
-        clones = any(each.is_lost for each in self._replicas.values())  # cloning replaces the replica's own parts
+        # Cloning replaces the replica's own parts.
+        clones = any(replica.is_lost for replica in self._replicas.values())
         if clones or step.action not in _KEEPING_ACTIONS or (fact and fact.kind is Unknown.PARTS_TO_FETCH):
             self._rely_on_files()
         match step.action:
@@ -152,10 +153,12 @@ class Intervention:
             self.assumptions += (f"The steps do not remove the cause of {kind} on {name}." for kind, name in places)
         for name, state in self._stage.states().items():
             still = [
-                each for where, each in self._incident.stops if where == name and state.blockers.is_stopped(each)
+                action
+                for where, action in self._incident.stops
+                if where == name and state.blockers.is_stopped(action)
             ]
             if still and not outcome.is_cured:
-                self.assumptions += sorted(f"SYSTEM STOP {each} is still in force on {name}." for each in still)
+                self.assumptions += sorted(f"SYSTEM STOP {action} is still in force on {name}." for action in still)
             elif commands.Action.PULLING_REPLICATION_LOG in still and self._replicas[name].uncopied:
                 self.doubts.append(f"{name} would not copy the rest of the log.")  # loading has copied it
         merges = [each for each in self._failures.in_force if each.work == (MERGE_PREFIX,)]

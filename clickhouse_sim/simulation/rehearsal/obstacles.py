@@ -79,7 +79,7 @@ def hidden_stops(waits: Waits) -> list[tuple[str, Action]]:
         for name in (replica.name, cause.replica)
     }
     reported = stops_of(waits)
-    return [each for each in needed_actions(waits.table, *names) if each not in reported]
+    return [need for need in needed_actions(waits.table, *names) if need not in reported]
 
 
 def failures_of(waits: Waits, blocks: Blocks) -> dict[Failure, str]:

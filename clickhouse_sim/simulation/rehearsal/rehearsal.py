@@ -173,23 +173,25 @@ class Rehearsal:
             if not known.is_cured:
                 report.with_steps, report.verdict, report.reasons = known.run, known.run.verdict, known.run.doubts
         if report.verdict is Verdict.CURED:
-            facts = [*(fact for each in runs for fact in each.facts), *self._unread_disks(), *self._other_stops()]
+            facts = [*(fact for run in runs for fact in run.facts), *self._unread_disks(), *self._other_stops()]
             for fact in dict.fromkeys(facts):
                 if fact.kind in confirmed or fact.label in confirmed:
                     report.confirmed.append(fact.texts(incident.table, incident.name)[0])
                 else:
                     report.other_cases.append(self._other_case(fact, report.steps, seeds))
-            failed = [each for each in report.other_cases if not each.is_cured]
-            worst.assumptions = [each.assumed for each in failed]
+            failed = [case for case in report.other_cases if not case.is_cured]
+            worst.assumptions = [case.assumed for case in failed]
             report.reasons = list(map(_reason, failed))
             report.verdict = Verdict.INCONCLUSIVE if failed else Verdict.CURED
 
     def _unread_disks(self) -> Iterator[Fact]:
         """Any step that removes a copy of a part relies on the other copies."""
-        holders = [each for each in self.waits.table.replicas if each.registered]
-        for each in holders if len(holders) > 1 else ():
-            if each.is_running and not (each.server and each.server.parts is not None):
-                yield Fact(Unknown.LOADED_PARTS, each.name)
+        holders = [replica for replica in self.waits.table.replicas if replica.registered]
+        if len(holders) < 2:
+            return
+        for replica in holders:
+            if replica.is_running and not (replica.server and replica.server.parts is not None):
+                yield Fact(Unknown.LOADED_PARTS, replica.name)
 
     def _other_stops(self) -> Iterator[Fact]:
         """They are one fact, because a cure has to start each of them."""
@@ -205,7 +207,7 @@ class Rehearsal:
 
         incident = self._incident(steps, fact)
         runs = (self._play(incident, steps, seed) for seed in seeds)
-        worst = min(runs, key=lambda each: (is_cure(each), not each.outcome.harms_rows, each.is_harmless))
+        worst = min(runs, key=lambda run: (is_cure(run), not run.outcome.harms_rows, run.is_harmless))
         if fact.kind is Unknown.REMAINING_PARTS:
             fact = replace(fact, parts=_with_lost_rows(fact.parts, incident, worst.outcome) or fact.parts)
         return OtherCase(fact, *fact.texts(incident.table, incident.name), worst, is_cure(worst))
@@ -287,7 +289,7 @@ class Rehearsal:
             obstacles.append("The table was still changing after a simulated day.")
         doubts = _unique([*obstacles, *intervention.doubts])
         facts = intervention.facts
-        assumptions = [each.texts(incident.table, incident.name)[0] for each in facts if not each.parts]
+        assumptions = [fact.texts(incident.table, incident.name)[0] for fact in facts if not fact.parts]
         assumptions += intervention.assumptions
         return Run(
             seed, outcome, failed, _unique(assumptions), doubts, not obstacles, facts, intervention.may_remove_copies
@@ -346,8 +348,11 @@ def _started_once(steps: Sequence[Step]) -> Iterator[Step]:
 
 def _with_lost_rows(names: Sequence[str], incident: Incident, outcome: Outcome) -> tuple[str, ...]:
     """Return the parts that have to be checked: those whose damage costs rows."""
-    ranges = (PartName(each.partition, each.first_block, each.last_block, 0) for each in outcome.lost)
-    lost = {row for each in ranges for row in incident.blocks.rows(each)} - incident.damaged.keys()
+    ranges = (
+        PartName(lost_range.partition, lost_range.first_block, lost_range.last_block, 0)
+        for lost_range in outcome.lost
+    )
+    lost = {row for blocks in ranges for row in incident.blocks.rows(blocks)} - incident.damaged.keys()
     return tuple(name for name in names if (part := decode_part(name)) and lost & set(incident.blocks.rows(part)))
 
 

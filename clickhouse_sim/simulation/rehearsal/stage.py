@@ -121,7 +121,7 @@ class Stage(SimulatedCluster):
             await self.server(name).started.wait()
             if state := self.states().get(name):
                 for action in (
-                    *(each for where, each in incident.stops if where == name and each is not _PULLS),
+                    *(stop for where, stop in incident.stops if where == name and stop is not _PULLS),
                     _QUEUES,
                 ):
                     state.blockers.stop(action)

@@ -115,8 +115,8 @@ class Plan:
     ) -> dict[TableName, TableName]:
         """Move the references to their places in the engine, and return those."""
         groups: dict[TableName, list[Reference]] = defaultdict(list)
-        for each in found:
-            groups[each.name].append(each)
+        for reference in found:
+            groups[reference.name].append(reference)
         places = {}
         for name, group in groups.items():
             own = replace(
@@ -127,8 +127,8 @@ class Plan:
             )
             if place := self._referenced(name, group, own):
                 places[name] = place
-                for each in group:
-                    each.move_to(place)
+                for reference in group:
+                    reference.move_to(place)
         return places
 
     def _referenced(self, name: TableName, group: list[Reference], use: Use) -> TableName | None:
