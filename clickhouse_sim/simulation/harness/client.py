@@ -6,7 +6,7 @@ import asyncio
 import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 import pyarrow as pa
 
@@ -143,7 +143,7 @@ class SimulatedClient:
         asked = {"what": "select", "table": table}
         with self._recorded(replica, asked) as answered:
             rows = table_from_bytes(await self._ask(replica, asked, b"", self._deadline_seconds))
-            answered("ok", f"{rows.num_rows} rows")
+            answered(_Ending("ok", f"{rows.num_rows} rows"))
             return list(rows.column("k").to_pylist())
 
     async def insert(
@@ -176,7 +176,7 @@ class SimulatedClient:
             times = 1 + self._habits.sends_twice
             outcome = from_json(await self._ask(replica, header, table_to_bytes(block), deadline, times))
             assert isinstance(outcome, BlockOutcome)
-            answered(*_verdict(outcome))
+            answered(_ending(outcome))
             return outcome
 
     async def _ask(
@@ -190,30 +190,34 @@ class SimulatedClient:
             raise NetworkError(f"no answer from {replica} within {deadline_seconds:g} s") from None
 
     @contextmanager
-    def _recorded(self, replica: str, asked: dict[str, Any]) -> Iterator[Callable[[str, str], None]]:
-        """Record the operation of the `with` block; it may say with what outcome and answer it ends."""
+    def _recorded(self, replica: str, asked: dict[str, Any]) -> Iterator[Callable[[_Ending], None]]:
+        """Record the operation of the `with` block; it may report how the operation ends."""
         if self._recording is None:
-            yield lambda outcome, answer: None
+            yield lambda ending: None
             return
         operation = self._recording.begin(self.name, replica, asked)
-        said = ["ok", ""]
-
-        def answered(outcome: str, answer: str) -> None:
-            said[:] = outcome, answer
-
+        endings = [_Ending("ok", "")]
         try:
-            yield answered
+            yield endings.append
         except NetworkError as problem:
-            said[:] = "unknown", problem.message
+            endings.append(_Ending("unknown", problem.message))
             raise
         except ClickHouseError as problem:
-            said[:] = "fail", f"{problem.message} ({problem.name})"
+            endings.append(_Ending("fail", f"{problem.message} ({problem.name})"))
             raise
         except asyncio.CancelledError:
-            said[:] = "unknown", "the client stopped waiting"
+            endings.append(_Ending("unknown", "the client stopped waiting"))
             raise
         finally:
-            self._recording.end(operation, *said)
+            self._recording.end(operation, *endings[-1])
+
+
+class _Ending(NamedTuple):
+    """The arguments of `Recording.end`."""
+
+    outcome: str
+    answer: str
+    status: InsertStatus | None = None
 
 
 _OUTCOMES = {
@@ -225,10 +229,10 @@ _OUTCOMES = {
 }
 
 
-def _verdict(outcome: BlockOutcome) -> tuple[str, str]:
-    """The outcome of an insert, and what became of each part."""
+def _ending(outcome: BlockOutcome) -> _Ending:
+    """Return the outcome of an insert, with the status of each part as the answer."""
     fates = ", ".join(f"{part.status.value} {part.part_name}".rstrip() for part in outcome.parts)
-    return _OUTCOMES[outcome.status], fates
+    return _Ending(_OUTCOMES[outcome.status], fates, outcome.status)
 
 
 def _ends(block: pa.Table) -> list[str]:

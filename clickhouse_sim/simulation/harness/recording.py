@@ -15,6 +15,7 @@ from clickhouse_sim.simulation.model.names import display
 from clickhouse_sim.simulation.world.marks import NO_DETAIL, Detail, Label, Mark
 from clickhouse_sim.simulation.world.trace import Trace
 from coordinator.clients.local_service import Exchange
+from replica.api.commands import InsertStatus
 from replica.protocol.log_entry import EntryType
 from replica.protocol.znodes import TableZnodes
 from replica.scheduling.queue import QueuedEntry
@@ -46,7 +47,8 @@ class Event(NamedTuple):
 class Operation:
     """What a client asked of a replica; `ended` is None, and `outcome` empty, until it is answered.
 
-    `outcome` is `ok`, `fail` (it is known that nothing was done) or `unknown`.
+    `outcome` is `ok`, `fail` (it is known that nothing was done) or `unknown`. `status` is that of an insert that
+    got a response.
     """
 
     number: int
@@ -57,6 +59,7 @@ class Operation:
     ended: float | None = None
     outcome: str = ""
     answer: str = ""
+    status: InsertStatus | None = None
 
 
 @dataclass(slots=True)
@@ -120,9 +123,10 @@ class Recording:
         self.events.append(Event(self.now(), Mark.ASKED, client, what, operation=operation.number))
         return operation
 
-    def end(self, operation: Operation, outcome: str, answer: str) -> None:
+    def end(self, operation: Operation, outcome: str, answer: str, status: InsertStatus | None = None) -> None:
         """`outcome` is ok, fail or unknown."""
         operation.ended, operation.outcome, operation.answer = self.now(), outcome, answer
+        operation.status = status
         mark = {"ok": Mark.ANSWERED, "fail": Mark.FAILED, "unknown": Mark.UNKNOWN}[outcome]
         what = f"#{operation.number} {outcome}: {answer}"
         self.events.append(Event(self.now(), mark, operation.client, what, operation=operation.number))

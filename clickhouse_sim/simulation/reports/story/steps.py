@@ -11,6 +11,7 @@ from clickhouse_sim.simulation.harness.recording import Event, Operation, Record
 from clickhouse_sim.simulation.model.names import display
 from clickhouse_sim.simulation.world.marks import FAULT_LABELS, Mark
 from clickhouse_sim.timeline.sequence import COORDINATOR, Step
+from replica.api.commands import InsertStatus
 from replica.protocol.quoting import abbreviated
 
 CLIENTS = "clients"
@@ -124,7 +125,7 @@ def _request_step(event: Event, operation: Operation) -> Step:
             CLIENTS, server, f"{client} sends {number} to {server}: {request_text(operation)}", seconds=event.seconds
         )
     answer = abbreviated(operation.answer or "OK", 300)
-    if set(answer.split(", ")) == {"queued"}:
+    if operation.status is InsertStatus.QUEUED:
         answer = "queued for an asynchronous insert, so the rows may or may not be stored later"
     elif event.mark is Mark.UNKNOWN:
         return Step(

@@ -172,7 +172,8 @@ def test_commands_are_named_by_their_sql_keywords(command: commands.Command, tex
 
 def test_a_queued_insert_is_shown_as_a_response() -> None:
     recording = Recording(TABLE)
-    recording.end(recording.begin("partitions", "r1", {"what": "insert"}), "unknown", "queued")
+    operation = recording.begin("partitions", "r1", {"what": "insert"})
+    recording.end(operation, "unknown", "any text", commands.InsertStatus.QUEUED)
     assert [step.text for step in steps_of(recording)] == [
         'Client "partitions" sends #0 to r1: insert',
         "r1 responds to #0: queued for an asynchronous insert, so the rows may or may not be stored later",
