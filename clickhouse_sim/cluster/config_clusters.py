@@ -13,7 +13,7 @@ from typing import Any
 from xml.etree.ElementTree import Element
 
 from clickhouse_sim.cluster.config_files import children_of, text_at, text_of
-from clickhouse_sim.cluster.config_macros import Described, match_servers, require_distinct_replicas, spread_macros
+from clickhouse_sim.cluster.config_macros import Described, match_servers, namesakes, spread_macros
 from clickhouse_sim.cluster.config_settings import read_configured
 from clickhouse_sim.cluster.config_sources import ServerFiles, server_files
 from replica.api.errors import BadArguments
@@ -48,9 +48,10 @@ def _read_topology(paths: Sequence[Path], names: ConfiguredNames) -> Topology:
     named = sorted({server.macros.get("cluster", "") for server in described})
     main, topology = _topology(clusters, [names.macros.get("cluster", ""), *names.clusters, *named])
     unconfirmed: dict[str, str] = {}
+    alike: dict[str, str] = {}
     if len(servers) > 1:
         own = {name: description.macros for name, description in match_servers(topology, described).items()}
-        require_distinct_replicas(topology, own)
+        alike = namesakes(topology, own)
         withheld: tuple[str, ...] = ("cluster", "layer", "shard")
     else:
         common, unconfirmed = spread_macros(topology, described[0].macros, servers[0].shared_macros)
@@ -65,7 +66,9 @@ def _read_topology(paths: Sequence[Path], names: ConfiguredNames) -> Topology:
     }
     for of_server in (*macros.values(), unconfirmed):
         ConfiguredNames(tuple(topology.clusters), of_server)
-    configured = replace(_common_settings(servers), unconfirmed_macros=unconfirmed, withheld_macros=withheld)
+    configured = replace(
+        _common_settings(servers), unconfirmed_macros=unconfirmed, withheld_macros=withheld, namesakes=alike
+    )
     return replace(topology, macros=macros, configured=configured)
 
 

@@ -74,17 +74,22 @@ def match_servers(topology: Topology, described: Sequence[Described]) -> dict[st
     )
 
 
-def require_distinct_replicas(topology: Topology, macros: Mapping[str, Macros]) -> None:
-    """Raise BadArguments for two servers that would claim one replica's znodes. Our own names would hide that."""
+def namesakes(topology: Topology, macros: Mapping[str, Macros]) -> dict[str, str]:
+    """Return `Configured.namesakes`. Raises BadArguments for two servers that no macro tells apart."""
     shards = {name: shard for shard in topology.shards for name in shard.replicas}
+    found: dict[str, str] = {}
     for first, second in combinations(shards, 2):
-        deciding = ("shard", "replica") if shards[first] == shards[second] else (*macros[first], *macros[second])
-        replica = macros[first].get("replica")
-        if replica and all(macros[first].get(name) == macros[second].get(name) for name in deciding):
+        own, other = macros[first], macros[second]
+        if not (replica := own.get("replica")):
+            continue
+        if own == other:
             raise BadArguments(
-                f"{topology.labels[first]} and {topology.labels[second]} have the same macros shard and replica, so "
-                f"the second to create a table gets REPLICA_ALREADY_EXISTS for {replica}: give each its own <replica>"
+                f"{topology.labels[first]} and {topology.labels[second]} have the same macros, so the second to "
+                f"create a table gets REPLICA_ALREADY_EXISTS for {replica}: give each its own <replica>"
             )
+        if shards[first] == shards[second] and all(own.get(name) == other.get(name) for name in ("shard", "replica")):
+            found |= dict.fromkeys((first, second), replica)
+    return found
 
 
 def _by_name(topology: Topology, described: Sequence[Described]) -> dict[str, Described]:

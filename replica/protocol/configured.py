@@ -43,7 +43,8 @@ class Configured:
 
     `profile` is the default profile, which applies to background work and is the base of each user's own.
     `unconfirmed_macros` have the value of one server, and the files do not show that the others share it.
-    `profiles` are those that `SET profile` can select. `withheld_macros` get no default value.
+    `profiles` are those that `SET profile` can select. `withheld_macros` get no default value. `namesakes` maps
+    each server that shares its {shard} and {replica} with another replica of its shard to that {replica}.
     """
 
     time_zone: str = "UTC"
@@ -57,6 +58,7 @@ class Configured:
     unconfirmed_macros: Mapping[str, str] = field(default_factory=dict)
     profiles: Mapping[str, UserProfile] = field(default_factory=dict)
     withheld_macros: tuple[str, ...] = ()
+    namesakes: Mapping[str, str] = field(default_factory=dict)
 
     @classmethod
     def from_record(cls, record: Any) -> Configured:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from replica.api.commands import CreateTable
-from replica.api.errors import BadArguments
+from replica.api.errors import BadArguments, ReplicaAlreadyExists
 from replica.metadata.settings import ServerSettings
 from replica.protocol.macros import ConfiguredNames, expanded_where_known
 from replica.protocol.topology import Topology
@@ -68,6 +68,26 @@ class ServerConfig:
                         f"the others share it. Give each server's macros, or add --macro {name}={{{own}}} if it "
                         f"differs and --macro {name}={self.macros[name]} if it does not (in Python, macros=)"
                     )
+
+    def require_distinct_replica(self, table: CreateTable) -> None:
+        """Raise ReplicaAlreadyExists if the configured macros give another server the same path and replica name.
+
+        Here {replica} is the server's name, which would hide the conflict.
+        """
+        topology = self.topology()
+        namesakes = topology.configured.namesakes
+        spelled = expanded_where_known(f"{table.zookeeper_path}/replicas/{table.replica_name}", self.names.macros)
+        if self.name not in namesakes or "{replica}" not in spelled:
+            return
+        paths = {
+            server: expanded_where_known(spelled, {**topology.macros_of(server), "replica": replica})
+            for server, replica in namesakes.items()
+        }
+        if len(alike := [topology.labels[each] for each in paths if paths[each] == paths[self.name]]) > 1:
+            raise ReplicaAlreadyExists(
+                f"The macros of {' and '.join(alike)} make each of them the replica {paths[self.name]}: give each "
+                "its own <replica>, or add a macro in which they differ to the path or the replica name"
+            )
 
 
 async def load_server_uuid(environment: Environment) -> str:

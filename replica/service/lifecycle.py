@@ -17,6 +17,7 @@ from replica.api.commands import (
     Definition,
     Dependent,
     Engine,
+    MergingMode,
     RestartReplica,
     RestoreReplica,
 )
@@ -39,7 +40,9 @@ from replica.engines.views import Name, Table
 from replica.insert.retries import KeeperRetries
 from replica.membership.restoration import check_restorable, put_parts_aside, take_over_metadata
 from replica.metadata.alter_settings import altered
+from replica.metadata.shadow_table import check_dimensions
 from replica.metadata.table_structure import compile_schema
+from replica.protocol.quoting import backquote_if_needed
 from replica.protocol.znodes import Host
 from replica.schema import TableSchema
 from replica.schema.types.depth import check_depth
@@ -49,7 +52,7 @@ from replica.service.identity import (
     ServerConfig,
     new_process_identifier,
 )
-from replica.service.registry import TableRegistry
+from replica.service.registry import REPLACEMENT_PREFIX, TableRegistry
 from replica.state.dictionary import Dictionary
 from replica.state.failed import FailedTable, is_unreadable
 from replica.state.memory import MemoryTable
@@ -109,6 +112,10 @@ class TableLifecycle:
         await self._distributed.check_new(definition)
         if isinstance(definition, CreateTable) and definition.engine is Engine.REPLICATED_MERGE_TREE:
             self._config.require_confirmed_macros(definition)
+            self._config.require_distinct_replica(definition)
+        if isinstance(definition, CreateTable) and definition.merging_mode is MergingMode.AGGREGATING:
+            release = self._config.settings.clickhouse_version
+            await self._workers.run("check dimensions", partial(check_dimensions, definition, release))
         instance = await self._compile(definition)
         if isinstance(instance, Table):
             for column in instance.state.structure.schema.columns:
@@ -275,12 +282,26 @@ class TableLifecycle:
         host = Host(address, int(port), self._config.tcp_port, definition.database, definition.table)
         table.begin(self._tasks, host, self._identifier, forced=forced)
 
+    def _refuse_local_owner(self, root: str) -> None:
+        """Raise ReplicaAlreadyExists with the name of this server's table that is the replica `root`, if any."""
+        for each in (*(table.definition for table in self._tables.values()), *self._registry.detached.values()):
+            znodes = known_znodes(each, self._config.macros)
+            if znodes and znodes.root == root:
+                name = f"{backquote_if_needed(each.database)}.{backquote_if_needed(each.table)}"
+                advice = "Each table needs its own path"
+                if each.table.startswith(REPLACEMENT_PREFIX):
+                    advice = f"If no CREATE … AS SELECT is filling it, it is a leftover: run DROP TABLE {name} SYNC"
+                raise ReplicaAlreadyExists(f"Replica {root} already exists: it is the table {name}. {advice}")
+
     async def _register(self, table: ReplicatedTable) -> None:
         retries = KeeperRetries(self._config.settings)
         while True:
             try:
                 await table.register()
                 return
+            except ReplicaAlreadyExists:
+                self._refuse_local_owner(table.state.znodes.root)
+                raise
             except RequestTooLarge as problem:
                 raise KeeperException(
                     f"The table definition is too large: {problem}. Use fewer columns, or raise the limit"

@@ -11,6 +11,7 @@ from clickhouse_sim.sql.servers import Member, Replica, Servers
 from replica.api.commands import CreateTable, Definition, DropTable, RenameTable, TableDefinition
 from replica.api.errors import ClickHouseError, TableAlreadyExists
 from replica.protocol.macros import with_names_in_path
+from replica.service.registry import REPLACEMENT_PREFIX
 
 
 @contextmanager
@@ -20,7 +21,9 @@ def replacement(
     """Create the table under a temporary name on the running members, and swap it in if the block succeeds."""
     name, statement = (table.database, table.table), table
     table = with_names_in_path(table) if isinstance(table, CreateTable) else table
-    table = replace(table, table=f"_tmp_replace_{uuid}", uuid=table.uuid or uuid, or_replace=False, must_exist=False)
+    table = replace(
+        table, table=REPLACEMENT_PREFIX + uuid, uuid=table.uuid or uuid, or_replace=False, must_exist=False
+    )
     with ExitStack() as stack:
         replicas = [stack.enter_context(servers.connect(each)) for each in members if each.address]
         for replica in replicas:

@@ -17,7 +17,7 @@ from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.layout import chosen_topology
 from clickhouse_sim.cluster.settings import Settings
 from clickhouse_sim.testing import ThrowawayCluster
-from replica.api.errors import BadArguments, ClickHouseError
+from replica.api.errors import BadArguments, ClickHouseError, ReplicaAlreadyExists
 from replica.protocol.configured import Configured, UserProfile
 from replica.protocol.macros import ConfiguredNames
 from replica.protocol.topology import Topology
@@ -217,7 +217,17 @@ def test_a_restart_keeps_the_default_macros_that_tables_may_use(tmp_path, read):
 
 def test_replicas_with_one_name_are_refused(read):
     with pytest.raises(BadArguments, match=r"n1:9000 and n2:9000 .* REPLICA_ALREADY_EXISTS for x"):
-        read(TWO, *(macros(shard=1, replica="x", host=each) for each in ("n1", "n2")))
+        read(TWO, *(macros(shard=1, replica="x") + tags(interserver_http_host=each) for each in ("n1", "n2")))
+
+
+async def test_another_macro_can_tell_replicas_with_one_name_apart(read, cluster):
+    await cluster.start_shards(read(TWO, *(macros(shard=1, replica="x", layer=each) for each in ("n1", "n2"))))
+    create = "CREATE TABLE {} (k UInt8) ENGINE = ReplicatedMergeTree({}) ORDER BY k".format
+    await cluster.sql(create("a", "'/{layer}-{shard}/a', '{replica}'"))
+    await cluster.sql(create("b", "'/{shard}/b', '{layer}-{replica}'"))
+    assert await cluster.sql("SELECT total_replicas FROM system.replicas ORDER BY table", "r2") == [(1,), (2,)]
+    with pytest.raises(ReplicaAlreadyExists, match=r"n1:9000 and n2:9000 .* /1/c/replicas/x"):
+        await cluster.sql(create("c", "'/{shard}/c', '{replica}'"))
 
 
 def test_a_refused_element_can_be_removed(read):

@@ -100,6 +100,20 @@ async def test_two_servers_cannot_be_the_same_replica(cluster: Cluster) -> None:
     assert await own_tables(r2) == definitions_on_disk(cluster, "r2") == []
 
 
+@pytest.mark.parametrize(
+    ("owner", "advice"),
+    [("_tmp_replace_1-a", "DROP TABLE default.`_tmp_replace_1-a` SYNC"), ("other", "default.other. Each")],
+)
+async def test_the_local_table_that_holds_a_replica_is_named(cluster: Cluster, owner: str, advice: str) -> None:
+    await cluster.start("r1")
+    create = "CREATE TABLE `{}` (k UInt8) ENGINE = ReplicatedMergeTree('/t', 'r') ORDER BY k".format
+    for sql in (create(owner), f"DETACH TABLE `{owner}`"):
+        await cluster.sql(sql)
+        await cluster.settled()
+        with pytest.raises(ReplicaAlreadyExists, match=advice):
+            await cluster.sql(create("t"))
+
+
 async def test_of_two_creates_at_once_one_wins(cluster: Cluster) -> None:
     r1 = await cluster.start("r1")
     results = await asyncio.gather(*(r1.server.execute(definition()) for _ in range(3)), return_exceptions=True)
