@@ -1,4 +1,4 @@
-"""Runs one mutant in a fresh process and decides whether it was detected.
+"""Run one mutant in a fresh process and decide whether it was detected.
 
 The code under test is imported inside functions, after the mutant's import hook is installed.
 """
@@ -6,6 +6,7 @@ The code under test is imported inside functions, after the mutant's import hook
 from __future__ import annotations
 
 import contextlib
+import gc
 import io
 import multiprocessing
 import re
@@ -25,6 +26,9 @@ T = TypeVar("T")
 
 DETECTED, SURVIVED, ERROR, TIMEOUT = "detected", "survived", "error", "timeout"
 
+# These take longer to import than a seed takes to run. Patching one of them is reported as an error.
+_PRELOADED = ["pytest", "pandas", "pyarrow.compute", "pyarrow.parquet", "sqlglot", "replica.hashing.siphash_kernel"]
+
 
 class Result(NamedTuple):
     status: str
@@ -38,7 +42,8 @@ def detect(mutant: Mutant, seeds: range, seconds: float | None = None) -> Result
         lint(mutant)
     except InvalidMutant as problem:
         return Result(ERROR, str(problem))
-    context = multiprocessing.get_context("spawn")
+    context = multiprocessing.get_context("forkserver")
+    context.set_forkserver_preload(_PRELOADED)
     receiver, sender = context.Pipe(duplex=False)
     worker = context.Process(target=_work, args=(mutant, seeds, sender))
     with sender:
@@ -56,6 +61,7 @@ def detect(mutant: Mutant, seeds: range, seconds: float | None = None) -> Result
 
 
 def _work(mutant: Mutant, seeds: range, results: Connection) -> None:
+    gc.freeze()  # scanning the preloaded modules would copy their pages
     patcher = Patcher(mutant)
     sys.meta_path.insert(0, patcher)
     result = _simulate(mutant, seeds) if isinstance(mutant, ProtocolMutant) else _run_tests(mutant)
@@ -74,6 +80,7 @@ def _simulate(mutant: ProtocolMutant, seeds: range) -> Result:
     from clickhouse_sim.simulation.reports.verdict import Ending, judge
     from clickhouse_sim.simulation.runners.registry import ALL_PLANS
     from clickhouse_sim.simulation.world.tape import Tape
+    from clickhouse_sim.terminal.garbage import collect_less_often
 
     fixed = fixed_choices(mutant.choices)
 
@@ -86,6 +93,7 @@ def _simulate(mutant: ProtocolMutant, seeds: range) -> Result:
                 options = [each for each, name in zip(options, names, strict=True) if wanted in (name, display(name))]
             return super().choose(label, options)
 
+    collect_less_often()
     prepare()
     others: Counter[str] = Counter()
     for seed in sorted(seeds, key=lambda seed: str(seed) != mutant.seed):
