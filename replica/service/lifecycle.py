@@ -21,6 +21,7 @@ from replica.api.commands import (
     RestartReplica,
     RestoreReplica,
 )
+from replica.api.commands.tables import REPLACEMENT_PREFIX
 from replica.api.errors import (
     ClickHouseError,
     KeeperException,
@@ -52,7 +53,7 @@ from replica.service.identity import (
     ServerConfig,
     new_process_identifier,
 )
-from replica.service.registry import REPLACEMENT_PREFIX, TableRegistry
+from replica.service.registry import TableRegistry
 from replica.state.dictionary import Dictionary
 from replica.state.failed import FailedTable, is_unreadable
 from replica.state.memory import MemoryTable

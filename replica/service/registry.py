@@ -49,7 +49,6 @@ from replica.state.memory import MemoryTable
 from replica.system_tables import SYSTEM_TABLES, system_table
 from replica.system_tables.tables import system_engine
 
-REPLACEMENT_PREFIX = "_tmp_replace_"  # of a table that is being filled, before it gets its name
 DEFAULT_DATABASE = "default"
 SYSTEM_DATABASE = "system"
 

@@ -9,9 +9,9 @@ from dataclasses import replace
 from clickhouse_sim.sql.run import has_table
 from clickhouse_sim.sql.servers import Member, Replica, Servers
 from replica.api.commands import CreateTable, Definition, DropTable, RenameTable, TableDefinition
+from replica.api.commands.tables import REPLACEMENT_PREFIX
 from replica.api.errors import ClickHouseError, TableAlreadyExists
 from replica.protocol.macros import with_names_in_path
-from replica.service.registry import REPLACEMENT_PREFIX
 
 
 @contextmanager

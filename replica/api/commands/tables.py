@@ -11,6 +11,8 @@ from enum import StrEnum
 
 from replica.api.commands.clients import ClientCommand
 
+REPLACEMENT_PREFIX = "_tmp_replace_"  # of a table that is being filled, before it gets its name
+
 
 @dataclass(frozen=True, slots=True)
 class ColumnDefinition:
