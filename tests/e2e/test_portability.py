@@ -17,13 +17,15 @@ pytestmark = pytest.mark.slow
 WITHOUT_LINUX = """
 import os, select, signal, time
 for module, names in {
-    os: "fdatasync sched_getaffinity posix_fadvise posix_fallocate pipe2 pidfd_open memfd_create O_DIRECT O_TMPFILE",
+    os: "fdatasync posix_fadvise posix_fallocate pipe2 pidfd_open memfd_create O_DIRECT O_TMPFILE",
     select: "epoll poll",
     signal: "sigtimedwait sigwaitinfo pidfd_send_signal",
     time: "CLOCK_BOOTTIME",
 }.items():
     for name in names.split():
         vars(module).pop(name, None)
+del os.sched_getaffinity
+os.process_cpu_count = os.cpu_count  # as Python defines it without that function
 from clickhouse_sim.cli.entry import main
 main()
 """

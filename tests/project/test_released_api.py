@@ -3,6 +3,7 @@
 import hashlib
 import inspect
 import pickle
+from enum import EnumType
 from importlib import import_module
 from operator import attrgetter
 from unittest.mock import Mock
@@ -50,6 +51,8 @@ def options_of(place):
 def parameters_of(place):
     module, name = place.split(":")
     value = attrgetter(name)(import_module(module))
+    if isinstance(value, EnumType):  # recorded as on Python 3.11; later ones show the lookup alone
+        value = EnumType.__call__
     try:
         return set(inspect.signature(value).parameters)
     except (TypeError, ValueError):  # a constant or a built-in class

@@ -63,7 +63,7 @@ def test_oversized_input_is_rejected_under_a_memory_cap(tmp_path):
     good = file("good.csv", "a\n1\n")
     huge = file("huge.jsonl", '{"a":1}\n{"b":"', 300_000_000)
     nested = "[" * 50_000 + "]" * 50_000
-    deep = file("deep.jsonl", f'{{"b":{nested}}}')
+    deep = file("deep.jsonl", f'{{"b":{"[" * 10**6}{"]" * 10**6}}}')  # Python 3.14 uses the whole stack
     too_long, too_deep = "Line 2 is longer than the limit of 64 MiB", "nested too deeply"
     cases = [
         ([*read, huge], too_long),
