@@ -42,6 +42,8 @@ settings.load_profile("seeded")
 
 collect_less_often()  # as in our own processes
 
+os.environ["OPENBLAS_NUM_THREADS"] = "1"  # in each child that imports numpy, the unused threads would spin
+
 # Parallel clusters must not compete for port 8123.
 os.environ.update(CHSIM_HTTP_PORT="0", CHSIM_HTTP_R1="", CHSIM_HTTP_R2="", CHSIM_HTTP_R3="")
 os.environ.update(CHSIM_NATIVE_PORT="0", CHSIM_NATIVE_R1="", CHSIM_NATIVE_R2="", CHSIM_NATIVE_R3="")

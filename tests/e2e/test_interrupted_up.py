@@ -43,6 +43,7 @@ def started(cluster: Cluster) -> list[str]:
         return []
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("first", ["coordinator", "r1"])
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGINT, signal.SIGTERM])
 def test_nothing_is_left(cluster: Cluster, backend: Backend, first: str, how: signal.Signals) -> None:

@@ -24,7 +24,7 @@ class Chsim:
 
         Only one thread may run queries, because they replace this process's stdout and environment.
         """
-        if arguments[0] in ("sql", "status", "queue", "parts"):
+        if arguments[0] in ("sql", "insert", "status", "queue", "parts"):
             result = CliRunner().invoke(main, arguments, env=self._environment, catch_exceptions=False)
             return subprocess.CompletedProcess(arguments, result.exit_code, result.stdout, result.stderr)
         return subprocess.run(

@@ -173,7 +173,7 @@ def _raising(problem: Exception) -> Callable[..., None]:
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
 def test_many_seeds_on_two_processes(tmp_path: Path) -> None:
-    result = chsim("--seeds", "1..3", "--jobs", "2", "--runs", str(tmp_path))
+    result = chsim("--plan", "plain", "--seeds", "1..3", "--jobs", "2", "--runs", str(tmp_path))
     assert result.exit_code == 0, result.output
     assert "3 seeds, 0 failed" in result.output
     assert not list(tmp_path.iterdir())

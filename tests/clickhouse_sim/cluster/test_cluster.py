@@ -20,6 +20,8 @@ from clickhouse_sim.cluster.processes import ProcessId, spawn, start_of
 from clickhouse_sim.cluster.settings import COORDINATOR, Settings
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.slow
+
 _IDLE_MEMBER = """
 import sys, pathlib, signal
 sys.path.insert(0, sys.argv[3])

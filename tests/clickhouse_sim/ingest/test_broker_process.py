@@ -41,6 +41,8 @@ from clickhouse_sim.ingest.partition_log.client import BrokerClient
 from clickhouse_sim.ingest.partition_log.http_server import _Routes, openapi
 from clickhouse_sim.ingest.partition_log.validation import LARGEST_BATCH, LARGEST_BODY, LONGEST_SECONDS
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[3]
 
 
@@ -64,7 +66,7 @@ class Process:
         return self.process.returncode
 
 
-@pytest.fixture(params=["sqlite", pytest.param("postgres", marks=pytest.mark.slow)])
+@pytest.fixture(params=["sqlite", "postgres"])
 def address(request: pytest.FixtureRequest, tmp_path: Path) -> str:
     if request.param == "sqlite":
         return str(tmp_path / "log.sqlite")
@@ -98,7 +100,7 @@ def rows(result: Result) -> list[dict[str, Any]]:
 # --- two brokers --------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
+@pytest.mark.sample(1)
 def test_two_brokers_in_two_processes_stay_exact_also_when_one_is_killed(address: str) -> None:
     """Each id is pushed through both, again and again until it is answered; one dies in the middle and comes back."""
     ids = [f"id {number}" for number in range(300)]
@@ -146,7 +148,7 @@ def test_two_brokers_in_two_processes_stay_exact_also_when_one_is_killed(address
     assert max(Counter(id for id, _, _, status in receipts if status == "queued").values()) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.sample(1)
 def test_brokers_that_come_at_once_make_the_tables_once(address: str) -> None:
     """Of which one waits for another."""
     program = "import sys; from clickhouse_sim.ingest.partition_log import open_log; open_log(sys.argv[1]).stats()"
@@ -165,7 +167,6 @@ def test_what_a_killed_broker_acknowledged_is_there(address: str) -> None:
     assert (again.status, again.message_id) == ("duplicate", first.message_id)
 
 
-@pytest.mark.slow
 def test_brokers_that_lock_partitions_in_opposite_orders_do_not_wait_for_each_other_for_ever(address: str) -> None:
     processes = [Process(address), Process(address)]
     names = [f"p{number}" for number in range(8)]
@@ -435,7 +436,6 @@ def test_without_an_answer_it_is_told_what_that_means(ask_of: Callable[[BrokerCl
             ask_of(client)
 
 
-@pytest.mark.slow
 def test_a_message_larger_than_a_request_is_refused_by_its_line() -> None:
     lines = '{"transactionId": "a"}\n{"transactionId": "b", "payload": "' + "x" * (LARGEST_BODY - 50) + '"}\n'
     result = chsim("http://127.0.0.1:1", "push", "q", "-", stdin=lines)
@@ -446,7 +446,6 @@ def test_a_message_larger_than_a_request_is_refused_by_its_line() -> None:
         BrokerClient("http://127.0.0.1:1").push([PushItem("q", "a", "x" * LARGEST_BODY)])
 
 
-@pytest.mark.slow
 def test_a_large_file_is_pushed_in_several_requests(broker: str) -> None:
     lines = "".join(f'{{"transactionId": "{number}", "payload": "{"x" * (9 << 20)}"}}\n' for number in range(8))
     assert [each["offset"] for each in rows(chsim(broker, "push", "q", "-", stdin=lines))] == list(range(8))
@@ -456,8 +455,8 @@ def test_a_file_may_begin_with_a_byte_order_mark(broker: str) -> None:
     assert len(rows(chsim(broker, "push", "q", "-", stdin='\ufeff{"transactionId": "a"}\r\n'))) == 1
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize("format", FORMATS)
-@pytest.mark.slow
 def test_what_no_encoding_has_is_shown_all_the_same(broker: str, format: str) -> None:
     """Or a consumer would lease a message, and never see it."""
     line = r'{"transactionId": "\ud800\u001b", "payload": ["\udfff"]}'

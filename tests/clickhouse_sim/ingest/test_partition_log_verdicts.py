@@ -81,6 +81,7 @@ def sealed_at(hashes: int) -> Iterator[None]:
         yield
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("block_hashes", [hash_blocks.BLOCK_HASHES, 2])
 @pytest.mark.parametrize("cache_bytes", [1 << 29, SMALL_CACHE], ids=["all fits", "under pressure"])
 @settings(max_examples=100)
@@ -112,6 +113,7 @@ def test_both_databases_come_to_the_same_verdicts(postgres: Callable[[], str]) -
     compared()
 
 
+@pytest.mark.sample(1)
 @pytest.mark.slow
 @pytest.mark.parametrize("block_hashes", [hash_blocks.BLOCK_HASHES, 2])
 @settings(max_examples=100)

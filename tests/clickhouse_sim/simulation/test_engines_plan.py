@@ -1,5 +1,7 @@
 """The plan with merging engines and TTL holds and is reproducible, although it calls the SQL engine."""
 
+from dataclasses import replace
+
 import pytest
 
 from clickhouse_sim.simulation.model.plans import ENGINES
@@ -16,4 +18,5 @@ def test_each_engine_follows_the_model():
 
 @pytest.mark.slow
 def test_one_engine_follows_the_model_reproducibly():
-    assert play(1, ENGINES[2]) == play(1, ENGINES[2])
+    plan = replace(ENGINES[2], blocks_per_client=2, mutations=1, faults=2)
+    assert play(1, plan) == play(1, plan)

@@ -12,6 +12,8 @@ from replica.api.errors import (
 from replica.protocol.topology import Shard, Topology
 from tests.support.cluster import let_run
 
+pytestmark = pytest.mark.slow
+
 LOCAL = """
     CREATE TABLE t (k UInt8, v UInt8) ENGINE = ReplicatedReplacingMergeTree('/t/{shard}', '{replica}', v) ORDER BY k
 """

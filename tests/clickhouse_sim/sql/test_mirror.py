@@ -17,6 +17,8 @@ from replica.api.errors import ClickHouseError
 from replica.sql_engine.engine import ENGINE
 from tests.support.sql_session import SqlSession
 
+pytestmark = pytest.mark.slow
+
 TABLE = "CREATE TABLE t (k UInt32, s String) ENGINE = MergeTree ORDER BY k"
 
 

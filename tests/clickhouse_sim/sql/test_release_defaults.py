@@ -13,6 +13,8 @@ from replica.sql_engine.rows import create_table
 from tests.replica.sql_engine.test_rows import VALUES
 from tests.support.http_cluster import HttpReplica
 
+pytestmark = pytest.mark.slow
+
 ALL_SETTINGS = "SELECT name, value FROM system.settings WHERE alias_for = '' FORMAT JSONCompactEachRow"
 
 
@@ -127,7 +129,6 @@ def test_compatibility_selects_an_earlier_release(earlier):
     assert earlier.sql("SHOW SETTING input_format_csv_detect_header", compatibility="22.8") == "0"
 
 
-@pytest.mark.slow
 def test_every_type_is_stored_and_read_unchanged(release, cluster, earlier):
     """The release's defaults must not reach the formats in which we exchange rows with the engine."""
     columns = ", ".join(f"c{at} {name}" for at, name in enumerate(VALUES) if name != "IntervalDay")

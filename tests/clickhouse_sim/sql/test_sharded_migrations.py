@@ -5,6 +5,8 @@ import pytest
 from replica.api.errors import ClickHouseError
 from tests.support.cluster import eventually
 
+pytestmark = pytest.mark.slow
+
 EVERYWHERE = "ON CLUSTER '{cluster}'"
 REPLICATED = "ReplicatedMergeTree('/{layer}/{shard}/visits', '{replica}')"
 
@@ -13,7 +15,6 @@ async def on_all(cluster, query):
     return [await cluster.sql(query, name) for name in cluster.replicas]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("engine", ["MergeTree", REPLICATED], ids=["plain", "replicated"])
 async def test_alters_and_partition_commands_reach_every_shard(cluster, engine):
     await cluster.start_shards(2, 1 + (engine == REPLICATED))

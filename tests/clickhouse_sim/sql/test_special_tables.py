@@ -6,6 +6,8 @@ import pytest
 
 from replica.api.errors import ClickHouseError
 
+pytestmark = pytest.mark.slow
+
 DICTIONARY = "CREATE DICTIONARY d (id UInt64, label String) PRIMARY KEY id SOURCE({}) LAYOUT({}) {}"
 BERTH = (
     "CREATE TABLE berth (id UInt8, label String) ENGINE = MergeTree ORDER BY id; INSERT INTO berth VALUES (1, 'a');"

@@ -12,6 +12,7 @@ import pytest
 from tests.support.paths import ROOT
 
 
+@pytest.mark.sample(3)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "redirection", "name"),

@@ -43,6 +43,7 @@ def counts(cluster):
     return same
 
 
+@pytest.mark.sample(5)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "response", "stored", "after_retry"),

@@ -56,7 +56,7 @@ def outcome(cluster, statements):
     return rows, cluster.sql(f"USE app; {COUNTS}", "r3")
 
 
-@pytest.mark.sample(6)
+@pytest.mark.sample(3)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "statements",

@@ -10,6 +10,7 @@ from tests.clickhouse_sim.verify.programs import EXAMPLES, PASSED, finding
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("name", "schema", "options", "expected"),
     [

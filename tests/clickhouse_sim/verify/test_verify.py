@@ -33,6 +33,7 @@ if not os.fork():
 """
 
 
+@pytest.mark.sample(1)
 @pytest.mark.parametrize(
     ("name", "expected"),
     [
@@ -58,6 +59,7 @@ def test_example_in_node(verify):
     assert finding(verify("--faults kill-after-commit --position 2", ["node", EXAMPLES / "loader.mjs"])) == PASSED
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize(
     ("fault", "program", "expected"),
     [
@@ -307,6 +309,7 @@ def test_usage_errors(verify, options, program, schema, message):
     assert message in result.stderr
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.parametrize("repeated", [False, True])
 def test_an_interrupt_leaves_no_process(number, repeated):

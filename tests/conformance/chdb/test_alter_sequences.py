@@ -52,8 +52,7 @@ def code_of(run, sql):
     return 0
 
 
-@pytest.mark.sample(1)
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seed", range(4))
 def test_random_alters(seed):
     engine = "MergeTree" if seed % 2 else "ReplicatedMergeTree('/t', '{replica}')"

@@ -190,7 +190,7 @@ def test_floats_are_written_as_the_engine_does(engine: Engine, number: float) ->
 # --- values --------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.sample(1)
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("symbol", ["+", "-", "*", "/", "%", "=", "!=", "<", "<=", ">", ">="])
 def test_values_of_every_pair_of_types(engine: Engine, symbol: str) -> None:
     for left in TYPES:
@@ -230,6 +230,7 @@ def is_impossible_division(x: Any, y: Any, a: DataType, b: DataType) -> bool:
     return y == 0 or (y == -1 and a.kind is Kind.SIGNED and x == -(2 ** (8 * a.width - 1)))
 
 
+@pytest.mark.sample(4)
 @pytest.mark.parametrize(
     "text", [*(f"{each.name}(a)" for each in OF_DAYS), "toDate(a)", "a + 1", "a = '2024-02-29'", "a < '1980-01-01'"]
 )

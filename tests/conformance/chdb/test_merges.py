@@ -64,6 +64,7 @@ def random_size(draw: random.Random, kind: str) -> int:
     return int(10 ** draw.uniform(2 if kind == "mixed" else 5, 7.3))
 
 
+@pytest.mark.sample(20)
 @pytest.mark.parametrize("seed", range(60))
 def test_the_merge_that_optimize_chooses(engine: Engine, seed: int) -> None:
     draw = random.Random(seed)

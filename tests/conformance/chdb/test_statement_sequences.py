@@ -83,7 +83,7 @@ def engine():
     own.stop()
 
 
-@pytest.mark.sample(1)
+@pytest.mark.exhaustive
 @pytest.mark.chdb
 @pytest.mark.parametrize("number", range(len(ENGINES)))
 async def test_random_statements(cluster, engine, number):

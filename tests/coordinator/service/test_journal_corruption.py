@@ -18,7 +18,7 @@ from coordinator.service.server import CoordinatorServer
 from tests.coordinator.service.test_journal import TRANSACTIONS, log_file, wait_for, written
 from tests.support.raw_client import RawClient, create, set_data
 
-pytestmark = pytest.mark.real_time
+pytestmark = [pytest.mark.real_time, pytest.mark.slow]
 
 
 def contents(folder: Path) -> dict[str, bytes]:

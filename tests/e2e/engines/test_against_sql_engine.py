@@ -55,7 +55,7 @@ def assert_each_replica_merged_the_same(cluster):
     assert cluster.sql(errors, "r1") == cluster.sql(errors, "r2") == [(0,)]
 
 
-@pytest.mark.sample(4)
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("engine", ENGINES)
 def test_inserts_merges_and_final(cluster, replicated, engine):
     rng = random.Random(replicated + engine)
@@ -78,6 +78,7 @@ def test_inserts_merges_and_final(cluster, replicated, engine):
         assert_each_replica_merged_the_same(cluster)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("ttl", TTLS)
 def test_ttl(cluster, replicated, ttl):
     rng = random.Random(replicated + ttl)

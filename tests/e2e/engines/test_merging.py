@@ -4,6 +4,8 @@ import pytest
 
 from replica.api.errors import ClickHouseError
 
+pytestmark = pytest.mark.slow
+
 REPLACING = "CREATE TABLE t (k UInt8, v UInt8, d UInt8) ENGINE = {}ReplacingMergeTree(v, d) ORDER BY k"
 VERSIONS = "INSERT INTO t VALUES (1, 2, 0), (2, 1, 0); INSERT INTO t VALUES (1, 1, 0), (2, 2, 1)"
 

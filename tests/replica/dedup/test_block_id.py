@@ -96,6 +96,7 @@ def test_strings_in_any_representation(values: list[bytes | None], places: list[
     assert stream_of(cut(pa.array(present, pa.large_binary()), places), "String") == expected_strings(present, False)
 
 
+@pytest.mark.sample(10)
 @pytest.mark.parametrize(
     "text",
     [

@@ -121,6 +121,7 @@ def test_one_line_says_which_setting_decided(options: InsertOptions, line: str) 
     assert str(deduplication_of(options)) == line
 
 
+@pytest.mark.sample(1)
 @pytest.mark.chdb
 @pytest.mark.parametrize("source", RowSource)
 def test_the_real_engine_has_the_same_matrix(source: RowSource) -> None:

@@ -132,6 +132,7 @@ class _Story:
                     assert "".join(each.to_line() for each in records_of(text)) == text
 
 
+@pytest.mark.sample(1)
 @pytest.mark.slow
 @pytest.mark.parametrize("lose_power", [False, True])
 def test_it_may_die_at_any_operation_of_its_disk(lose_power: bool) -> None:

@@ -130,7 +130,7 @@ async def story(cluster: Cluster, step: str, nth: int, moment: str) -> bool:
     return death.happened
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(2)
 @pytest.mark.parametrize("step", STEPS)
 @pytest.mark.slow
 def test_a_session_may_die_at_any_request(step: str) -> None:

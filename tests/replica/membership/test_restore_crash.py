@@ -67,7 +67,7 @@ async def _history(cluster: Cluster) -> str:
     return how
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_every_row_comes_back_once_whenever_the_power_was_lost() -> None:
     assert {play(_history, seed) for seed in range(30)} >= {"not registered", "attaching"}
 
@@ -76,6 +76,7 @@ async def test_every_row_comes_back_once_after_a_power_loss(cluster: Cluster) ->
     await _history(cluster)
 
 
+@pytest.mark.sample(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 5))
 def test_all_replicas_come_back_through_faults(seed: int) -> None:

@@ -14,6 +14,8 @@ from replica.runtime.fault_points import FaultPoints
 from tests.support.cluster import Cluster, eventually, let_run
 from tests.support.part_moves import MOVE, MOVED, STAYED, TASK, keys_by_shard, kill_move, reaches, two_shards
 
+pytestmark = pytest.mark.slow
+
 BEFORE, LOGGED = Point.BEFORE_PART_MOVE_STEP, Point.AFTER_PART_MOVE_ENTRY
 FORWARD = list(MoveState)[2:-1]
 WITH_ENTRY = [*FORWARD[:4], MoveState.SOURCE_DROP]
@@ -126,7 +128,6 @@ async def test_a_rollback_survives(
     assert await ends(cluster, "CANCELLED") == STAYED
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("state", "point"), PLACES)
 async def test_a_kill_rolls_back_only_before_the_source_drop(
     cluster: Cluster, trap: Trap, state: MoveState, point: Point

@@ -215,6 +215,7 @@ OFTEN = ["insert", "merge", "start", "end", "bigger"]
 SELDOM = ["drop part", "drop range", "replace", "attach", "siblings", "restart"]
 
 
+@pytest.mark.sample(10)
 @pytest.mark.parametrize("seed", range(40))
 def test_long_histories(seed: int) -> None:
     """The same rules, drawn evenly: deep queues, many attempts at a time."""

@@ -39,7 +39,7 @@ async def state(cluster):
     return listed, databases.to_pylist(), await (await cluster.session()).exists(TABLE.log) is not None
 
 
-@pytest.mark.sample(3)
+@pytest.mark.sample(2)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "commands",

@@ -182,6 +182,7 @@ async def all_znodes(session, path: str) -> list[str]:
     return [path, *(each for paths in below for each in paths)]
 
 
+@pytest.mark.sample(1)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "garbage", [b"\xff\x00", *(pytest.param(each, marks=pytest.mark.slow) for each in (b"9" * 30, None))]

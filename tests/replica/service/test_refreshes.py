@@ -10,6 +10,8 @@ from replica.api.errors import BadArguments, NotImplementedInModel, RefreshFaile
 from replica.refresh.schedule import completed_slot, next_slot
 from replica.sql_engine.syntax import children, parse
 
+pytestmark = pytest.mark.slow
+
 SETUP = """
 CREATE TABLE s (k UInt8) ENGINE = ReplicatedMergeTree ORDER BY k;
 CREATE TABLE t (n UInt64, z String DEFAULT 'z') ENGINE = MergeTree PARTITION BY n % 2 ORDER BY n;

@@ -56,6 +56,7 @@ def schema_of(columns: dict[str, str]) -> TableSchema:
     return TableSchema.from_definitions(ColumnDefinition(*each) for each in columns.items())
 
 
+@pytest.mark.sample(25)
 @pytest.mark.parametrize("beside", ["UInt8", "Time"], ids=["Arrow", "RowBinary"])
 @pytest.mark.parametrize("name", VALUES)
 def test_values_and_defaults_survive(name: str, beside: str) -> None:

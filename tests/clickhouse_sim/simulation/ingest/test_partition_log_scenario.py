@@ -55,7 +55,7 @@ def test_the_interesting_things_do_happen() -> None:
         assert any(report.sometimes[state] for report in reports), state
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.timeout(3600)
 def test_the_cache_changes_nothing_but_how_much_is_probed() -> None:
     for seed in SEEDS[:8]:
@@ -172,6 +172,7 @@ def storage_of(broken: type[WatchedTransaction]) -> PartitionLogPlan:
     return replace(STANDARD, storage=type("Broken", (WatchedStorage,), {"transactions": broken}))
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     ("plan", "property"),
     [
@@ -266,6 +267,7 @@ def forgets_leases(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(consume, "MICROSECONDS", 0)
 
 
+@pytest.mark.sample(3)
 @pytest.mark.parametrize(
     ("breaks", "property"),
     [

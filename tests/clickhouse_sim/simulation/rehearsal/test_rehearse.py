@@ -10,6 +10,8 @@ from replica.protocol.znodes import Host
 from tests.support.inspected import HEAD, Tree, alter, chsim, get, header, merge, mutate
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.slow
+
 CASES = ROOT / "tests/data/inspector"
 FAILED = {"num_tries": 50, "last_attempt_time": "2023-11-14 22:10:00"}
 FETCHES_STOPPED = {

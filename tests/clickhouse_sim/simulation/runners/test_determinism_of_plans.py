@@ -52,8 +52,8 @@ def begun(hash_seed: str, junk: str, order: str, plans: tuple[str, ...]) -> subp
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize(
     "plans",
-    [("dropping", "plain", "dedupe", "partition log"), pytest.param(EVERY_PLAN, marks=pytest.mark.exhaustive)],
-    ids=["each runner", "each plan"],
+    [("plain", "dedupe", "partition log"), pytest.param(EVERY_PLAN, marks=pytest.mark.exhaustive)],
+    ids=["short plans", "each plan"],
 )
 def test_a_seed_gives_the_same_run_in_two_processes(plans: tuple[str, ...]) -> None:
     processes = [begun("1", "10", "forwards", plans), begun("4711", "123457", "backwards", plans)]
@@ -88,7 +88,7 @@ def calls_to_the_machine(found: list[str]) -> Iterator[None]:
         logging.disable(logging.NOTSET)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(1)
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", PLANS)

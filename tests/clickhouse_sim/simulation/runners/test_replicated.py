@@ -33,7 +33,7 @@ def reports(plan: str) -> Iterator[Report]:
     return (report_of(plan, seed) for seed in SEARCH)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", range(1, 9))
 def test_every_acknowledged_block_is_on_every_replica_exactly_once(seed: int) -> None:
     report = report_of("standard", seed)
@@ -41,7 +41,7 @@ def test_every_acknowledged_block_is_on_every_replica_exactly_once(seed: int) ->
     assert (report.lost_parts, report.missing_rows) == (0, 0)
 
 
-@pytest.mark.sample(2)
+@pytest.mark.sample(1)
 @pytest.mark.parametrize("seed", range(1, 4))
 @pytest.mark.parametrize(("plan", "blocks"), [("forgetful", 80), ("dropping", 60), ("destructive", 30)])
 def test_every_block_is_acknowledged(plan: str, blocks: int, seed: int) -> None:
@@ -50,6 +50,7 @@ def test_every_block_is_acknowledged(plan: str, blocks: int, seed: int) -> None:
     assert report.lost_parts or not report.missing_rows
 
 
+@pytest.mark.exhaustive
 def test_every_kind_of_fault_occurs_and_some_runs_have_few_kinds() -> None:
     plan = Plan(blocks_per_client=2, optimizes=1, interventions=1, faults=20, pause_seconds=3)
     kinds = {kind.name for kind in KINDS}

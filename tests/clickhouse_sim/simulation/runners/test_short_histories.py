@@ -27,7 +27,9 @@ def shortened(plan: Plan) -> Plan:
     return replace(plan, blocks_per_client=8 // plan.clients, optimizes=1, interventions=2, faults=6, **fewer)
 
 
-@pytest.mark.parametrize("name", PLANS)
+@pytest.mark.parametrize(
+    "name", [name if name == "standard" else pytest.param(name, marks=pytest.mark.slow) for name in PLANS]
+)
 def test_short_histories_of_replicas_hold(name: str, seeds: range) -> None:
     for seed in seeds:
         simulate(seed, shortened(PLANS[name]))
