@@ -75,7 +75,7 @@ def match_servers(topology: Topology, described: Sequence[Described]) -> dict[st
 
 
 def namesakes(topology: Topology, macros: Mapping[str, Macros]) -> dict[str, str]:
-    """Return `Configured.namesakes`. Raises BadArguments for two servers that no macro tells apart."""
+    """Return `Configured.namesakes`. Raises BadArguments for two servers with equal macros."""
     shards = {name: shard for shard in topology.shards for name in shard.replicas}
     found: dict[str, str] = {}
     for first, second in combinations(shards, 2):

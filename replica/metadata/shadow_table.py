@@ -10,10 +10,9 @@ from functools import lru_cache
 from typing import TypeVar, cast
 
 from replica.api.commands import CreateMemoryTable, CreateSpecialTable, CreateTable, Engine, TableDefinition
-from replica.api.errors import ClickHouseError, NotImplementedInModel
+from replica.api.errors import NotImplementedInModel
 from replica.metadata.clauses import comment_clause, elements_text, engine_full
 from replica.metadata.masked_lookups import MaskedLookups
-from replica.metadata.releases import CURRENT
 from replica.metadata.settings import SETTINGS, MergeTreeSettings
 from replica.metadata.stored_settings import UNCHECKED
 from replica.metadata.table_syntax import table_definition
@@ -30,7 +29,7 @@ _T = TypeVar("_T", bound=TableDefinition)
 _LENIENT = {
     f"allow_suspicious_{name}": "1" for name in ("low_cardinality_types", "fixed_string_types", "variant_types")
 }
-_DIMENSIONS = "allow_dimensions_outside_sorting_key"
+_LENIENT_TABLE = {"allow_dimensions_outside_sorting_key": "1"}  # published schemas predate this check
 # An existing table may have been created with these, whatever the session that alters it has set.
 _WAIVERS = ("allow_suspicious_ttl_expressions", "allow_suspicious_primary_key", "allow_suspicious_codecs")
 _SAMPLE_CHECK = "check_sample_column_is_correct"
@@ -50,27 +49,6 @@ def normalised(definition: _T, statement: str = "", settings: Mapping[str, str] 
     return run_on_shadow(definition, statement, settings or {})[0]
 
 
-def check_dimensions(definition: CreateTable, release: str) -> None:
-    """Raise BadArguments if a new AggregatingMergeTree has a column that is neither a key nor an aggregate.
-
-    ClickHouse checks this since 26.7, and only in CREATE, so `normalised` does not.
-    """
-    local = cast("CreateTable", _local(definition))
-    allowed = definition.settings.get(_DIMENSIONS, str(int(release != CURRENT)))
-    waivers = tuple(dict.fromkeys(_WAIVERS, "1").items())
-
-    def refusal(table: CreateTable) -> ClickHouseError | None:
-        try:
-            _cached((_creation(table),), waivers)
-        except ClickHouseError as error:
-            return error
-        return None
-
-    # Any other refusal comes from a setting that only the query had.
-    if (error := refusal(replace(local, settings={**local.settings, _DIMENSIONS: allowed}))) and not refusal(local):
-        raise error
-
-
 def run_on_shadow(definition: _T, statement: str, settings: Mapping[str, str]) -> tuple[_T, tuple[str, ...]]:
     """As `normalised`, and also return the commands of the mutation that the statement starts."""
     if isinstance(definition, CreateSpecialTable):  # its engine must never run there
@@ -83,18 +61,14 @@ def run_on_shadow(definition: _T, statement: str, settings: Mapping[str, str]) -
         # ClickHouse does not check the key of an existing table, or an invalid one could not be removed.
         local = replace(local, settings={**local.settings, _SAMPLE_CHECK: "0"})
         statements.insert(0, f"ALTER TABLE {SHADOW} RESET SETTING {_SAMPLE_CHECK}")
+    create = f"CREATE TEMPORARY TABLE {SHADOW} {elements_text(local)} ENGINE = {engine_full(local)} "
     # An inferred type or the command of a mutation may depend on the time, so those are not cached.
     run = _executed if statement or not all(each.type for each in local.columns) else _cached
-    result, commands = run((_creation(local), *statements), tuple(settings.items()))
+    result, commands = run((create + comment_clause(local.comment), *statements), tuple(settings.items()))
     kept = ["database", "table", "uuid", "if_not_exists", "or_replace", "must_exist"]
     if isinstance(definition, CreateTable):
         kept += ["engine", "zookeeper_path", "replica_name", "settings"]
     return cast("_T", replace(result, **{name: getattr(definition, name) for name in kept})), commands
-
-
-def _creation(local: TableDefinition) -> str:
-    create = f"CREATE TEMPORARY TABLE {SHADOW} {elements_text(local)} ENGINE = {engine_full(local)} "
-    return create + comment_clause(local.comment)
 
 
 def _executed(
@@ -132,7 +106,7 @@ def _local(definition: TableDefinition) -> TableDefinition:
         for name, text in definition.settings.items()
         if name in KEY_SETTINGS or not (name in SETTINGS or name in UNCHECKED)
     }
-    return replace(definition, engine=Engine.MERGE_TREE, settings=settings | {_DIMENSIONS: "1"})
+    return replace(definition, engine=Engine.MERGE_TREE, settings=_LENIENT_TABLE | settings)
 
 
 def _refuse_lookups(nodes: list[Node]) -> None:

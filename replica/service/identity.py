@@ -83,7 +83,8 @@ class ServerConfig:
             server: expanded_where_known(spelled, {**topology.macros_of(server), "replica": replica})
             for server, replica in namesakes.items()
         }
-        if len(alike := [topology.labels[each] for each in paths if paths[each] == paths[self.name]]) > 1:
+        alike = [topology.labels[server] for server, path in paths.items() if path == paths[self.name]]
+        if len(alike) > 1:
             raise ReplicaAlreadyExists(
                 f"The macros of {' and '.join(alike)} make each of them the replica {paths[self.name]}: give each "
                 "its own <replica>, or add a macro in which they differ to the path or the replica name"

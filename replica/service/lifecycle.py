@@ -17,7 +17,6 @@ from replica.api.commands import (
     Definition,
     Dependent,
     Engine,
-    MergingMode,
     RestartReplica,
     RestoreReplica,
 )
@@ -41,7 +40,6 @@ from replica.engines.views import Name, Table
 from replica.insert.retries import KeeperRetries
 from replica.membership.restoration import check_restorable, put_parts_aside, take_over_metadata
 from replica.metadata.alter_settings import altered
-from replica.metadata.shadow_table import check_dimensions
 from replica.metadata.table_structure import compile_schema
 from replica.protocol.quoting import backquote_if_needed
 from replica.protocol.znodes import Host
@@ -114,9 +112,6 @@ class TableLifecycle:
         if isinstance(definition, CreateTable) and definition.engine is Engine.REPLICATED_MERGE_TREE:
             self._config.require_confirmed_macros(definition)
             self._config.require_distinct_replica(definition)
-        if isinstance(definition, CreateTable) and definition.merging_mode is MergingMode.AGGREGATING:
-            release = self._config.settings.clickhouse_version
-            await self._workers.run("check dimensions", partial(check_dimensions, definition, release))
         instance = await self._compile(definition)
         if isinstance(instance, Table):
             for column in instance.state.structure.schema.columns:
@@ -285,12 +280,12 @@ class TableLifecycle:
 
     def _refuse_local_owner(self, root: str) -> None:
         """Raise ReplicaAlreadyExists with the name of this server's table that is the replica `root`, if any."""
-        for each in (*(table.definition for table in self._tables.values()), *self._registry.detached.values()):
-            znodes = known_znodes(each, self._config.macros)
+        for owner in (*(table.definition for table in self._tables.values()), *self._registry.detached.values()):
+            znodes = known_znodes(owner, self._config.macros)
             if znodes and znodes.root == root:
-                name = f"{backquote_if_needed(each.database)}.{backquote_if_needed(each.table)}"
+                name = f"{backquote_if_needed(owner.database)}.{backquote_if_needed(owner.table)}"
                 advice = "Each table needs its own path"
-                if each.table.startswith(REPLACEMENT_PREFIX):
+                if owner.table.startswith(REPLACEMENT_PREFIX):
                     advice = f"If no CREATE … AS SELECT is filling it, it is a leftover: run DROP TABLE {name} SYNC"
                 raise ReplicaAlreadyExists(f"Replica {root} already exists: it is the table {name}. {advice}")
 

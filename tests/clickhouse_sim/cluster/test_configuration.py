@@ -220,7 +220,7 @@ def test_replicas_with_one_name_are_refused(read):
         read(TWO, *(macros(shard=1, replica="x") + tags(interserver_http_host=each) for each in ("n1", "n2")))
 
 
-async def test_another_macro_can_tell_replicas_with_one_name_apart(read, cluster):
+async def test_another_macro_can_distinguish_replicas_with_one_name(read, cluster):
     await cluster.start_shards(read(TWO, *(macros(shard=1, replica="x", layer=each) for each in ("n1", "n2"))))
     create = "CREATE TABLE {} (k UInt8) ENGINE = ReplicatedMergeTree({}) ORDER BY k".format
     await cluster.sql(create("a", "'/{layer}-{shard}/a', '{replica}'"))

@@ -96,3 +96,14 @@ async def test_a_distributed_table_reads_a_system_table(cluster, columns, table)
 async def test_there_are_no_row_policies(cluster):
     await cluster.start("r1")
     assert await cluster.sql("SHOW POLICIES") == await cluster.sql("SHOW ROW POLICIES ON db.t") == []
+
+
+async def test_an_aggregating_table_may_have_a_column_outside_its_key(cluster):
+    """A documented difference: published schemas are older than ClickHouse's check."""
+    await cluster.start("r1")
+    await cluster.sql(
+        "CREATE TABLE t (k UInt8, d UInt8, v SimpleAggregateFunction(sum, UInt64)) "
+        "ENGINE = ReplicatedAggregatingMergeTree ORDER BY k"
+    )
+    await cluster.sql("INSERT INTO t VALUES (1, 1, 1); INSERT INTO t VALUES (1, 1, 2)")
+    assert await cluster.sql("SELECT * FROM t FINAL") == [(1, 1, 3)]
