@@ -76,9 +76,8 @@ def match_servers(topology: Topology, described: Sequence[Described]) -> dict[st
 
 def namesakes(topology: Topology, macros: Mapping[str, Macros]) -> dict[str, str]:
     """Return `Configured.namesakes`. Raises BadArguments for two servers with equal macros."""
-    shards = {name: shard for shard in topology.shards for name in shard.replicas}
     found: dict[str, str] = {}
-    for first, second in combinations(shards, 2):
+    for first, second in combinations([name for shard in topology.shards for name in shard.replicas], 2):
         own, other = macros[first], macros[second]
         if not (replica := own.get("replica")):
             continue
@@ -87,7 +86,7 @@ def namesakes(topology: Topology, macros: Mapping[str, Macros]) -> dict[str, str
                 f"{topology.labels[first]} and {topology.labels[second]} have the same macros, so the second to "
                 f"create a table gets REPLICA_ALREADY_EXISTS for {replica}: give each its own <replica>"
             )
-        if shards[first] == shards[second] and all(own.get(name) == other.get(name) for name in ("shard", "replica")):
+        if other.get("replica") == replica:
             found |= dict.fromkeys((first, second), replica)
     return found
 

@@ -44,7 +44,7 @@ class Configured:
     `profile` is the default profile, which applies to background work and is the base of each user's own.
     `unconfirmed_macros` have the value of one server, and the files do not show that the others share it.
     `profiles` are those that `SET profile` can select. `withheld_macros` get no default value. `namesakes` maps
-    each server that shares its {shard} and {replica} with another replica of its shard to that {replica}.
+    each server that has the same configured {replica} as another to that name.
     """
 
     time_zone: str = "UTC"

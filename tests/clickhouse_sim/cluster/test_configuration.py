@@ -230,6 +230,16 @@ async def test_another_macro_can_distinguish_replicas_with_one_name(read, cluste
         await cluster.sql(create("c", "'/{shard}/c', '{replica}'"))
 
 
+@pytest.mark.parametrize("second_shard", [1, 2])
+async def test_replicas_with_one_name_collide_across_shards(read, cluster, second_shard):
+    first, second = macros(shard=1, replica="x", layer="n1"), macros(shard=second_shard, replica="x", layer="n2")
+    await cluster.start_shards(read(servers("n1", "n2"), first, second))
+    create = "CREATE TABLE {} (k UInt8) ENGINE = ReplicatedMergeTree('{}', '{{replica}}') ORDER BY k".format
+    await cluster.sql(create("a", "/{layer}/{shard}/a"))
+    with pytest.raises(ReplicaAlreadyExists, match="n1:9000 and n2:9000"):
+        await cluster.sql(create("b", "/{shard}/b" if second_shard == 1 else "/b"))
+
+
 def test_a_refused_element_can_be_removed(read):
     assert read(TWO + tags(unknown=1), '<unknown remove="1"/>').configured == Configured()
 
