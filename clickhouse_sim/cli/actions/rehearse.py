@@ -43,6 +43,8 @@ def run_rehearsal(request: Request, origin: Origin, html: Path | None, *, as_jso
         raise click.UsageError(f"The directory {html.parent} does not exist.")
     if wrong := [label for label in request.confirm if label.partition(":")[0] not in list(Unknown)]:
         raise click.UsageError(f"--confirm: {wrong[0]!r} is not a fact. The kinds are {', '.join(Unknown)}.")
+    if wrong := [label for label in request.confirm if label.endswith(":")]:
+        raise click.UsageError(f"--confirm: {wrong[0]!r} names no replica. Add one, or omit the colon.")
     statements = [] if request.sql is None else _statements(request.sql)
     try:
         # The old log entries, which show what was merged and dropped, are read only for the chosen table.

@@ -47,7 +47,7 @@ KINDS: dict[str, dict[str, Any]] = {
 _MOST_REPEATS = 5
 _START = {"action": "sql", "value": "SYSTEM START {started} {table}"}
 _WHY_STARTS = (
-    "One stop hides the others and no table lists them, so this starts every action that the entries need. "
+    "One stop hides the others and no table lists them, so this starts every action that pending work needs. "
     "START does nothing to an action that is not stopped."
 )
 _RISK_OF_STARTS = "Each of the other actions may also have been stopped on purpose."

@@ -19,10 +19,15 @@ STOP_KINDS = (
 """The causes whose remedy is a SYSTEM START."""
 
 
-def needed_actions(table: Table, *names: str) -> list[tuple[str, Action]]:
-    """Return the actions that the pending work of these replicas needs, each with the replica that performs it."""
-    waiting = (replica for replica in table.replicas if replica.name in names and replica.is_working)
-    return list(dict.fromkeys(need for replica in waiting for need in _needs(table, replica)))
+def needed_actions(table: Table, *first: str) -> list[tuple[str, Action]]:
+    """Return the actions that pending work needs, each with the replica that performs it.
+
+    This covers every replica, beginning with those in `first`: SYSTEM STOP is often run on several servers, and
+    recent work does not show it yet.
+    """
+    working = [replica for replica in table.replicas if replica.is_working]
+    working.sort(key=lambda replica: replica.name not in first)
+    return list(dict.fromkeys(need for replica in working for need in _needs(table, replica)))
 
 
 def _needs(table: Table, replica: Replica) -> Iterator[tuple[str, Action]]:

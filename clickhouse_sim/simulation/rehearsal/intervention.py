@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from clickhouse_sim.inspector.diagnosis.diagnosis import Diagnosis
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
-from clickhouse_sim.inspector.diagnosis.wording import mutation_label
+from clickhouse_sim.inspector.diagnosis.wording import listed, mutation_label
 from clickhouse_sim.inspector.model.entries import decode_part
 from clickhouse_sim.inspector.sources.discovery import is_below
 from clickhouse_sim.simulation.rehearsal.facts import Fact, Unknown
@@ -168,9 +168,17 @@ class Intervention:
                 self.doubts.append(f"The merge that fails on {each.replica} may be assigned again.")
         if outcome.added:
             self.doubts.append("The added rows may already be in the table under other block numbers, or deleted.")
-        unfinished = {each.id for progress in self._incident.waits.mutations.values() for each in progress.unfinished}
-        if (dropped := sorted(unfinished - self._killed)) and not any(each.mutations for each in model.tables):
+        if (dropped := self._pending_mutations()) and not any(table.mutations for table in model.tables):
             self.doubts.append(f"Mutation {dropped[0]} is discarded, and may not have finished.")
+
+    def untried_mutations(self) -> list[str]:
+        """Return the assumption about the pending mutations, if any. Their expressions do not run on placeholders."""
+        pending = self._pending_mutations()
+        return [f"The real rows cause no new error in the pending mutations: {listed(pending)}."] if pending else []
+
+    def _pending_mutations(self) -> list[str]:
+        progresses = self._incident.waits.mutations.values()
+        return sorted({mutation.id for progress in progresses for mutation in progress.unfinished} - self._killed)
 
     def _holds(self, fact: Fact) -> bool:
         """Note that the steps rely on the fact, and return whether it is true in this run."""

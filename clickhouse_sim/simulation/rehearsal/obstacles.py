@@ -69,7 +69,7 @@ def stops_of(waits: Waits) -> set[tuple[str, Action]]:
 
 
 def hidden_stops(waits: Waits) -> list[tuple[str, Action]]:
-    """Return the actions that may be stopped as well: those needed by the replicas that wait because of a stop."""
+    """Return the actions that may be stopped as well: if a stop is a cause, all that pending work needs."""
     names = {
         name
         for replica, queue in waits.queues.items()
@@ -78,6 +78,8 @@ def hidden_stops(waits: Waits) -> list[tuple[str, Action]]:
         if cause.kind in STOP_KINDS and cause.verdict is not Verdict.WAITING
         for name in (replica.name, cause.replica)
     }
+    if not names:
+        return []
     reported = stops_of(waits)
     return [need for need in needed_actions(waits.table, *names) if need not in reported]
 

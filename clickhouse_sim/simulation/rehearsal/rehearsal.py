@@ -76,6 +76,7 @@ class Run:
     is_complete: bool  # false if the model could not execute the intervention, or has not reproduced the incident
     facts: list[Fact] = field(default_factory=list)
     may_remove_copies: bool = False
+    untried: list[str] = field(default_factory=list)  # the assumptions that have no other case
 
     @property
     def is_harmless(self) -> bool:
@@ -180,7 +181,7 @@ class Rehearsal:
                 else:
                     report.other_cases.append(self._other_case(fact, report.steps, seeds))
             failed = [case for case in report.other_cases if not case.is_cured]
-            worst.assumptions = [case.assumed for case in failed]
+            worst.assumptions = [*(case.assumed for case in failed), *worst.untried]
             report.reasons = list(map(_reason, failed))
             report.verdict = Verdict.INCONCLUSIVE if failed else Verdict.CURED
 
@@ -291,8 +292,17 @@ class Rehearsal:
         facts = intervention.facts
         assumptions = [fact.texts(incident.table, incident.name)[0] for fact in facts if not fact.parts]
         assumptions += intervention.assumptions
+        untried = intervention.untried_mutations()
         return Run(
-            seed, outcome, failed, _unique(assumptions), doubts, not obstacles, facts, intervention.may_remove_copies
+            seed,
+            outcome,
+            failed,
+            _unique(assumptions),
+            doubts,
+            not obstacles,
+            facts,
+            intervention.may_remove_copies,
+            untried,
         )
 
     def _difference(self, model: Diagnosis, findings: list[Finding], outcome: Outcome) -> str:
@@ -302,7 +312,7 @@ class Rehearsal:
         if cause := next(filter(None, causes), None):
             return f"The model cannot run a replica that works in the snapshot. {cause.root}"
         if outcome.is_cured and not (self.findings or self.explanations):
-            return "The table is not stalled, so there is nothing to cure."
+            return "The table is not stalled, so there is nothing to cure. For a recent stall, lower --stuck-after."
         if outcome.is_cured:
             return "The model cannot reproduce the stall: without intervention, the table becomes healthy."
         vanished = _unique(list(self._vanished(model, findings)))

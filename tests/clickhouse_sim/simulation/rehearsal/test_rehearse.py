@@ -201,6 +201,18 @@ def test_the_remedy_of_one_stop_starts_all_that_it_may_hide(rehearse):
     assert conditions(rehearse(tree, "--sql", without_sends)) == {("other-stops", "r2")}
 
 
+def test_a_stop_is_also_suspected_on_a_replica_whose_work_is_recent(rehearse):
+    tree = Tree(age=0).behind(**FETCHES_STOPPED).mutation()
+    report = rehearse(tree)
+    assert report["verdict"] == "cured"
+    steps = {(step["replica"], step["value"]) for step in report["steps"]}
+    for action in ("MERGES", "REPLICATION QUEUES", "PULLING REPLICATION LOG"):
+        assert ("r1", f"SYSTEM START {action} db.t") in steps
+    assert "MERGES on r1" in report["unknown_facts"][-1]["subject"]
+    (assumption,) = report["with_intervention"]["assumptions"]
+    assert "pending mutations: 0000000000" in assumption
+
+
 def test_sends_are_not_started_on_a_release_that_would_stop_them():
     (found,) = Tree().behind(**FETCHES_STOPPED).remove("replicas/r1/metadata_version").why()
     assert {each.replica for each in found.steps} == {"r2"}
@@ -474,6 +486,7 @@ def test_no_verdict_if_znodes_cannot_be_read(rehearse):
         (["--start", "r2"], "already running"),
         (["--confirm", "files"], "parts-to-fetch"),
         (["--confirm", "parts-to-fetch:r9"], "no replica r9"),
+        (["--confirm", "parts-to-fetch:"], "omit the colon"),
         (["nothing"], "no znodes found"),
         (["--html", "/no/such/folder/a.html"], "does not exist"),
     ],
