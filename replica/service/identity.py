@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from replica.api.commands import CreateTable
-from replica.api.errors import BadArguments, ReplicaAlreadyExists
+from replica.api.errors import BadArguments, NotImplementedInModel, ReplicaAlreadyExists
 from replica.metadata.settings import ServerSettings
 from replica.protocol.macros import ConfiguredNames, expanded_where_known
 from replica.protocol.topology import Topology
@@ -72,23 +72,32 @@ class ServerConfig:
     def require_distinct_replica(self, table: CreateTable) -> None:
         """Raise ReplicaAlreadyExists if the configured macros give another server the same path and replica name.
 
-        Here {replica} is the server's name, which would hide the conflict.
+        Here {replica} is the server's name, which would hide the conflict. For the same reason, raise
+        NotImplementedInModel if the servers would share the table through {replica} in its path.
         """
+        if alike := self._sharing(f"{table.zookeeper_path}/replicas/{table.replica_name}"):
+            raise ReplicaAlreadyExists(
+                f"The macros of {alike}: give each its own <replica>, or add a macro in which they differ to the "
+                "path or the replica name"
+            )
+        if alike := self._sharing(table.zookeeper_path):
+            raise NotImplementedInModel(
+                f"The macros of {alike}, but here {{replica}} differs on each server: use another macro in the path"
+            )
+
+    def _sharing(self, path: str) -> str:
+        """Describe the servers for which only the configured {replica} makes `path` the same as for this one."""
         topology = self.topology()
         namesakes = topology.configured.namesakes
-        spelled = expanded_where_known(f"{table.zookeeper_path}/replicas/{table.replica_name}", self.names.macros)
+        spelled = expanded_where_known(path, self.names.macros)
         if self.name not in namesakes or "{replica}" not in spelled:
-            return
+            return ""
         paths = {
             server: expanded_where_known(spelled, {**topology.macros_of(server), "replica": replica})
             for server, replica in namesakes.items()
         }
-        alike = [topology.labels[server] for server, path in paths.items() if path == paths[self.name]]
-        if len(alike) > 1:
-            raise ReplicaAlreadyExists(
-                f"The macros of {' and '.join(alike)} make each of them the replica {paths[self.name]}: give each "
-                "its own <replica>, or add a macro in which they differ to the path or the replica name"
-            )
+        alike = [topology.labels[server] for server, expanded in paths.items() if expanded == paths[self.name]]
+        return f"{' and '.join(alike)} give each of them the path {paths[self.name]}" if len(alike) > 1 else ""
 
 
 async def load_server_uuid(environment: Environment) -> str:

@@ -17,7 +17,7 @@ from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.cluster.layout import chosen_topology
 from clickhouse_sim.cluster.settings import Settings
 from clickhouse_sim.testing import ThrowawayCluster
-from replica.api.errors import BadArguments, ClickHouseError, ReplicaAlreadyExists
+from replica.api.errors import BadArguments, ClickHouseError, NotImplementedInModel, ReplicaAlreadyExists
 from replica.protocol.configured import Configured, UserProfile
 from replica.protocol.macros import ConfiguredNames
 from replica.protocol.topology import Topology
@@ -228,6 +228,8 @@ async def test_another_macro_can_distinguish_replicas_with_one_name(read, cluste
     assert await cluster.sql("SELECT total_replicas FROM system.replicas ORDER BY table", "r2") == [(1,), (2,)]
     with pytest.raises(ReplicaAlreadyExists, match=r"n1:9000 and n2:9000 .* /1/c/replicas/x"):
         await cluster.sql(create("c", "'/{shard}/c', '{replica}'"))
+    with pytest.raises(NotImplementedInModel, match=r"n1:9000 and n2:9000 .* /x/d, but"):
+        await cluster.sql(create("d", "'/{replica}/d', '{layer}'"))
 
 
 @pytest.mark.parametrize("second_shard", [1, 2])
