@@ -19,6 +19,17 @@ STOP_KINDS = (
 """The causes whose remedy is a SYSTEM START."""
 
 
+def startable_actions(table: Table) -> Iterator[tuple[str, Action]]:
+    """Yield each working replica with each of its actions of replication for which SYSTEM START is safe."""
+    for replica in (replica for replica in table.replicas if replica.is_working):
+        actions = [Action.FETCHES, Action.MERGES, Action.TTL_MERGES, Action.REPLICATION_QUEUES]
+        if is_recent_release(replica):  # in 18.16, START REPLICATED SENDS stops them
+            actions.append(Action.REPLICATED_SENDS)
+            if not has_log_gap(table, replica):  # after a gap, it would skip trimmed entries
+                actions.append(Action.PULLING_REPLICATION_LOG)
+        yield from ((replica.name, action) for action in actions)
+
+
 def needed_actions(table: Table, *first: str) -> list[tuple[str, Action]]:
     """Return the actions that pending work needs, each with the replica that performs it.
 
@@ -27,18 +38,15 @@ def needed_actions(table: Table, *first: str) -> list[tuple[str, Action]]:
     """
     working = [replica for replica in table.replicas if replica.is_working]
     working.sort(key=lambda replica: replica.name not in first)
-    return list(dict.fromkeys(need for replica in working for need in _needs(table, replica)))
+    startable = set(startable_actions(table))
+    return list(dict.fromkeys(need for replica in working for need in _needs(table, replica) if need in startable))
 
 
 def _needs(table: Table, replica: Replica) -> Iterator[tuple[str, Action]]:
     entries = [decoded.entry for decoded in (*replica.queue, *replica.uncopied) if decoded.entry]
     merges = [entry for entry in entries if entry.type in MERGE_TYPES]
     mutates = any(mutation.id > (replica.mutation_pointer or "") for mutation in table.mutations)
-    # In 18.16, START REPLICATED SENDS stops them.
-    peers = (other for other in table.replicas if other is not replica and other.is_working)
-    sources = [peer.name for peer in peers if is_recent_release(peer)]
-    # After a gap, it would skip trimmed entries.
-    may_pull = is_recent_release(replica) and not has_log_gap(table, replica)
+    sources = [other.name for other in table.replicas if other is not replica]
     # A merge or mutation can become a fetch of its result.
     fetches = mutates or any(entry.type in PART_PRODUCING_TYPES or entry.replace_range for entry in entries)
     own = {
@@ -46,7 +54,7 @@ def _needs(table: Table, replica: Replica) -> Iterator[tuple[str, Action]]:
         Action.MERGES: mutates or merges,
         Action.TTL_MERGES: any(merge.merge_type is not MergeType.REGULAR for merge in merges),
         Action.REPLICATION_QUEUES: mutates or entries,
-        Action.PULLING_REPLICATION_LOG: may_pull and (mutates or replica.uncopied),
+        Action.PULLING_REPLICATION_LOG: mutates or replica.uncopied,
     }
     yield from ((replica.name, action) for action, is_needed in own.items() if is_needed)
     yield from ((name, Action.REPLICATED_SENDS) for name in sources if fetches)

@@ -63,9 +63,9 @@ _TEXTS = {
     ),
     Unknown.OTHER_STOPS: (
         "No action is stopped except those that the servers report.",
-        "SYSTEM STOP holds {subject}",
+        "SYSTEM STOP holds the other actions on {subject}",
         "SELECT * FROM system.replication_queue WHERE {where} "
-        "-- after the steps, because no table lists the stops. The remedy of `chsim why` starts them all.",
+        "-- on every replica and after the steps, because no table lists the stops. `chsim check` does that too.",
     ),
     Unknown.PARTS_TO_FETCH: (
         "{replica} has intact files of {names}, of which there is no other copy.",
@@ -82,7 +82,7 @@ _TEXTS = {
 
 @dataclass(frozen=True, slots=True)
 class Fact:
-    """`subject` is a part name or a partition id, where "" stands for all partitions, or a list of stops.
+    """`subject` is a part name or a partition id, where "" stands for all partitions, or a list of replicas.
 
     `parts` are those whose files were not read, named as on the server.
     """

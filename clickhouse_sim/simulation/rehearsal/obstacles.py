@@ -8,7 +8,7 @@ from typing import Any
 
 from clickhouse_sim.inspector.diagnosis.causes import Verdict
 from clickhouse_sim.inspector.diagnosis.server_reasons import own_failure
-from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS, needed_actions
+from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS, startable_actions
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.model.table import Replica
 from clickhouse_sim.inspector.sources.snapshot import name_of
@@ -69,19 +69,17 @@ def stops_of(waits: Waits) -> set[tuple[str, Action]]:
 
 
 def hidden_stops(waits: Waits) -> list[tuple[str, Action]]:
-    """Return the actions that may be stopped as well: if a stop is a cause, all that pending work needs."""
-    names = {
-        name
+    """Return the actions that may be stopped as well. If one stop is a cause, that is any action on any replica."""
+    causes = (
+        cause
         for replica, queue in waits.queues.items()
         for entry in queue.entries.values()
         for cause in waits.cause(replica, entry).separated
-        if cause.kind in STOP_KINDS and cause.verdict is not Verdict.WAITING
-        for name in (replica.name, cause.replica)
-    }
-    if not names:
+    )
+    if not any(cause.kind in STOP_KINDS and cause.verdict is not Verdict.WAITING for cause in causes):
         return []
     reported = stops_of(waits)
-    return [need for need in needed_actions(waits.table, *names) if need not in reported]
+    return [stop for stop in startable_actions(waits.table) if stop not in reported]
 
 
 def failures_of(waits: Waits, blocks: Blocks) -> dict[Failure, str]:

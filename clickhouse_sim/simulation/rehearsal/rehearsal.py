@@ -22,6 +22,7 @@ from clickhouse_sim.inspector.diagnosis.explanations import explain
 from clickhouse_sim.inspector.diagnosis.findings import Finding, Severity
 from clickhouse_sim.inspector.diagnosis.rebuilt_queue import with_full_range
 from clickhouse_sim.inspector.diagnosis.steps import Action, Step
+from clickhouse_sim.inspector.diagnosis.stops import STOP_KINDS
 from clickhouse_sim.inspector.diagnosis.waits import Waits
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.entries import DecodedEntry, decode_part
@@ -195,10 +196,10 @@ class Rehearsal:
                 yield Fact(Unknown.LOADED_PARTS, replica.name)
 
     def _other_stops(self) -> Iterator[Fact]:
-        """They are one fact, because a cure has to start each of them."""
-        if stops := hidden_stops(self.waits):
-            subject = listed([f"{action} on {name}" for name, action in stops], len(stops))
-            yield Fact(Unknown.OTHER_STOPS, stops[0][0], subject)
+        """They are one fact, because a cure has to start each one that it needs."""
+        if names := _unique([name for name, _ in hidden_stops(self.waits)]):
+            waiting = (found.replica for found in self.explanations if found.cause in STOP_KINDS)
+            yield Fact(Unknown.OTHER_STOPS, next(waiting, names[0]), listed(names, len(names)))
 
     def _other_case(self, fact: Fact, steps: Sequence[Step], seeds: range) -> OtherCase:
         def is_cure(found: Run) -> bool:
@@ -293,6 +294,8 @@ class Rehearsal:
         assumptions = [fact.texts(incident.table, incident.name)[0] for fact in facts if not fact.parts]
         assumptions += intervention.assumptions
         untried = intervention.untried_mutations()
+        if hidden_stops(self.waits):
+            untried.append("Later work, such as a new merge, meets no other SYSTEM STOP. Run `chsim check` again.")
         return Run(
             seed,
             outcome,

@@ -148,7 +148,9 @@ def test_a_backup_from_inside_a_merged_part_duplicates_only_its_blocks(rehearse)
 
 def test_rows_that_were_replaced_on_purpose_are_not_lost(rehearse):
     case = CASES / "real-replaced-part-called-lost.jsonl.gz"
-    assert rehearse(case)["verdict"] == "cured"
+    # r2 replaces the part with an empty one, and r1 has to execute its removal.
+    assert conditions(rehearse(case)) == {("other-stops", "r2")}
+    assert rehearse(case, "--confirm=other-stops")["verdict"] == "cured"
 
 
 def test_rows_of_a_pending_drop_and_unused_numbers_are_not_lost(rehearse):
@@ -208,9 +210,19 @@ def test_a_stop_is_also_suspected_on_a_replica_whose_work_is_recent(rehearse):
     steps = {(step["replica"], step["value"]) for step in report["steps"]}
     for action in ("MERGES", "REPLICATION QUEUES", "PULLING REPLICATION LOG"):
         assert ("r1", f"SYSTEM START {action} db.t") in steps
-    assert "MERGES on r1" in report["unknown_facts"][-1]["subject"]
-    (assumption,) = report["with_intervention"]["assumptions"]
-    assert "pending mutations: 0000000000" in assumption
+    mutations, later_work = report["with_intervention"]["assumptions"]
+    assert "pending mutations: 0000000000" in mutations
+    assert "no other SYSTEM STOP" in later_work
+
+
+def test_steps_that_create_work_depend_on_the_stops_of_an_idle_replica(rehearse):
+    tree = Tree().parts("r1", "all_0_1_1").parts("r2", "all_0_0_0", "all_1_1_0")
+    stopped = FETCHES_STOPPED | {"postpone_reason": "because merges and mutations are cancelled now"}
+    tree.queue("r2", merge("all_0_0_0", "all_1_1_0", "all_0_1_1"), **stopped)
+    assert conditions(rehearse(tree, "--sql", "SYSTEM RESTART REPLICA t")) == set()
+    assert conditions(rehearse(tree, "--sql", "SYSTEM RESTART REPLICA t; OPTIMIZE TABLE t FINAL")) == {
+        ("other-stops", "r2")
+    }
 
 
 def test_sends_are_not_started_on_a_release_that_would_stop_them():
