@@ -49,7 +49,7 @@ def main(names: tuple[str, ...], count: int, seed: int, explore: int, jobs: int,
             result = future.result()
             done[result.loader] = result
             click.echo(f"{result.outcome:12} {result.loader}" + f": {result.run}, {result.cause}" * bool(result.run))
-            if result.outcome in (Outcome.FALSE_PASS, Outcome.FALSE_ALARM, Outcome.INCONCLUSIVE):
+            if result.outcome in (Outcome.FALSE_PASS, Outcome.FALSE_ALARM, Outcome.RACE, Outcome.INCONCLUSIVE):
                 click.echo(f"{'':12} {result.detail}")
             if results:
                 with results.open("a") as file:

@@ -26,6 +26,7 @@ from tests.verdicts.generator import ROWS, Loader
 class Outcome(StrEnum):
     TRUE_PASS = "true pass"
     TRUE_ALARM = "true alarm"
+    RACE = "race"  # the run left wrong rows, but its repetition did not
     GAVE_UP = "only gave up"
     INCONCLUSIVE = "inconclusive"
     FALSE_PASS = "false pass"
@@ -66,8 +67,12 @@ def measure(loader: Loader, schedules: int, seed: int = 0) -> Result:
 
         report = _until_failure(options, loader.schema)
         if failure := _first(report, exit_code=1):
+            repetition = _repeating(failure, replace(options, expect=expect))
+            original = [rows for schedule, rows in audit.wrong if [*map(str, schedule)] == [repetition.schedule]]
             audit.wrong.clear()
-            _until_failure(_repeating(failure, replace(options, expect=expect)), loader.schema)
+            _until_failure(repetition, loader.schema)
+            if original and not (audit.wrong or loader.is_safe):
+                return result(Outcome.RACE, failure, original[0])
             is_true = bool(audit.wrong) and not loader.is_safe
             tables = audit.wrong[0][1] if audit.wrong else "The repeated run left the known rows."
             return result(Outcome.TRUE_ALARM if is_true else Outcome.FALSE_ALARM, failure, tables)

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from clickhouse_sim.verify import experiment, verification
 from clickhouse_sim.verify.judging.judgement import PASSED, Judgement
 from clickhouse_sim.verify.report import Cause, Verdict
-from tests.verdicts import command
+from tests.verdicts import command, measurement
 from tests.verdicts.generator import PARTS, Loader, loaders
 from tests.verdicts.measurement import Outcome, Result, measure
 
@@ -47,6 +47,17 @@ def test_a_wrong_judgement_is_counted(monkeypatch, name, judgement, outcome):
     monkeypatch.setattr(experiment, "judge_fault", lambda *_: judgement)
     monkeypatch.setattr(verification, "runs", lambda given, sql: runs(replace(given, faults=("lost-response",)), sql))
     assert measure(Loader.named(name), schedules=0).outcome == outcome
+
+
+@pytest.mark.slow
+def test_wrong_rows_that_do_not_recur_are_a_race(monkeypatch):
+    until_failure = measurement._until_failure
+
+    def without_the_repetition(options, schema):
+        return None if options.schedule else until_failure(replace(options, faults=("lost-response",)), schema)
+
+    monkeypatch.setattr(measurement, "_until_failure", without_the_repetition)
+    assert measure(Loader.named("token=attempt"), schedules=0).outcome == Outcome.RACE
 
 
 @pytest.mark.parametrize(("outcome", "exit_code"), [("true pass", 0), ("false pass", 1), ("false alarm", 1)])
