@@ -20,7 +20,7 @@ class Chsim:
         self._environment = {**os.environ, "CHSIM_DIR": str(folder), "PYTHONPATH": str(ROOT), **environment}
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        """Run a command as a process; queries, which tests repeat many times, run in this one.
+        """Run a command as a process; queries and inserts, which tests repeat many times, run in this one.
 
         Only one thread may run queries, because they replace this process's stdout and environment.
         """

@@ -31,6 +31,7 @@ from clickhouse_sim.inspector.diagnosis.steps import Action, Alternative, Step
 from clickhouse_sim.inspector.diagnosis.wording import listed
 from clickhouse_sim.inspector.model.table import Table
 from clickhouse_sim.inspector.sources.discovery import TableName, sql_name
+from replica.api import commands
 from replica.protocol.part_name import PartName
 from replica.protocol.quoting import string_literal
 
@@ -51,6 +52,7 @@ _WHY_STARTS = (
     "START does nothing to an action that is not stopped."
 )
 _RISK_OF_STARTS = "Each of the other actions may also have been stopped on purpose."
+_RISK_OF_MERGES = "Once merges run, TTL and pending mutations can delete rows."
 _UNKNOWN = {
     "other": "another replica",
     "others": "the other replicas",
@@ -138,6 +140,8 @@ def _advice(kind: str, cases: Sequence[Values], names: Mapping[str, TableName], 
     risk = prose(keys.get("risk", "None." if remedy else ""))
     if starts:
         risk += f" {_RISK_OF_STARTS}"
+    if any(action == commands.Action.MERGES for _, action in starts):
+        risk += f" {_RISK_OF_MERGES}"
     return Advice(keys.get("setting", ""), remedy, risk, steps, tuple(alternatives))
 
 

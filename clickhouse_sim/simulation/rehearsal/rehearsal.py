@@ -49,6 +49,7 @@ _SIZES = ("too-many-parts", "znode-growth")
 _CONSEQUENCES = ("mutation-stuck", "replica-lagging")
 # The steps are not meant to cure these as well, but must not make them worse.
 _SECOND_FAULTS = (Unknown.LOADED_PARTS, Unknown.REMAINING_PARTS)
+_LATER_WORK = "Later work, such as a new merge, meets no other SYSTEM STOP. Run `chsim check` again."
 
 
 class Verdict(StrEnum):
@@ -77,7 +78,7 @@ class Run:
     is_complete: bool  # false if the model could not execute the intervention, or has not reproduced the incident
     facts: list[Fact] = field(default_factory=list)
     may_remove_copies: bool = False
-    untried: list[str] = field(default_factory=list)  # the assumptions that have no other case
+    untried_mutations: list[str] = field(default_factory=list)
 
     @property
     def is_harmless(self) -> bool:
@@ -182,7 +183,9 @@ class Rehearsal:
                 else:
                     report.other_cases.append(self._other_case(fact, report.steps, seeds))
             failed = [case for case in report.other_cases if not case.is_cured]
-            worst.assumptions = [*(case.assumed for case in failed), *worst.untried]
+            worst.assumptions = [*(case.assumed for case in failed), *worst.untried_mutations]
+            if any(fact.kind is Unknown.OTHER_STOPS for fact in facts):
+                worst.assumptions.append(_LATER_WORK)
             report.reasons = list(map(_reason, failed))
             report.verdict = Verdict.INCONCLUSIVE if failed else Verdict.CURED
 
@@ -293,9 +296,6 @@ class Rehearsal:
         facts = intervention.facts
         assumptions = [fact.texts(incident.table, incident.name)[0] for fact in facts if not fact.parts]
         assumptions += intervention.assumptions
-        untried = intervention.untried_mutations()
-        if hidden_stops(self.waits):
-            untried.append("Later work, such as a new merge, meets no other SYSTEM STOP. Run `chsim check` again.")
         return Run(
             seed,
             outcome,
@@ -305,7 +305,7 @@ class Rehearsal:
             not obstacles,
             facts,
             intervention.may_remove_copies,
-            untried,
+            intervention.untried_mutations(),
         )
 
     def _difference(self, model: Diagnosis, findings: list[Finding], outcome: Outcome) -> str:

@@ -17,6 +17,13 @@ def test_each_engine_follows_the_model():
 
 
 @pytest.mark.slow
-def test_one_engine_follows_the_model_reproducibly():
-    plan = replace(ENGINES[2], blocks_per_client=2, mutations=1, faults=2)
+@pytest.mark.parametrize(
+    "plan",
+    [
+        replace(ENGINES[2], blocks_per_client=2, mutations=1, faults=2),
+        pytest.param(ENGINES[2], marks=pytest.mark.exhaustive),
+    ],
+    ids=["short", "whole"],
+)
+def test_one_engine_follows_the_model_reproducibly(plan):
     assert play(1, plan) == play(1, plan)

@@ -225,6 +225,16 @@ def test_steps_that_create_work_depend_on_the_stops_of_an_idle_replica(rehearse)
     }
 
 
+@pytest.mark.parametrize("has_merge", [False, True])
+def test_starting_the_merges_of_another_replica_warns_of_deleted_rows(has_merge):
+    tree = Tree().behind(**FETCHES_STOPPED)
+    if has_merge:
+        tree.queue("r1", merge("all_0_0_0", "all_1_1_0", "all_0_1_1"))
+    found = next(found for found in tree.why() if found.cause == "fetches-stopped")
+    assert (("r1", "SYSTEM START MERGES db.t") in {(step.replica, step.value) for step in found.steps}) == has_merge
+    assert ("can delete rows" in found.risk) == has_merge
+
+
 def test_sends_are_not_started_on_a_release_that_would_stop_them():
     (found,) = Tree().behind(**FETCHES_STOPPED).remove("replicas/r1/metadata_version").why()
     assert {each.replica for each in found.steps} == {"r2"}
