@@ -1,57 +1,104 @@
-"""The faults by name: where each fires and what it does."""
+"""The faults by name: where each fires and what it does.
+
+A client can tell only so much apart: what it receives, and whether its statement took no effect, a part of it, all of
+it, or takes it later. docs/concepts/verify-method.md has that table.
+"""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from enum import Enum, auto
+from enum import Enum, Flag, auto
 
-from replica.api.errors import BadArguments
-from replica.api.fault_points import Point
+from replica.api import errors
+from replica.api.errors import BadArguments, ClickHouseError
+from replica.api.fault_points import (
+    BadGateway,
+    ConnectionDropped,
+    ErrorAfterHeaders,
+    GatewayTimeout,
+    Point,
+    ProxyError,
+    ServiceUnavailable,
+)
 from replica.protocol.quoting import did_you_mean
 
 
 class Effect(Enum):
-    DROP_CONNECTION = auto()
+    FAIL = auto()  # the client gets the fault's `error`
     KILL_REPLICA = auto()
     LOSE_SESSION = auto()
-    READ_ONLY = auto()
-    TOO_MANY_PARTS = auto()
-    QUORUM_TIMEOUT = auto()
-    DELAY = auto()
+    DELAY = auto()  # the client gets nothing until it leaves, or for some seconds
     EVICT_IDS = auto()
     LOSE_DISK = auto()
     KILL_PROGRAM = auto()
     DELAY_DDL = auto()
     LAG = auto()
-    FAIL_SHARD = auto()
-    RESEND = auto()
     LOSE_POWER = auto()
+
+
+class Kind(Flag):
+    """The kinds of statements. The faults of an INSERT with rows fire at its blocks instead."""
+
+    NONE = 0
+    READ = auto()
+    SESSION = auto()  # SET and USE
+    SYSTEM = auto()  # also KILL
+    DDL = auto()  # CREATE, DROP, RENAME and EXCHANGE
+    CHANGE = auto()  # ALTER, DELETE, UPDATE, TRUNCATE and OPTIMIZE
+    INSERT = auto()
+    WRITE = DDL | CHANGE | INSERT
+    LONG = READ | SYSTEM | WRITE
+    ANY = LONG | SESSION
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
     """`point` is where it fires in an insert.
 
-    With `in_statements`, `chsim verify` also fires it before (INSERT_RECEIVED) or after other statements. With
-    `lasts`, it recurs for the length of an outage. With `is_advisory`, a program need not finish under it.
+    It also fires at the `statements` of these kinds: before them with INSERT_RECEIVED or BEFORE_WRITE, and otherwise
+    after them. With `lasts`, it recurs for the length of an outage. With `is_late`, the client gets the `error`, and
+    the statement is executed after its retry. With `needs_retry`, a program that exits after it at an insert has given
+    up, unless the user says that it is restarted.
     """
 
     name: str
     point: Point | None
     effect: Effect
     description: str
-    in_statements: bool = False
+    statements: Kind = Kind.NONE
+    error: type[ClickHouseError] = ConnectionDropped
     lasts: bool = False
-    is_advisory: bool = False
+    is_late: bool = False
+    needs_retry: bool = False
+    is_default: bool = True
+
+    @property
+    def points(self) -> tuple[Point, ...]:
+        """An error leaves a part of an insert between its partitions, and otherwise before its views."""
+        if (self.effect, self.point) == (Effect.FAIL, Point.BETWEEN_PARTITIONS):
+            return Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW
+        return (self.point,) if self.point else ()
+
+    @property
+    def is_before(self) -> bool:
+        """True if the statement has had no effect when the fault fires."""
+        return self.point in (
+            Point.INSERT_RECEIVED,
+            Point.BEFORE_ASYNC_FLUSH,
+            Point.BEFORE_WRITE,
+            Point.BEFORE_COMMIT,
+        )
 
     @property
     def needs_verify(self) -> bool:
-        return self.lasts or self.point is None or self.effect in (Effect.KILL_PROGRAM, Effect.LOSE_POWER)
+        if self.lasts or self.point is None or (self.is_late and not self.is_default):
+            return True
+        return self.effect in (Effect.KILL_PROGRAM, Effect.LOSE_POWER)
 
     @property
-    def is_default(self) -> bool:
-        """Few pipelines survive the others, so `chsim verify` runs them only on request."""
-        return self.effect not in (Effect.EVICT_IDS, Effect.LOSE_DISK, Effect.LOSE_POWER, Effect.KILL_PROGRAM)
+    def needs_http(self) -> bool:
+        """A proxy of the native protocol can only close the connection."""
+        return issubclass(self.error, ProxyError | ErrorAfterHeaders)
 
     @property
     def needs_shards(self) -> bool:
@@ -59,128 +106,234 @@ class Fault:
 
     @property
     def needs_replication(self) -> bool:
-        return self.effect in (Effect.LOSE_SESSION, Effect.READ_ONLY, Effect.EVICT_IDS)
+        is_keeper_error = self.error in (errors.TableIsReadOnly, errors.KeeperException)
+        return is_keeper_error or self.effect in (Effect.LOSE_SESSION, Effect.EVICT_IDS)
 
 
 def _kill(point: Point, when: str) -> Fault:
-    return Fault(f"kill-{point}", point, Effect.KILL_REPLICA, f"The replica is killed {when}")
+    return Fault(f"kill-{point}", point, Effect.KILL_REPLICA, f"The replica is killed {when}", needs_retry=True)
 
+
+def _fail(
+    name: str, point: Point, error: type[ClickHouseError], statements: Kind = Kind.NONE, *, needs_retry: bool = False
+) -> Fault:
+    if issubclass(error, ProxyError):
+        what = f"A proxy returns status {error.status}"
+    elif error is ErrorAfterHeaders:
+        what = f"{error.name} under HTTP status 200"
+    else:
+        what = "The connection closes" if error is ConnectionDropped else error.name
+    when = {_AFTER: "after the statement", _MIDWAY: "after a part of an insert"}.get(point, "before the statement")
+    return Fault(name, point, Effect.FAIL, f"{what} {when}", statements, error, needs_retry=needs_retry)
+
+
+def _late(
+    name: str, what: str, error: type[ClickHouseError], statements: Kind, effect: Effect = Effect.FAIL
+) -> Fault:
+    description = f"{what}, and the statement is executed after its retry"
+    return Fault(name, _BEFORE, effect, description, statements, error, is_late=True)
+
+
+def _kill_program(name: str, point: Point, when: str, statements: Kind = Kind.NONE) -> Fault:
+    description = f"The program is killed {when}, and restarted"
+    return Fault(
+        f"kill-program-{name}",
+        point,
+        Effect.KILL_PROGRAM,
+        description,
+        statements,
+        needs_retry=True,
+        is_default=False,
+    )
+
+
+_BEFORE, _MIDWAY, _AFTER = Point.INSERT_RECEIVED, Point.BETWEEN_PARTITIONS, Point.BEFORE_RESPONSE
+_DEADLOCK_AVOIDED = errors.error_class(473, "DEADLOCK_AVOIDED")
+_IN_KEEPER = Kind.SYSTEM | Kind.DDL | Kind.CHANGE
 
 FAULTS = {
     fault.name: fault
     for fault in (
-        Fault("lag", None, Effect.LAG, "Replication and mutations stand still until awaited", is_advisory=True),
-        Fault(
-            "lost-request",
-            Point.INSERT_RECEIVED,
-            Effect.DROP_CONNECTION,
-            "The connection closes before the statement",
-            in_statements=True,
-        ),
-        Fault(
-            "lost-response",
-            Point.BEFORE_RESPONSE,
-            Effect.DROP_CONNECTION,
-            "The connection closes after the statement",
-            in_statements=True,
-        ),
+        Fault("lag", None, Effect.LAG, "Replication and mutations stand still until awaited"),
+        _fail("lost-request", _BEFORE, ConnectionDropped, Kind.ANY, needs_retry=True),
+        _fail("lost-response", _AFTER, ConnectionDropped, Kind.ANY, needs_retry=True),
         _kill(Point.BEFORE_ASYNC_FLUSH, "with the rows in its asynchronous insert queue"),
         _kill(Point.BEFORE_COMMIT, "before the first commit"),
         _kill(Point.AFTER_COMMIT, "after the first commit"),
         _kill(Point.BETWEEN_PARTITIONS, "after committing one of several partitions"),
         _kill(Point.BETWEEN_TABLE_AND_VIEW, "before the rows reach a materialized view"),
-        Fault("shard-failure", Point.BETWEEN_SHARDS, Effect.FAIL_SHARD, "One shard fails, and another gets its rows"),
+        Fault(
+            "shard-failure",
+            Point.BETWEEN_SHARDS,
+            Effect.FAIL,
+            "One shard fails, and another gets its rows",
+            error=errors.NetworkError,
+            needs_retry=True,
+        ),
         _kill(Point.BEFORE_DISTRIBUTED_SEND, "with acknowledged rows in its send queue"),
         _kill(Point.AFTER_DISTRIBUTED_SEND, "after sending a queued block, which it then sends again"),
         Fault(
-            "resent-block", Point.AFTER_DISTRIBUTED_SEND, Effect.RESEND, "A queued block is sent to its shard twice"
+            "resent-block",
+            Point.AFTER_DISTRIBUTED_SEND,
+            Effect.FAIL,
+            "A queued block is sent to its shard twice",
+            error=errors.NetworkError,
+            needs_retry=True,
         ),
         Fault(
             "session-lost-before-commit",
             Point.BEFORE_COMMIT,
             Effect.LOSE_SESSION,
             "UNKNOWN_STATUS_OF_INSERT, and the commit was not applied",
+            needs_retry=True,
         ),
         Fault(
             "session-lost-after-commit",
             Point.AFTER_COMMIT,
             Effect.LOSE_SESSION,
             "UNKNOWN_STATUS_OF_INSERT, and the commit was applied",
+            needs_retry=True,
         ),
-        Fault("read-only", Point.BEFORE_WRITE, Effect.READ_ONLY, "The insert fails with TABLE_IS_READ_ONLY"),
-        Fault("too-many-parts", Point.BEFORE_WRITE, Effect.TOO_MANY_PARTS, "The insert fails with TOO_MANY_PARTS"),
-        Fault("quorum-timeout", Point.BEFORE_QUORUM, Effect.QUORUM_TIMEOUT, "The wait for the quorum times out"),
-        Fault("slow-response", Point.BEFORE_RESPONSE, Effect.DELAY, "The response is delayed after the insert"),
+        _fail("read-only", Point.BEFORE_WRITE, errors.TableIsReadOnly, Kind.SYSTEM | Kind.CHANGE, needs_retry=True),
+        _fail("too-many-parts", Point.BEFORE_WRITE, errors.TooManyParts, needs_retry=True),
+        Fault(
+            "quorum-timeout",
+            Point.BEFORE_QUORUM,
+            Effect.FAIL,
+            "The wait for the quorum times out",
+            error=errors.UnknownStatusOfInsert,
+            needs_retry=True,
+        ),
+        Fault("slow-response", _AFTER, Effect.DELAY, "The response is delayed", Kind.WRITE, needs_retry=True),
         Fault(
             "kill-after-statement",
-            Point.BEFORE_RESPONSE,
+            _AFTER,
             Effect.KILL_REPLICA,
             "The replica is killed after executing the statement",
-            in_statements=True,
-            is_advisory=True,
+            Kind.ANY,
         ),
         Fault(
             "partial-on-cluster",
             None,
             Effect.DELAY_DDL,
             "ON CLUSTER times out, and the other servers execute it later",
-            in_statements=True,
-            is_advisory=True,
+            Kind.ANY,
         ),
         Fault(
             "outage",
-            Point.INSERT_RECEIVED,
-            Effect.DROP_CONNECTION,
+            _BEFORE,
+            Effect.FAIL,
             "The connection closes before each statement, for several attempts",
-            in_statements=True,
+            Kind.ANY,
             lasts=True,
-            is_advisory=True,
         ),
         Fault(
             "read-only-outage",
             Point.BEFORE_WRITE,
-            Effect.READ_ONLY,
+            Effect.FAIL,
             "Inserts into the table fail with TABLE_IS_READ_ONLY, for several attempts",
+            error=errors.TableIsReadOnly,
             lasts=True,
-            is_advisory=True,
+        ),
+        _fail("too-many-queries", _BEFORE, errors.TooManySimultaneousQueries, Kind.ANY),
+        _fail("memory-limit", _BEFORE, errors.MemoryLimitExceeded, Kind.ANY),
+        _fail("timeout-exceeded", _BEFORE, errors.TimeoutExceeded, Kind.LONG),
+        _fail("cancelled", _BEFORE, errors.QueryWasCancelled, Kind.LONG),
+        _fail("lock-timeout", _BEFORE, _DEADLOCK_AVOIDED, Kind.READ | Kind.WRITE),
+        _fail("no-space", Point.BEFORE_WRITE, errors.NotEnoughSpace, Kind.DDL | Kind.CHANGE),
+        _fail("keeper-error", Point.BEFORE_WRITE, errors.KeeperException, _IN_KEEPER),
+        _fail("unknown-table", _BEFORE, errors.UnknownTable),
+        _fail("memory-limit-midway", _MIDWAY, errors.MemoryLimitExceeded),
+        _fail("timeout-exceeded-midway", _MIDWAY, errors.TimeoutExceeded),
+        _fail("cancelled-midway", _MIDWAY, errors.QueryWasCancelled),
+        _fail("no-space-midway", _MIDWAY, errors.NotEnoughSpace),
+        _fail("keeper-error-midway", _MIDWAY, errors.KeeperException),
+        _fail("read-only-midway", _MIDWAY, errors.TableIsReadOnly),
+        Fault(
+            "too-many-parts-midway",
+            Point.BETWEEN_TABLE_AND_VIEW,
+            Effect.FAIL,
+            "TOO_MANY_PARTS in the target of a materialized view",
+            error=errors.TooManyParts,
+        ),
+        _fail("timeout-exceeded-after", _AFTER, errors.TimeoutExceeded, Kind.WRITE),
+        _fail("cancelled-after", _AFTER, errors.QueryWasCancelled, Kind.WRITE),
+        Fault(
+            "keeper-error-after",
+            None,
+            Effect.FAIL,
+            "KEEPER_EXCEPTION after a statement other than an insert",
+            Kind.DDL | Kind.CHANGE,
+            errors.KeeperException,
+        ),
+        Fault(
+            "unfinished",
+            None,
+            Effect.FAIL,
+            "UNFINISHED after an ALTER or a mutation, which continues",
+            Kind.CHANGE,
+            errors.Unfinished,
+        ),
+        _fail("proxy-502", _BEFORE, BadGateway, Kind.ANY),
+        _fail("proxy-503", _BEFORE, ServiceUnavailable, Kind.ANY),
+        _fail("proxy-504", _BEFORE, GatewayTimeout, Kind.ANY),
+        _fail("proxy-502-after", _AFTER, BadGateway, Kind.WRITE),
+        _fail("proxy-503-after", _AFTER, ServiceUnavailable, Kind.WRITE),
+        _fail("proxy-504-after", _AFTER, GatewayTimeout, Kind.WRITE),
+        _fail("error-under-200", _BEFORE, ErrorAfterHeaders, Kind.READ | Kind.WRITE),
+        _fail("error-under-200-midway", _MIDWAY, ErrorAfterHeaders),
+        _fail("error-under-200-after", _AFTER, ErrorAfterHeaders, Kind.WRITE),
+        Fault(
+            "stalled-request",
+            _BEFORE,
+            Effect.DELAY,
+            "The request waits, and is dropped if the client leaves",
+            Kind.ANY,
+        ),
+        _late("late-request", "The connection closes", ConnectionDropped, Kind.CHANGE),
+        _late("proxy-504-late", "A proxy returns status 504", GatewayTimeout, Kind.CHANGE),
+        _late("timeout-exceeded-late", "An asynchronous insert times out", errors.TimeoutExceeded, Kind.NONE),
+        _late(
+            "slow-request", "The request waits until the client leaves", ConnectionDropped, Kind.CHANGE, Effect.DELAY
+        ),
+        # Few pipelines survive the rest, so `chsim verify` runs them only on request or for a program that restarts.
+        Fault(
+            "overtaken-request",
+            _BEFORE,
+            Effect.FAIL,
+            "The connection closes, and the statement is executed after the program has exited",
+            Kind.WRITE,
+            is_late=True,
+            is_default=False,
         ),
         Fault(
             "late-retry",
-            Point.BEFORE_RESPONSE,
+            _AFTER,
             Effect.EVICT_IDS,
             "The response is lost, and the ids leave the deduplication window",
+            needs_retry=True,
+            is_default=False,
         ),
         Fault(
             "lost-disk",
-            Point.BEFORE_RESPONSE,
+            _AFTER,
             Effect.LOSE_DISK,
             "The replica responds, then loses its parts before others fetch them",
+            needs_retry=True,
+            is_default=False,
         ),
         Fault(
             "power-loss-before-distributed-send",
             Point.BEFORE_DISTRIBUTED_SEND,
             Effect.LOSE_POWER,
             "The replica is killed, and loses the queued blocks that it has not synced",
+            needs_retry=True,
+            is_default=False,
         ),
-        Fault(
-            "kill-program-before-insert",
-            Point.INSERT_RECEIVED,
-            Effect.KILL_PROGRAM,
-            "The program is killed before the insert, and restarted",
-        ),
-        Fault(
-            "kill-program-after-insert",
-            Point.BEFORE_RESPONSE,
-            Effect.KILL_PROGRAM,
-            "The program is killed before it gets the response, and restarted",
-        ),
-        Fault(
-            "kill-program-after-statement",
-            Point.BEFORE_RESPONSE,
-            Effect.KILL_PROGRAM,
-            "The program is killed before the response to any statement, and restarted",
-            in_statements=True,
-        ),
+        _kill_program("before-insert", _BEFORE, "before the insert"),
+        _kill_program("after-insert", _AFTER, "before it gets the response"),
+        _kill_program("before-statement", _BEFORE, "before any statement", Kind.ANY),
+        _kill_program("after-statement", _AFTER, "before the response to any statement", Kind.ANY),
     )
 }
 
@@ -188,5 +341,12 @@ FAULTS = {
 def fault_named(name: str) -> Fault:
     """Raises BadArguments."""
     if name not in FAULTS:
-        raise BadArguments(f"Unknown fault {name!r}.{did_you_mean(name, FAULTS)} The faults are {', '.join(FAULTS)}")
+        raise BadArguments(
+            f"Unknown fault {name!r}.{did_you_mean(name, FAULTS)} chsim fault --list describes all faults"
+        )
     return FAULTS[name]
+
+
+def can_fire(fault: Fault, point: Point, zookeeper_path: str) -> bool:
+    """Only the commit of a replicated table has a session to lose."""
+    return point in fault.points and (fault.effect is not Effect.LOSE_SESSION or bool(zookeeper_path))

@@ -9,11 +9,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, NoReturn, Protocol
 
-from clickhouse_sim.faults.catalog import Effect, Fault, fault_named
+from clickhouse_sim.faults.catalog import Effect, Fault, can_fire, fault_named
 from coordinator.api import Coordinator, NoNode
 from replica.api.commands import ArmFault, FaultCommand
-from replica.api.errors import BadArguments, NetworkError, TableIsReadOnly, TooManyParts, UnknownStatusOfInsert
-from replica.api.fault_points import ConnectionDropped, CoordinatorOutage, Point
+from replica.api.errors import BadArguments, ClickHouseError
+from replica.api.fault_points import CoordinatorOutage, Point
 from replica.dedup.hashes import HashKind
 from replica.protocol.znodes import TableZnodes
 from replica.runtime.fault_points import FaultPoints
@@ -95,20 +95,10 @@ class Injector(FaultPoints):
                 await asyncio.sleep(seconds)
             case Effect.LOSE_SESSION:
                 raise CoordinatorOutage
-            case Effect.READ_ONLY:
-                raise TableIsReadOnly(f"Table is in readonly mode: {table} (injected fault)")
-            case Effect.FAIL_SHARD:
-                raise NetworkError("The connection to the shard was lost (injected fault)")
-            case Effect.RESEND:
-                raise NetworkError("The shard's response was lost (injected fault)")
-            case Effect.TOO_MANY_PARTS:
-                raise TooManyParts(f"Too many parts in table {table} (injected fault)")
-            case Effect.QUORUM_TIMEOUT:
-                raise UnknownStatusOfInsert("Unknown quorum status: timeout while waiting for it (injected fault)")
-            case Effect.DROP_CONNECTION | Effect.KILL_PROGRAM | Effect.EVICT_IDS:
+            case Effect.FAIL | Effect.KILL_PROGRAM | Effect.EVICT_IDS:
                 if fault.effect is Effect.EVICT_IDS:
                     await self._evict_ids()
-                raise ConnectionDropped(f"The connection was closed by the fault {fault.name}")
+                raise error_of(fault, table)
 
     async def _evict_ids(self) -> None:
         """Empty the deduplication windows of the tables that this server has written to."""
@@ -123,6 +113,6 @@ class Injector(FaultPoints):
             await session.close()
 
 
-def can_fire(fault: Fault, point: Point, zookeeper_path: str) -> bool:
-    """Only the commit of a replicated table has a session to lose."""
-    return fault.point is point and (fault.effect is not Effect.LOSE_SESSION or bool(zookeeper_path))
+def error_of(fault: Fault, table: str) -> ClickHouseError:
+    """Return the error that a client gets from the fault. `table` is empty at a statement other than an insert."""
+    return fault.error(f"{fault.description}: {table} (injected fault)")

@@ -30,8 +30,29 @@ from replica.protocol.time_zone import SERVER_ZONE
 _LARGEST_QUERY_BYTES = 2**26
 
 
+class Client:
+    """The sender of one statement. With `sends_status_early`, it has asked for progress in HTTP headers."""
+
+    is_http = False
+    sends_status_early = False
+
+    def has_left(self) -> bool:
+        """Return True if it has closed its connection or cancelled the statement. Any thread may call this."""
+        return False
+
+    def is_cancelled(self) -> bool:
+        """Return True after KILL QUERY, or after another query has replaced this one. Any thread may call this."""
+        return False
+
+    def cut_off(self, error: ClickHouseError) -> None:
+        """Give it the error now and close its connection, while the statement continues. This does not block."""
+
+
 class StatementObserver:
     """The fault points of one statement. These methods do nothing; an adapter may wait or raise ClickHouseError."""
+
+    client = Client()
+    """The endpoint sets this first."""
 
     def received(self, sql: str) -> None:
         """`sql` has no data."""
@@ -42,6 +63,9 @@ class StatementObserver:
 
     def executed(self) -> None:
         """The rows of a query have not been computed yet."""
+
+    def streaming(self) -> None:
+        """HTTP status 200 and the first rows of a large result have been sent."""
 
 
 @dataclass(frozen=True, slots=True)

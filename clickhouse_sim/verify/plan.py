@@ -8,7 +8,7 @@ from itertools import combinations
 from typing import TypeVar
 
 from clickhouse_sim.faults.catalog import FAULTS, Effect, Fault
-from clickhouse_sim.faults.injector import can_fire
+from clickhouse_sim.faults.catalog import can_fire
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.run.attempts import Attempt
 from clickhouse_sim.verify.run.history import History, Statement

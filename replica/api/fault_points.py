@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from enum import StrEnum
+from typing import ClassVar
 
-from replica.api.errors import NetworkError
+from replica.api.errors import NetworkError, TimeoutExceeded
 
 
 class Point(StrEnum):
@@ -35,6 +36,28 @@ class Point(StrEnum):
 
 class ConnectionDropped(NetworkError):
     """Makes an endpoint close the client's connection without a response."""
+
+
+class ProxyError(ConnectionDropped):
+    """Makes the HTTP endpoint respond as a proxy does: with this status, and a page that is not ClickHouse's."""
+
+    status: ClassVar[int]
+
+
+class BadGateway(ProxyError):
+    status = 502
+
+
+class ServiceUnavailable(ProxyError):
+    status = 503
+
+
+class GatewayTimeout(ProxyError):
+    status = 504
+
+
+class ErrorAfterHeaders(TimeoutExceeded):
+    """Makes the HTTP endpoint report the error under status 200, as after progress headers or a part of a result."""
 
 
 class CoordinatorOutage(Exception):

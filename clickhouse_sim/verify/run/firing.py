@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from clickhouse_sim.faults.catalog import Effect, Fault
-from clickhouse_sim.faults.injector import can_fire
+from clickhouse_sim.faults.catalog import can_fire
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query_settings import amount
 from clickhouse_sim.testing.replica_set import ReplicaSet
