@@ -21,7 +21,7 @@ _MODULE_OF = {
     "resume": "cluster",
     "partition": "cluster",
     "heal": "cluster",
-    "fault": "verify",
+    "fault": "fault",
     "logs": "cluster",
     "sql": "data",
     "insert": "data",

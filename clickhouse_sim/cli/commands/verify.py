@@ -1,4 +1,4 @@
-"""The `verify`, `merge-reports` and `fault` commands."""
+"""The `verify` and `merge-reports` commands."""
 
 from __future__ import annotations
 
@@ -10,17 +10,10 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 
-from clickhouse_sim.cli.commands.options import (
-    FiniteRange,
-    clickhouse_version,
-    cluster_folder,
-    configured_names,
-    output_format,
-    replica_option,
-)
+from clickhouse_sim.cli.commands.fault import fault_names
+from clickhouse_sim.cli.commands.options import FiniteRange, clickhouse_version, configured_names
 
 if TYPE_CHECKING:
-    from clickhouse_sim.cli.output.render import Renderer
     from clickhouse_sim.verify.options import Options
 
 _INPUT_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
@@ -39,16 +32,6 @@ _format = click.option(
 )
 _junit = click.option("--junit", type=_OUTPUT_FILE, help="Also write a JUnit XML report.")
 _html = click.option("--html", type=_OUTPUT_FILE, help="Also write an HTML report.")
-
-
-def _fault_names(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
-    from clickhouse_sim.faults.catalog import fault_named
-    from replica.api.errors import BadArguments
-
-    try:
-        return tuple(dict.fromkeys(fault_named(name.strip()).name for value in values for name in value.split(",")))
-    except BadArguments as error:
-        raise click.BadParameter(f"{error.message}.") from None
 
 
 def _keys(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> dict[str, tuple[str, ...]]:
@@ -218,7 +201,7 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
 @click.option(
     "--faults",
     multiple=True,
-    callback=_fault_names,
+    callback=fault_names,
     metavar="NAME,...",
     help="Faults to run in place of the default ones; see chsim fault --list.",
 )
@@ -371,47 +354,3 @@ def merge_reports(files: tuple[Path, ...], output: str, junit: Path | None, html
     from clickhouse_sim.cli.actions.verify import run_merge
 
     raise click.exceptions.Exit(run_merge(files, junit, html, as_json=output == "json"))
-
-
-@click.command()
-@click.argument("names", nargs=-1, callback=_fault_names, metavar="[NAME]...")
-@click.option("--list", "describe", is_flag=True, help="Describe all faults.")
-@click.option("--clear", is_flag=True, help="Disarm all faults.")
-@replica_option("Replica to act on. Default: the first running one to arm, all of them to show or clear.")
-@click.option("--table", default="", help="Fire only for this table.")
-@click.option("--skip", type=click.IntRange(0), default=0, help="Let the fault's point pass this many times first.")
-@_delay
-@cluster_folder
-@output_format
-def fault(
-    names: tuple[str, ...],
-    describe: bool,
-    clear: bool,
-    replica: str | None,
-    table: str,
-    skip: int,
-    delay: float,
-    folder: Path,
-    renderer: Renderer,
-) -> None:
-    """Make an insert fail at an exact point.
-
-    \b
-    chsim fault --list
-    chsim fault lost-response --replica r1
-    chsim fault kill-after-commit --table events --skip 2
-
-    A fault fires once. Without NAME, shows the faults that are armed or have fired. The fault lost-disk deletes all
-    parts of the replica.
-    """
-    from clickhouse_sim.cli.actions.fault import describe_faults, run_fault_commands
-    from clickhouse_sim.sql.table_name import parse_table_name
-    from replica.api.commands import ArmFault
-
-    if describe + clear + bool(names) > 1:
-        raise click.UsageError("Give only one of NAME, --list and --clear.")
-    if describe:
-        describe_faults(renderer)
-    else:
-        commands = [ArmFault(name, table and ".".join(parse_table_name(table)), skip, delay) for name in names]
-        run_fault_commands(commands, folder, replica, renderer, clear=clear)

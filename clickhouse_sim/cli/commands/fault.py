@@ -1,0 +1,69 @@
+"""The `fault` command."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from clickhouse_sim.cli.commands.options import FiniteRange, cluster_folder, output_format, replica_option
+
+if TYPE_CHECKING:
+    from clickhouse_sim.cli.output.render import Renderer
+
+
+def fault_names(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
+    from clickhouse_sim.faults.catalog import fault_named
+    from replica.api.errors import BadArguments
+
+    try:
+        return tuple(dict.fromkeys(fault_named(name.strip()).name for value in values for name in value.split(",")))
+    except BadArguments as error:
+        raise click.BadParameter(f"{error.message}.") from None
+
+
+@click.command()
+@click.argument("names", nargs=-1, callback=fault_names, metavar="[NAME]...")
+@click.option("--list", "describe", is_flag=True, help="Describe all faults.")
+@click.option("--clear", is_flag=True, help="Disarm all faults.")
+@replica_option("Replica to act on. Default: the first running one to arm, all of them to show or clear.")
+@click.option("--table", default="", help="Fire only for this table.")
+@click.option("--skip", type=click.IntRange(0), default=0, help="Let the fault's point pass this many times first.")
+@click.option(
+    "--delay", type=FiniteRange(0, 3000), default=5.0, show_default=True, help="Seconds that slow-response waits."
+)
+@cluster_folder
+@output_format
+def fault(
+    names: tuple[str, ...],
+    describe: bool,
+    clear: bool,
+    replica: str | None,
+    table: str,
+    skip: int,
+    delay: float,
+    folder: Path,
+    renderer: Renderer,
+) -> None:
+    """Make an insert fail at an exact point.
+
+    \b
+    chsim fault --list
+    chsim fault lost-response --replica r1
+    chsim fault kill-after-commit --table events --skip 2
+
+    A fault fires once. Without NAME, shows the faults that are armed or have fired. The fault lost-disk deletes all
+    parts of the replica.
+    """
+    from clickhouse_sim.cli.actions.fault import describe_faults, run_fault_commands
+    from clickhouse_sim.sql.table_name import parse_table_name
+    from replica.api.commands import ArmFault
+
+    if describe + clear + bool(names) > 1:
+        raise click.UsageError("Give only one of NAME, --list and --clear.")
+    if describe:
+        describe_faults(renderer)
+    else:
+        commands = [ArmFault(name, table and ".".join(parse_table_name(table)), skip, delay) for name in names]
+        run_fault_commands(commands, folder, replica, renderer, clear=clear)
