@@ -3,74 +3,109 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections import Counter
-from concurrent.futures import ProcessPoolExecutor, as_completed
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from dataclasses import asdict
 from itertools import islice
-from multiprocessing import get_context
 from pathlib import Path
 
 import click
 
-from clickhouse_sim.terminal.garbage import collect_less_often
-from tests.verdicts.generator import Loader, loaders
-from tests.verdicts.measurement import Outcome, Result, measure
+from tests.verdicts.case import Case
+from tests.verdicts.generator import generate
+from tests.verdicts.measurement import OUTCOMES, SCHEMAS, NoVerdict, Outcome, Result, measure, verify_command
+from tests.verdicts.reference import Judgement, Truth, judge
 
 
 @click.command()
 @click.argument("names", nargs=-1)
-@click.option("--loaders", "count", type=click.IntRange(1), default=200, show_default=True, help="How many.")
-@click.option("--seed", type=int, default=0, show_default=True, help="Chooses the loaders and the schedules.")
-@click.option(
-    "--explore", type=click.IntRange(0), default=30, show_default=True, help="Schedules for a loader that passes."
-)
-@click.option("--jobs", type=click.IntRange(1), default=2, show_default=True, help="Worker processes.")
+@click.option("--loaders", "count", type=click.IntRange(1), default=300, show_default=True, help="How many.")
+@click.option("--seed", type=int, default=0, show_default=True, help="Chooses the loaders.")
+@click.option("--jobs", type=click.IntRange(1), default=2, show_default=True, help="Verifications at once.")
 @click.option(
     "--results",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="Append each result to this file as JSON, and skip the loaders that it has.",
+    help="Append each result to this file as JSON, and do not verify the loaders that it has.",
 )
-def main(names: tuple[str, ...], count: int, seed: int, explore: int, jobs: int, results: Path | None) -> None:
-    """Count the false passes and false alarms of chsim verify on generated loaders.
+def main(names: tuple[str, ...], count: int, seed: int, jobs: int, results: Path | None) -> None:
+    """Count the false passes, false alarms and gaps of chsim verify on generated loaders.
 
-    NAMES, as printed, select loaders in place of the generated ones. The exit code is 1 if a verdict is false.
+    NAMES, as printed, select loaders in place of the generated ones. The exit code is 1 if a verdict is false or
+    missing.
     """
     try:
-        chosen = [*map(Loader.named, names)] or list(islice(loaders(seed), count))
+        named = [Case.named(name) for name in names]
     except ValueError as problem:
         raise click.UsageError(str(problem)) from None
-    lines = results.read_text().splitlines() if results and results.exists() else []
-    done = {each.loader: each for each in (Result(**json.loads(line)) for line in lines)}
-    pool = ProcessPoolExecutor(jobs, mp_context=get_context("spawn"), initializer=collect_less_often)
+    stored = _read(results) if results else {}
+    chosen = [(case, judge(case)) for case in named] or islice(generate(seed), count)
+
+    measured: list[tuple[Case, Judgement, Result]] = []
+    pending, missing = {}, 0
+    pool = ThreadPoolExecutor(jobs)
     try:
-        for future in as_completed(
-            [pool.submit(measure, each, explore, seed) for each in chosen if each.name not in done]
-        ):
-            result = future.result()
-            done[result.loader] = result
-            click.echo(f"{result.outcome:12} {result.loader}" + f": {result.run}, {result.cause}" * bool(result.run))
-            if result.outcome in (Outcome.FALSE_PASS, Outcome.FALSE_ALARM, Outcome.RACE, Outcome.INCONCLUSIVE):
-                click.echo(f"{'':12} {result.detail}")
+        for case, judgement in chosen:
+            if case.name in stored:
+                measured.append((case, judgement, stored[case.name]))
+                _print(*measured[-1])
+            else:
+                pending[pool.submit(measure, case, SCHEMAS)] = case, judgement
+        for future in as_completed(pending):
+            case, judgement = pending[future]
+            try:
+                result = future.result()
+            except NoVerdict as problem:
+                missing += 1
+                click.echo(f"no verdict: {case.name}\n    {problem}")
+                continue
             if results:
                 with results.open("a") as file:
                     file.write(json.dumps(asdict(result)) + "\n")
+            measured.append((case, judgement, result))
+            _print(case, judgement, result)
     finally:
         pool.shutdown(cancel_futures=True)
-    raise SystemExit(_summarize([done[each.name] for each in chosen]))
+    outcomes = _summarize(measured)
+    if missing:
+        click.echo(f"{missing:5} without a verdict")
+    raise SystemExit(int(missing + outcomes[Outcome.FALSE_PASS] + outcomes[Outcome.FALSE_ALARM] > 0))
 
 
-def _summarize(results: list[Result]) -> int:
-    """Print the totals, and return the exit code."""
-    outcomes = Counter(each.outcome for each in results)
-    causes = Counter(each.cause for each in results if each.outcome == Outcome.TRUE_ALARM)
-    several = sum(each.outcome == Outcome.TRUE_PASS and bool(each.run) for each in results)
-    safe, runs = sum(each.is_safe for each in results), sum(each.runs for each in results)
-    click.echo(f"\n{len(results)} loaders, {safe} safe by construction, {runs:,} runs")
+def _read(path: Path) -> dict[str, Result]:
+    try:
+        with path.open("a+") as file:  # fails now if results cannot be appended later
+            file.seek(0)
+            return {each.loader: each for each in (Result(**json.loads(line)) for line in file)}
+    except (OSError, TypeError, ValueError) as problem:
+        raise click.UsageError(f"Cannot use {path} for results: {problem}. Name another file.") from None
+
+
+def _print(case: Case, judgement: Judgement, result: Result) -> None:
+    outcome = OUTCOMES[judgement.truth][result.exit_code]
+    click.echo(f"{outcome}: {case.name} ({result.runs} runs, {result.seconds:.0f} s)")
+    if outcome not in (Outcome.TRUE_PASS, Outcome.TRUE_ALARM):
+        causes = ", ".join(f"{kind} ({fault})" for kind, fault in result.causes.items())
+        witness = judgement.witness or "it can exit with an error at an insert" * judgement.gives_up
+        click.echo(f"    model:  {judgement.truth}" + f"; {witness}" * bool(witness))
+        click.echo(f"    verify: exit code {result.exit_code}" + f"; {causes}" * bool(causes))
+        click.echo(f"    repeat: {shlex.join(verify_command(case, SCHEMAS))}")
+
+
+def _summarize(measured: list[tuple[Case, Judgement, Result]]) -> Counter[Outcome]:
+    outcomes: Counter[Outcome] = Counter()
+    safe = runs = gave_up = 0
+    for case, judgement, result in measured:
+        outcome = OUTCOMES[judgement.truth][result.exit_code]
+        outcomes[outcome] += 1
+        safe += judgement.truth is Truth.SAFE
+        runs += result.runs
+        gave_up += outcome is Outcome.SAFE_GAP and judgement.gives_up and case.parts["restart"] == "no"
+    click.echo(f"\n{len(measured)} loaders, {safe} safe, {runs:,} runs. Repeat one with scripts/verdicts NAME.")
     for outcome in Outcome:
-        click.echo(f"{outcomes[outcome]:5} {outcome}")
-    click.echo(f"True passes that fail with several faults: {several}")
-    click.echo(f"Causes of true alarms: {', '.join(f'{kind} {number}' for kind, number in causes.most_common())}")
-    return int(outcomes[Outcome.FALSE_PASS] + outcomes[Outcome.FALSE_ALARM] > 0)
+        remark = f", of which {gave_up} can give up at an insert without --restart"
+        click.echo(f"{outcomes[outcome]:5} {outcome}" + remark * (outcome is Outcome.SAFE_GAP and gave_up > 0))
+    return outcomes
 
 
 if __name__ == "__main__":

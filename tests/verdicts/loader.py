@@ -1,181 +1,340 @@
-"""A loader that is assembled from the parts in its arguments, such as `flow=staging token=rows`.
+"""A loader that is assembled from the parts in its argument, such as `flow=staging,token=rows`.
 
-`generator.py` describes the parts. It starts thousands of times, so it imports little and runs with `python -S -I`.
+`Program` reaches the outside only through a transport: `Http` here, or a run of the reference model.
+The file starts thousands of times, so it imports little and runs with `python -S -I`.
 """
 
 import os
-import socket
 import sys
-import time
+from _socket import socket  # the module `socket` would double the start time
 
-PARTS = dict(argument.split("=") for argument in sys.argv[1:])
-STATE = os.environ["CHSIM_STATE_DIR"]
-BATCHES = {"one": [[1, 2, 3, 4]], "two": [[1, 2], [3, 4]], "reordered": [[1, 2], [3, 4]], "split": [[1, 2, 3, 4]]}
-ATTEMPTS = {"persist": 2000, "trust-unknown": 2000, "drop-after-3": 3, "exit-after-3": 3, "ignore": 1, "exit": 1}
-DELETES = {
-    "lightweight": "DELETE FROM events WHERE {}",
-    "awaited": "ALTER TABLE events DELETE WHERE {} SETTINGS mutations_sync = 2",
-    "background": "ALTER TABLE events DELETE WHERE {}",
+# The first value is the default. The generator draws a repeated value more often.
+PARTS = {
+    "flow": (
+        *["direct"] * 4,
+        *["staging"] * 2,  # fill `stage`, INSERT SELECT, TRUNCATE
+        "exchange",  # the same with EXCHANGE
+        "replace",  # the same with REPLACE PARTITION
+        "watermark",  # insert the rows above max(id)
+        "missing-ids",  # insert the rows that a SELECT does not find
+        "delete-insert",  # DELETE old versions of the rows, then insert
+        "update-set",  # insert, then UPDATE to a constant
+        "update-append",  # insert, then UPDATE from the old value
+    ),
+    "retry": (*["persist"] * 6, "exit", "exit-after-3", "drop-after-3", "ignore"),
+    "scope": ("statement", "statement", "step", "job"),  # what is retried
+    "errors": (  # the exceptions to the retry policy
+        *["none"] * 3,
+        "exit-unlisted",
+        "skip-bad-input",
+        "skip-unlisted",
+        "skip-4xx",
+        "skip-4xx-but-408",
+        "skip-proxy",
+        "trust-319",
+        "trust-timeouts",
+    ),
+    "progress": ("off", "off", "off", "read-body", "read-status"),  # with progress headers, how errors are found
+    "resend": (*["same"] * 3, "reordered", "halves", "halves-on-241", "missing"),  # a batch after an error
+    "token": ("none", "none", "rows", "rows", "batch", "job", "attempt", "file"),  # what the token identifies
+    "middle": (*["same"] * 6, "halves", "unchecked", "new-token", "no-deduplication"),  # the path of one batch
+    "checkpoint": (*["none"] * 5, "after", "after", "before", "lock"),  # when a step is recorded, or only a lock
+    "timeout": (*["no"] * 5, "yes"),
+    "wait": ("none", "sync", "sync-all", "quorum2", "quorum3"),  # before a read; sync-all is ON CLUSTER
+    "copy": ("ordered", "unordered"),
+    "truncate": ("after", "around", "cluster"),  # cluster is also before and after
+    "delete": ("lightweight", "awaited", "background"),
+    "mode": (*["sync"] * 4, *["default"] * 3, "queued"),  # the default is asynchronous; queued does not wait
+    "daemon": (
+        *["no"] * 20,
+        "waiting",  # does nothing after its job
+        "polling",  # repeats its job
+        "flushing",  # keeps the last batch until SIGTERM
+    ),
+    "table": ("plain", "plain", "plain", "partitioned", "partitioned", "replacing"),
+    "restart": ("no", "yes"),  # a scheduler restarts the loader
 }
-failures = 0
+BATCHES = [[1, 2, 3, 4], [5, 6, 7, 8], [9, 10, 11, 12], [13, 14, 15, 16]]
+MIDDLE = 2
+TIMEOUT_SECONDS = 1.0
+ATTEMPTS = {"persist": 50, "exit": 1, "exit-after-3": 3, "drop-after-3": 3, "ignore": 1}
+LISTED_CODES = (159, 242, 252, 319, 999)
+BAD_INPUT_CODES = (6, 27, 53, 62, 117)
+DELETES = {
+    "lightweight": "DELETE FROM events WHERE id <= 16",
+    "awaited": "ALTER TABLE events DELETE WHERE id <= 16 SETTINGS mutations_sync = 2",
+    "background": "ALTER TABLE events DELETE WHERE id <= 16",
+}
+
+
+def parts_named(name):
+    """Return the value of every part. Raises ValueError for an unknown part or value."""
+    parts = {part: values[0] for part, values in PARTS.items()}
+    for part, _, value in (each.partition("=") for each in name.split(",")):
+        if value not in PARTS.get(part, ()):
+            raise ValueError(f"There is no part {part}={value}. See PARTS in tests/verdicts/loader.py.")
+        parts[part] = value
+    return parts
 
 
 class Failed(Exception):
+    """`status` is None without a response, and `code` is None unless ClickHouse wrote the error."""
+
+    def __init__(self, text, status=None, is_timeout=False):
+        super().__init__(text)
+        self.status, self.is_timeout = status, is_timeout
+        number = text.partition("Code: ")[2].partition(".")[0]
+        self.code = int(number) if number.isdigit() else None
+
+
+class GaveUp(Exception):
     pass
 
 
-def send(sql, **settings):
-    """Send a statement once, and return the response."""
-    global failures
-    query = "&".join(f"{name}={value}" for name, value in settings.items())
-    request = f"POST /?{query} HTTP/1.0\r\nContent-Length: {len(sql)}\r\n\r\n{sql}"
-    try:
-        with socket.socket() as connection:
-            connection.connect((os.environ["CLICKHOUSE_HOST"].encode(), int(os.environ["CLICKHOUSE_PORT"])))
-            connection.sendall(request.encode())
-            head, _, body = connection.makefile("rb").read().decode().partition("\r\n\r\n")
-    except OSError as error:
-        head, body = "", repr(error)
-    if head.split()[1:2] != ["200"]:
-        failures += 1
-        raise Failed(body)
-    return body
+class Program:
+    """One start of the loader. A job is a list of steps, and a step is a write with its sync and its read."""
 
+    def __init__(self, parts, transport):
+        self.parts, self.transport = parts, transport
+        self.errors = {}  # the first error of each batch
+        self.job_id = ""
 
-def count(name):
-    """Return the next number of a sequence that survives a restart. A random id would differ between runs."""
-    with open(f"{STATE}/{name}", "ab") as file:
-        file.write(b".")
-        return file.tell()
-
-
-def retried(action, policy):
-    for _ in range(ATTEMPTS[policy]):
+    def run(self):
+        """Return None on success, or else the message with which the program exits."""
+        has_lock = self.parts["checkpoint"] == "lock"
+        if has_lock:
+            if self.transport.load("lock") == "held":
+                return "another copy is running"
+            self.transport.save("lock", "held")
+        problem = None
         try:
+            self.serve()
+        except GaveUp as error:
+            problem = f"giving up: {error}"
+        if has_lock:
+            self.transport.save("lock", "free")
+        return problem
+
+    def serve(self):
+        self.unit("job", self.job)
+        while self.parts["daemon"] != "no" and not self.transport.is_stopped():
+            if self.parts["daemon"] == "polling":
+                self.unit("job", self.job)
+
+    def job(self):
+        self.job_id = self.transport.unique()
+        checkpoint = self.parts["checkpoint"]
+        done = int(self.transport.load("offset") or 0) if checkpoint in ("before", "after") else 0
+        for number, step in enumerate(self.steps()[done:], done + 1):
+            if checkpoint == "before":
+                self.transport.save("offset", str(number))
+            self.unit("step", step)
+            if checkpoint == "after":
+                self.transport.save("offset", str(number))
+
+    def steps(self):
+        flow, numbers = self.parts["flow"], range(len(BATCHES))
+
+        def fill(table, name="new"):
+            return [lambda number=number: self.insert(table, number, BATCHES[number], name) for number in numbers]
+
+        def statement(sql):
+            return [lambda: self.execute(sql)]
+
+        if flow == "direct":
+            return fill("events")
+        if flow in ("watermark", "missing-ids"):
+            return [lambda number=number: self.insert_new_rows(number) for number in numbers]
+        if flow == "delete-insert":
+            return statement(DELETES[self.parts["delete"]]) + fill("events")
+        if flow in ("update-set", "update-append"):
+            name = "'new'" if flow == "update-set" else "concat(name, 'w')"
+            return fill("events", "ne") + statement(f"ALTER TABLE events UPDATE name = {name} WHERE 1")
+        truncate = statement("TRUNCATE TABLE stage" + " ON CLUSTER default" * (self.parts["truncate"] == "cluster"))
+        return truncate * (self.parts["truncate"] != "after") + fill("stage") + [self.publish] + truncate
+
+    def publish(self):
+        if self.parts["flow"] == "exchange":
+            self.execute("EXCHANGE TABLES events AND stage ON CLUSTER default")
+            return
+        self.sync("stage")
+        if self.parts["flow"] == "replace":
+            self.execute("ALTER TABLE events REPLACE PARTITION tuple() FROM stage")
+        else:
+            sql = "INSERT INTO events SELECT * FROM stage" + " ORDER BY ALL" * (self.parts["copy"] == "ordered")
+            self.unit("statement", lambda: self.send(sql, self.insert_settings("stage", "stage")))
+
+    def insert_new_rows(self, number):
+        self.sync("events")
+        source = range(1, BATCHES[number][-1] + 1)
+        if self.parts["flow"] == "watermark":
+            watermark = max(numbers_in(self.execute("SELECT max(id) FROM events")), default=0)
+            ids = [each for each in source if each > watermark]
+        else:
+            stored = numbers_in(self.execute("SELECT id FROM events"))
+            ids = [each for each in source if each not in stored]
+        self.insert("events", number, ids, "new")
+
+    def insert(self, table, number, ids, name):
+        special = self.parts["middle"] if number == MIDDLE else "same"
+        if self.parts["daemon"] == "flushing" and number == len(BATCHES) - 1:
+            while not self.transport.is_stopped():
+                pass
+
+        def attempt():
+            try:
+                for piece in filter(None, self.pieces(table, ids, self.errors.get(number), special)):
+                    settings = self.insert_settings(f"batch{number}", "-".join(map(str, sorted(piece))))
+                    if special == "new-token":
+                        settings["insert_deduplication_token"] = self.transport.unique()
+                    elif special == "no-deduplication":
+                        settings["deduplicate_insert"] = "disable"
+                    values = ", ".join(f"({each}, '{name}')" for each in piece)
+                    self.send(f"INSERT INTO {table} VALUES {values}", settings)
+            except Failed as error:
+                self.errors.setdefault(number, error)
+                if special != "unchecked":
+                    raise
+
+        self.unit("statement", attempt)
+
+    def pieces(self, table, ids, error, special):
+        """Return the ids of each insert of a batch. `error` is that of an earlier attempt."""
+        resend = self.parts["resend"] if error else "same"
+        if resend == "reordered":
+            ids = ids[::-1]
+        elif resend == "missing":
+            self.send(f"SYSTEM SYNC REPLICA {table}")
+            stored = numbers_in(self.send(f"SELECT id FROM {table}"))
+            ids = [each for each in ids if each not in stored]
+        if special == "halves" or resend == "halves" or (resend == "halves-on-241" and error.code == 241):
+            return [ids[: len(ids) // 2], ids[len(ids) // 2 :]]
+        return [ids]
+
+    def insert_settings(self, batch, rows):
+        settings = {
+            "sync": {"async_insert": "0"},
+            "default": {},
+            "queued": {"async_insert": "1", "wait_for_async_insert": "0"},
+        }[self.parts["mode"]]
+        if self.parts["wait"].startswith("quorum"):
+            settings["insert_quorum"] = self.parts["wait"][-1]
+        if self.parts["token"] != "none":
+            settings["insert_deduplication_token"] = {
+                "rows": rows,
+                "batch": batch,
+                "job": f"{rows}-{self.job_id}",
+                "attempt": self.transport.unique(),
+                "file": "input",
+            }[self.parts["token"]]
+        return settings
+
+    def sync(self, table):
+        if self.parts["wait"].startswith("sync"):
+            self.execute("SYSTEM SYNC REPLICA " + "ON CLUSTER default " * (self.parts["wait"] == "sync-all") + table)
+
+    def execute(self, sql):
+        return self.unit("statement", lambda: self.send(sql))
+
+    def send(self, sql, settings=()):
+        """Send a statement once, and return the body of its response."""
+        settings = dict(settings)
+        if self.parts["progress"] != "off":
+            settings["send_progress_in_http_headers"] = "1"
+        timeout = TIMEOUT_SECONDS if self.parts["timeout"] == "yes" else None
+        try:
+            status, body = self.transport.send(sql, settings, timeout)
+        except OSError as error:
+            raise Failed(repr(error), is_timeout=isinstance(error, TimeoutError)) from None
+        if status != 200 or (self.parts["progress"] == "read-body" and "DB::Exception" in body):
+            raise Failed(body, status)
+        return body
+
+    def unit(self, scope, action):
+        """Run `action`, with the retry policy if `scope` is what this loader repeats."""
+        if scope != self.parts["scope"]:
             return action()
-        except Failed as error:
-            if policy == "trust-unknown" and "UNKNOWN_STATUS_OF_INSERT" in str(error):
-                return ""
-            last = error
-            time.sleep(0.002)
-    if policy in ("drop-after-3", "ignore"):
-        return ""
-    sys.exit(f"giving up: {last}")
+        for _ in range(ATTEMPTS[self.parts["retry"]]):
+            try:
+                return action()
+            except Failed as error:
+                if self.skips(error):
+                    return ""
+                last = error
+                if self.parts["errors"] == "exit-unlisted" and error.code not in (None, *LISTED_CODES):
+                    raise GaveUp(error) from None
+        if self.parts["retry"] in ("drop-after-3", "ignore"):
+            return ""
+        raise GaveUp(last)
+
+    def skips(self, error):
+        """Return True if the loader takes the error for bad input or for a success."""
+        is_4xx = 400 <= (error.status or 0) < 500
+        return {
+            "skip-bad-input": error.code in BAD_INPUT_CODES,
+            "skip-unlisted": error.code not in (None, *LISTED_CODES),
+            "skip-4xx": is_4xx,
+            "skip-4xx-but-408": is_4xx and error.status != 408,
+            "skip-proxy": error.status is not None and error.code is None,
+            "trust-319": error.code == 319,
+            "trust-timeouts": error.is_timeout or error.status == 504,
+        }.get(self.parts["errors"], False)
 
 
-def unit(scope):
-    """Return a decorator that applies the retry policy if `scope` is what this loader repeats."""
-
-    def decorate(action):
-        if PARTS["scope"] != scope:
-            return action
-        return lambda *arguments: retried(lambda: action(*arguments), PARTS["retry"])
-
-    return decorate
+def numbers_in(body):
+    return [int(line) for line in body.splitlines() if line.isdigit()]
 
 
-def write(sql, rows):
-    """`rows` names what is written."""
-    settings = {"async_insert": int(PARTS["mode"] != "sync"), "wait_for_async_insert": int(PARTS["mode"] != "queued")}
-    if PARTS["wait"].startswith("quorum"):
-        settings["insert_quorum"] = PARTS["wait"][-1]
-    tokens = {
-        "rows": rows,
-        "job": f"{rows}-job{job_number}",
-        "attempt": f"{rows}-{count('attempts')}",
-        "file": "input",
-    }
-    if PARTS["token"] != "none":
-        settings["insert_deduplication_token"] = tokens[PARTS["token"]]
-    send(sql, **settings)
+class Http:
+    """The transport of a process that `chsim verify` has started."""
+
+    def __init__(self, is_daemon):
+        self.has_signal = False
+        if is_daemon:
+            import signal
+
+            signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+            self.wait_for_signal = lambda: signal.sigtimedwait([signal.SIGTERM], 0.2)
+
+    def send(self, sql, settings, timeout):
+        """Return the status and the body. Raises OSError if there is no response."""
+        query = "&".join(f"{name}={value}" for name, value in settings.items())
+        connection, response = socket(), b""
+        try:
+            connection.settimeout(timeout)
+            connection.connect((os.environ["CLICKHOUSE_HOST"].encode(), int(os.environ["CLICKHOUSE_PORT"])))
+            connection.sendall(f"POST /?{query} HTTP/1.0\r\nContent-Length: {len(sql)}\r\n\r\n{sql}".encode())
+            while received := connection.recv(65536):
+                response += received
+        finally:
+            connection.close()
+        head, separator, body = response.decode().partition("\r\n\r\n")
+        if not separator:
+            raise ConnectionError("closed without a response")
+        return int(head.split()[1]), body
+
+    def load(self, name):
+        try:
+            with open(f"{os.environ['CHSIM_STATE_DIR']}/{name}") as file:
+                return file.read()
+        except FileNotFoundError:
+            return ""
+
+    def save(self, name, text):
+        path = f"{os.environ['CHSIM_STATE_DIR']}/{name}"
+        with open(f"{path}.new", "w") as file:
+            file.write(text)
+        os.replace(f"{path}.new", path)
+
+    def unique(self):
+        return os.urandom(8).hex()
+
+    def is_stopped(self):
+        """Wait for one polling interval, and return True once SIGTERM has arrived."""
+        self.has_signal = self.has_signal or self.wait_for_signal() is not None
+        return self.has_signal
 
 
-def values(ids, name):
-    return ", ".join(f"({each}, '{name}')" for each in ids)
-
-
-@unit("statement")
-def insert(table, ids, name="new"):
-    if failures and PARTS["batching"] == "reordered":
-        ids = ids[::-1]
-    for piece in [ids[:2], ids[2:]] if failures and PARTS["batching"] == "split" else [ids]:
-        if piece:
-            write(f"INSERT INTO {table} VALUES {values(piece, name)}", "ids" + "".join(map(str, sorted(piece))))
-
-
-@unit("statement")
-def copy():
-    write("INSERT INTO events SELECT * FROM stage" + " ORDER BY ALL" * (PARTS["copy"] == "ordered"), "stage")
-
-
-@unit("statement")
-def execute(sql):
-    return send(sql, allow_nondeterministic_mutations=1)
-
-
-def sync(table):
-    if PARTS["wait"].startswith("sync"):
-        execute("SYSTEM SYNC REPLICA " + "ON CLUSTER default " * (PARTS["wait"] == "sync-all") + table)
-
-
-def step(*actions):
-    unit("step")(lambda: [each() for each in actions])()
-
-
-def fill(table, name="new"):
-    for batch in BATCHES[PARTS["batching"]]:
-        step(lambda batch=batch: insert(table, batch, name))
-
-
-def from_stage(*actions):
-    fill("stage")
-    step(lambda: sync("stage"), *actions)
-    step(lambda: execute("TRUNCATE TABLE stage"))
-
-
-def poll(source):
-    """Insert the rows of the source that the table lacks."""
-    sync("events")
-    if PARTS["flow"] == "watermark":
-        watermark = int(execute("SELECT max(id) FROM events") or 0)
-        insert("events", [each for each in source if each > watermark])
-    else:
-        stored = execute("SELECT id FROM events").split()
-        insert("events", [each for each in source if str(each) not in stored])
-
-
-def delete(condition):
-    execute(DELETES[PARTS["delete"]].format(condition))
-
-
-@unit("job")
-def job():
-    global job_number
-    job_number = count("jobs")
-    match PARTS["flow"]:
-        case "direct":
-            fill("events")
-        case "staging":
-            from_stage(copy)
-        case "watermark" | "missing-ids":
-            for batch in BATCHES[PARTS["batching"]]:
-                step(lambda batch=batch: poll(range(1, batch[-1] + 1)))
-        case "delete-insert":
-            step(lambda: delete("id <= 4"))
-            fill("events")
-        case "merge":
-            from_stage(lambda: delete("id IN (SELECT id FROM stage)"), copy)
-        case "exchange":
-            from_stage(lambda: execute("EXCHANGE TABLES events AND stage ON CLUSTER default"))
-        case "replace":
-            from_stage(lambda: execute("ALTER TABLE events REPLACE PARTITION tuple() FROM stage"))
-        case "update-set" | "update-append":
-            fill("events", "ne")
-            name = "'new'" if PARTS["flow"] == "update-set" else "concat(name, 'w')"
-            step(lambda: execute(f"ALTER TABLE events UPDATE name = {name} WHERE 1"))
-
-
-if PARTS["flow"] in ("delete-insert", "merge", "exchange", "replace") and count("starts") == 1:
-    retried(lambda: send(f"INSERT INTO events VALUES {values([1, 2], 'old')}", async_insert=0), "persist")
-    failures = 0
-job()
+if __name__ == "__main__":
+    chosen = parts_named(sys.argv[1])
+    sys.exit(Program(chosen, Http(chosen["daemon"] != "no")).run())

@@ -1,158 +1,102 @@
-"""Compare the verdict of the default plan with what really happens to a loader's rows.
-
-The truth never comes from verify's comparison with the run without faults. After each run, the rows of every
-replica are compared with the known rows.
-"""
+"""Run `chsim verify` on a loader as a black box, and compare its exit code with the reference model's judgement."""
 
 from __future__ import annotations
 
-import tempfile
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
-from dataclasses import dataclass, field, replace
+import json
+import subprocess
+import sys
+import time
+from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
-from unittest.mock import patch
 
-from clickhouse_sim.verify import verification
-from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.report import Report, Run, Verdict
-from clickhouse_sim.verify.run.observation import observe
-from clickhouse_sim.verify.run.schedule import Schedule
-from clickhouse_sim.verify.tables.contents import Tables
-from tests.verdicts.generator import ROWS, Loader
+from tests.verdicts import loader
+from tests.verdicts.case import Case
+from tests.verdicts.reference import Truth
+
+_ROOT = Path(__file__).parents[2]
+SCHEMAS = _ROOT / "build" / "verdicts"  # they are kept, so that a printed command can be repeated
 
 
 class Outcome(StrEnum):
     TRUE_PASS = "true pass"
     TRUE_ALARM = "true alarm"
-    RACE = "race"  # the run left wrong rows, but its repetition did not
-    GAVE_UP = "only gave up"
-    INCONCLUSIVE = "inconclusive"
     FALSE_PASS = "false pass"
     FALSE_ALARM = "false alarm"
+    SAFE_GAP = "gap on a safe loader"
+    UNSAFE_GAP = "gap on an unsafe loader"
+    UNFINISHED_GAP = "gap on a loader that never finishes"
+
+
+OUTCOMES = {
+    Truth.SAFE: {0: Outcome.TRUE_PASS, 1: Outcome.FALSE_ALARM, 3: Outcome.SAFE_GAP},
+    Truth.UNSAFE: {0: Outcome.FALSE_PASS, 1: Outcome.TRUE_ALARM, 3: Outcome.UNSAFE_GAP},
+    Truth.NEVER_FINISHES: {0: Outcome.FALSE_PASS, 1: Outcome.FALSE_ALARM, 3: Outcome.UNFINISHED_GAP},
+}
+
+
+class NoVerdict(Exception):
+    """verify crashed, was interrupted or rejected its arguments."""
 
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """`run` and `cause` describe what failed. After a true pass, `run` is a failure that needs several faults."""
+    """What verify said. `causes` has the first fault of each kind of cause, and is only displayed."""
 
     loader: str
-    is_safe: bool
-    outcome: Outcome
+    exit_code: int
     runs: int
-    run: str = ""
-    cause: str = ""
-    detail: str = ""
+    seconds: float
+    causes: dict[str, str]
 
 
-@dataclass(slots=True)
-class _Audit:
-    """`wrong` has the schedule and the tables of each run that did not leave the known rows."""
-
-    runs: int = 0
-    wrong: list[tuple[Schedule, str]] = field(default_factory=list)
-
-
-def measure(loader: Loader, schedules: int, seed: int = 0) -> Result:
-    """Run the default plan, and check its first failure. If it passes, explore `schedules` random schedules."""
-    with tempfile.TemporaryDirectory() as folder, _audited() as audit:
-        options, expect = _options(loader, Path(folder), seed)
-
-        def result(outcome: Outcome, run: Run | None = None, detail: str = "") -> Result:
-            if run is None or run.cause is None:
-                return Result(loader.name, loader.is_safe, outcome, audit.runs, detail=detail)
-            detail = f"{run.verdict}: {run.cause.explanation} {run.cause.remedy} {detail}".strip()
-            return Result(loader.name, loader.is_safe, outcome, audit.runs, run.name, run.cause.kind, detail)
-
-        report = _until_failure(options, loader.schema)
-        if failure := _first(report, exit_code=1):
-            repetition = _repeating(failure, replace(options, expect=expect))
-            original = [rows for schedule, rows in audit.wrong if [*map(str, schedule)] == [repetition.schedule]]
-            audit.wrong.clear()
-            _until_failure(repetition, loader.schema)
-            if original and not (audit.wrong or loader.is_safe):
-                return result(Outcome.RACE, failure, original[0])
-            is_true = bool(audit.wrong) and not loader.is_safe
-            tables = audit.wrong[0][1] if audit.wrong else "The repeated run left the known rows."
-            return result(Outcome.TRUE_ALARM if is_true else Outcome.FALSE_ALARM, failure, tables)
-
-        if unclear := next((run for run in report.runs if run.verdict is Verdict.INCONCLUSIVE), None):
-            return result(Outcome.INCONCLUSIVE, unclear, audit.wrong[0][1] if audit.wrong else "")
-        if report.verdict is Verdict.GAVE_UP and not audit.wrong:
-            return result(Outcome.GAVE_UP, _first(report, exit_code=3))
-
-        if not audit.wrong:
-            exploration = replace(options, expect=expect, explore=schedules)
-            *_, report = verification.runs(exploration, loader.schema, only_explore=True)
-        failure = _first(report, exit_code=1)
-        for schedule, tables in audit.wrong:
-            if len(schedule) <= 1:
-                return result(Outcome.FALSE_PASS, failure, f"{schedule[0] if schedule else 'no fault'}: {tables}")
-        if loader.is_unsafe:
-            return result(Outcome.FALSE_PASS, failure, "It is unsafe by construction, but no run showed that.")
-        if failure and (loader.is_safe or not audit.wrong):
-            return result(Outcome.FALSE_ALARM, failure, audit.wrong[0][1] if audit.wrong else "")
-        return result(Outcome.TRUE_PASS, failure)
-
-
-def _options(loader: Loader, folder: Path, seed: int) -> tuple[Options, dict[str, Path]]:
-    """Return the options of the default plan, and the known rows for `expect`."""
-    (folder / "schema.sql").write_text(loader.schema)
-    (folder / "events.jsonl").write_text("".join(f'{{"id": {id}, "name": "{name}"}}\n' for id, name in ROWS))
-    options = Options(
-        loader.command,
-        folder / "schema.sql",
-        seed=seed,
-        clickhouse_version=loader.version,
-        timeout=60,
-        delay=0.01,  # the loader has no timeout
-        routing=loader.routing,
-        restart=loader.restart == "yes",
+def measure(case: Case, schemas: Path) -> Result:
+    """Raises NoVerdict."""
+    schemas.mkdir(parents=True, exist_ok=True)
+    _schema_path(case, schemas).write_text(_schema(case))
+    started = time.monotonic()
+    process = subprocess.run(
+        verify_command(case, schemas, "--format", "json"), cwd=_ROOT, capture_output=True, text=True
     )
-    return options, {"events": folder / "events.jsonl"}
+    try:
+        runs = json.loads(process.stdout)["runs"]
+    except ValueError:  # a traceback also exits with 1
+        runs = None
+    if runs is None or process.returncode not in (0, 1, 3):
+        raise NoVerdict(f"exit code {process.returncode}: {process.stderr.strip()[-500:]}")
+    causes: dict[str, str] = {}
+    for run in runs:
+        if run.get("cause"):
+            causes.setdefault(run["cause"]["kind"], run.get("fault") or "no fault")
+    return Result(case.name, process.returncode, len(runs), round(time.monotonic() - started, 1), causes)
 
 
-def _until_failure(options: Options, schema: str) -> Report:
-    with closing(verification.runs(options, schema)) as reports:
-        for report in reports:
-            if report.verdict.exit_code == 1:
-                break
-    return report
+def verify_command(case: Case, schemas: Path, *options: str) -> list[str]:
+    """Return a command with the default faults, and the options that describe the loader's deployment."""
+    delay = 1.5 * loader.TIMEOUT_SECONDS if case.parts["timeout"] == "yes" else 0.01
+    until_complete = f"SELECT uniqExact(id) = {len(case.right_rows['events'])} FROM events"
+    daemon = {
+        "no": [],
+        "waiting": ["--until", until_complete, "--timeout", "10"],
+        "polling": ["--until-idle", "0.5", "--timeout", "10"],
+        "flushing": ["--until-idle", "0.5", "--timeout", "10"],
+    }[case.parts["daemon"]]
+    return [
+        *(sys.executable, "-m", "clickhouse_sim", "verify", "--no-config", *options),
+        *("--schema", str(_schema_path(case, schemas)), "--delay", str(delay), *daemon),
+        *["--restart"] * (case.parts["restart"] == "yes"),
+        *("--", sys.executable, "-S", "-I", loader.__file__, case.name),
+    ]
 
 
-def _first(report: Report, exit_code: int) -> Run | None:
-    return next((run for run in report.runs if run.verdict.exit_code == exit_code), None)
+def _schema_path(case: Case, schemas: Path) -> Path:
+    return schemas / f"{case.name}.sql"
 
 
-def _repeating(run: Run, options: Options) -> Options:
-    place = f"@insert:{run.position}" if run.position else f"@statement:{run.statement}" * bool(run.statement)
-    return replace(options, schedule=run.fault + place)
-
-
-@contextmanager
-def _audited() -> Iterator[_Audit]:
-    audit = _Audit()
-
-    def observe_and_audit(cluster, options, schema, conditions, *others):
-        seen = observe(cluster, options, schema, conditions, *others)
-        audit.runs += 1
-        is_comparable = conditions.deduplicates and seen.exit.status is not None
-        if is_comparable and (wrong := _wrong_rows(seen.tables, has_finished=seen.exit.status == 0)):
-            fired = [hit.injection for hit in seen.trial.faults.hits]
-            audit.wrong.append((tuple(each for each in conditions.schedule if each.is_lag or each in fired), wrong))
-        return seen
-
-    with patch.object(verification, "observe", observe_and_audit):
-        yield audit
-
-
-def _wrong_rows(tables: Tables, has_finished: bool) -> str:
-    """Describe a replica's rows if they are wrong. After an error exit, only a duplicate is."""
-    known = {"default.events": [(str(id), name) for id, name in ROWS], "default.stage": []}
-    for table, contents in tables.contents.items():
-        for replica, counts in contents.copies.items():
-            rows = sorted(counts.elements())
-            if rows != known[table] if has_finished else len(counts) < len(rows):
-                return f"{table} on {replica} has {rows}"
-    return ""
+def _schema(case: Case) -> str:
+    engine = "ReplicatedReplacingMergeTree" if case.parts["table"] == "replacing" else "ReplicatedMergeTree"
+    keys = "PARTITION BY id % 2 " * (case.parts["table"] == "partitioned") + "ORDER BY id"
+    tables = case.initial_rows
+    statements = [f"CREATE TABLE {name} (id UInt64, name String) ENGINE = {engine} {keys}" for name in tables]
+    statements += [f"INSERT INTO {name} VALUES {', '.join(map(str, rows))}" for name, rows in tables.items() if rows]
+    return "".join(f"{each};\n" for each in statements)

@@ -1,73 +1,108 @@
-"""A sample of the generated loaders gets true verdicts, and the measurement notices false ones."""
+"""The reference model judges known loaders correctly, and the command counts verify's disagreements with it."""
 
-import json
-from dataclasses import asdict, replace
+import re
+import sys
 from itertools import islice
+from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
-from clickhouse_sim.verify import experiment, verification
-from clickhouse_sim.verify.judging.judgement import PASSED, Judgement
-from clickhouse_sim.verify.report import Cause, Verdict
 from tests.verdicts import command, measurement
-from tests.verdicts.generator import PARTS, Loader, loaders
-from tests.verdicts.measurement import Outcome, Result, measure
+from tests.verdicts.case import Case
+from tests.verdicts.generator import generate
+from tests.verdicts.reference import Truth, judge
 
-LOADERS = list(islice(loaders(seed=0), 200))
-SAMPLE = list(islice(loaders(seed=2), 3))
+SAFE, UNSAFE, UNFINISHED = "flow=direct", "flow=direct,token=attempt", "flow=direct,checkpoint=lock"
 
 
-def test_the_loaders_differ_and_use_every_part():
-    assert len({each.name for each in LOADERS}) == 200
-    assert sum(each.is_safe for each in LOADERS) == 50
-    assert not any(each.is_safe and each.is_unsafe for each in LOADERS)
-    assert all(Loader.named(each.name) == each for each in LOADERS)
-    for part, values in PARTS.items():
-        assert {getattr(each, part) for each in LOADERS} == set(values)
+@pytest.mark.parametrize(
+    ("safe", "mistake", "witness"),
+    [
+        ("flow=direct", "token=attempt", "closed connection and the effect at statement 1"),
+        ("flow=direct", "token=file", "no fault: events has 12 missing"),
+        ("flow=direct", "retry=drop-after-3", "10 times"),
+        ("flow=direct", "middle=unchecked", "statement 3"),
+        ("flow=direct", "mode=queued", "success and no effect"),
+        ("errors=exit-unlisted", "errors=skip-unlisted", "error 202"),
+        ("errors=skip-4xx-but-408", "errors=skip-4xx", "error 159"),
+        ("progress=read-body", "progress=read-status", "status 200"),
+        ("resend=halves-on-241", "table=partitioned", "error 241 and part of the effect"),
+        ("resend=missing", "token=attempt", "after its retry"),
+        ("checkpoint=after", "checkpoint=before", "its own death"),
+        ("resend=reordered,token=rows", "token=none", "4 extra rows"),
+        ("flow=staging,wait=sync-all", "wait=sync", "missing"),
+        ("flow=staging,wait=quorum3", "wait=quorum2", "missing"),
+        ("flow=staging,wait=sync-all", "copy=unordered", "16 extra rows"),
+        ("flow=watermark,scope=step,wait=sync", "table=partitioned", "part of the effect"),
+        ("flow=delete-insert", "scope=job", "missing"),
+        ("flow=update-set", "flow=update-append", "UPDATE"),
+        ("flow=exchange,scope=job,truncate=cluster", "truncate=around", "error 159 and part of the effect"),
+        ("flow=replace,wait=sync-all", "wait=none", "missing"),
+        ("flow=missing-ids,wait=quorum3,token=rows,daemon=polling", "token=attempt", "extra"),
+    ],
+)
+def test_one_mistake_makes_a_safe_loader_unsafe(safe, mistake, witness):
+    assert judge(Case.named(safe)).truth is Truth.SAFE
+    judgement = judge(Case.named(f"{safe},{mistake}"))
+    assert judgement.truth is Truth.UNSAFE
+    assert witness in judgement.witness
+
+
+@pytest.mark.slow
+def test_the_generator_repeats_its_loaders_and_a_third_are_safe():
+    generated = list(islice(generate(seed=0), 6))
+    assert generated[:3] == list(islice(generate(seed=0), 3))
+    assert len({case.name for case, _ in generated}) == 6
+    assert sum(judgement.truth is Truth.SAFE for _, judgement in generated) == 2
+    assert all(Case.named(case.name) == case for case, _ in generated)
+
+
+def test_nothing_is_imported_from_the_product():
+    for path in Path(__file__).parent.glob("*.py"):
+        assert not re.search(r"(from|import) (clickhouse_sim|replica|coordinator)\b", path.read_text()), path
+
+
+@pytest.fixture
+def replace_verify(monkeypatch, tmp_path):
+    monkeypatch.setattr(command, "SCHEMAS", tmp_path)
+    return lambda code: monkeypatch.setattr(measurement, "verify_command", lambda *_: [sys.executable, "-Sc", code])
+
+
+@pytest.mark.parametrize(
+    ("name", "verify_code", "outcome", "exit_code"),
+    [
+        (SAFE, 0, "true pass", 0),
+        (SAFE, 1, "false alarm", 1),
+        (SAFE, 3, "gap on a safe loader", 0),
+        (UNSAFE, 0, "false pass", 1),
+        (UNSAFE, 1, "true alarm", 0),
+        (UNSAFE, 3, "gap on an unsafe loader", 0),
+        (UNFINISHED, 0, "false pass", 1),
+        (UNFINISHED, 3, "gap on a loader that never finishes", 0),
+    ],
+)
+def test_an_outcome_is_counted_and_resumed(replace_verify, tmp_path, name, verify_code, outcome, exit_code):
+    for code in (f"""print('{{"runs": []}}'); raise SystemExit({verify_code})""", "raise AssertionError"):
+        replace_verify(code)
+        printed = CliRunner().invoke(command.main, [name, "--results", str(tmp_path / "results.jsonl")])
+        assert printed.exit_code == exit_code
+        assert f"    1 {outcome}\n" in printed.output
+
+
+def test_a_crash_of_verify_is_not_an_alarm(replace_verify):
+    replace_verify("raise AssertionError")
+    printed = CliRunner().invoke(command.main, [UNSAFE])
+    assert printed.exit_code == 1
+    assert "    0 true alarm\n" in printed.output
+    assert "    1 without a verdict\n" in printed.output
+
+
+@pytest.mark.parametrize("arguments", [["flow=none"], ["flow=direct,copy=unordered"], ["--results", "missing/file"]])
+def test_bad_input_is_a_usage_error(arguments):
+    assert CliRunner().invoke(command.main, arguments).exit_code == 2
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("loader", SAMPLE, ids=lambda each: each.name)
-def test_a_sample_has_true_verdicts(loader):
-    result = measure(loader, schedules=3)
-    assert result.outcome == (Outcome.TRUE_PASS if loader.is_safe else Outcome.TRUE_ALARM), result
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("name", "judgement", "outcome"),
-    [
-        ("token=attempt", PASSED, Outcome.FALSE_PASS),
-        ("token=file", Judgement(Verdict.LOST, Cause("made-up", "", "")), Outcome.FALSE_ALARM),
-    ],
-)
-def test_a_wrong_judgement_is_counted(monkeypatch, name, judgement, outcome):
-    runs = verification.runs
-    monkeypatch.setattr(experiment, "judge_fault", lambda *_: judgement)
-    monkeypatch.setattr(verification, "runs", lambda given, sql: runs(replace(given, faults=("lost-response",)), sql))
-    assert measure(Loader.named(name), schedules=0).outcome == outcome
-
-
-@pytest.mark.slow
-def test_wrong_rows_that_do_not_recur_are_a_race(monkeypatch):
-    until_failure = measurement._until_failure
-
-    def without_the_repetition(options, schema):
-        return None if options.schedule else until_failure(replace(options, faults=("lost-response",)), schema)
-
-    monkeypatch.setattr(measurement, "_until_failure", without_the_repetition)
-    assert measure(Loader.named("token=attempt"), schedules=0).outcome == Outcome.RACE
-
-
-@pytest.mark.parametrize(("outcome", "exit_code"), [("true pass", 0), ("false pass", 1), ("false alarm", 1)])
-def test_the_command_resumes_from_its_results(tmp_path, outcome, exit_code):
-    results = tmp_path / "results.jsonl"
-    results.write_text(json.dumps(asdict(Result("flow=direct", True, outcome, runs=1))) + "\n")
-    printed = CliRunner().invoke(command.main, ["flow=direct", "--results", str(results)])
-    assert printed.exit_code == exit_code
-    assert f"    1 {outcome}\n" in printed.output
-
-
-def test_an_unknown_part_is_a_usage_error():
-    assert CliRunner().invoke(command.main, ["flow=none"]).exit_code == 2
+def test_verify_finds_the_mistake_of_a_middle_batch(tmp_path):
+    assert measurement.measure(Case.named("middle=unchecked"), tmp_path).exit_code == 1

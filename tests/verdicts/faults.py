@@ -1,0 +1,131 @@
+"""The reference model's faults: what a client can see of one statement, times what the statement did."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from enum import StrEnum
+
+from tests.verdicts.tables import Settings
+
+OUTAGE_ATTEMPTS = 10
+
+
+class Sees(StrEnum):
+    CLOSED = "a closed connection"
+    TIMEOUT = "its own timeout"
+    ERROR = "error"
+    ERROR_UNDER_200 = "status 200 with error"
+    PROXY = "a proxy's status"
+    SUCCESS = "success"
+    DEATH = "its own death"
+
+
+class Effect(StrEnum):
+    NONE = "no effect"
+    PART = "part of the effect"
+    FULL = "the effect"
+    AFTER_RETRY = "the effect after its retry"
+    AFTER_NEXT = "the effect after the next statement of its form"
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """`code` is ClickHouse's error code or the proxy's status. `attempts` statements fail in a row."""
+
+    sees: Sees
+    effect: Effect
+    code: int = 0
+    attempts: int = 1
+
+    def __str__(self) -> str:
+        seen = f"{self.sees} {self.code}" if self.code else self.sees
+        return f"{seen} and {self.effect}" + f", {self.attempts} times" * (self.attempts > 1)
+
+
+@dataclass(frozen=True, slots=True)
+class Statement:
+    sql: str
+    settings: Settings
+    timeout: float | None
+
+    @property
+    def is_insert(self) -> bool:
+        return self.sql.startswith("INSERT")
+
+    @property
+    def is_write(self) -> bool:
+        return not self.sql.startswith(("SELECT", "SYSTEM"))
+
+    @property
+    def form(self) -> str:
+        return self.sql.partition(" VALUES ")[0]
+
+
+def faults_of(statement: Statement, is_partitioned: bool, can_be_killed: bool) -> Iterator[Fault]:
+    """Yield every single fault of a correct statement."""
+    on_cluster = "ON CLUSTER" in statement.sql
+    is_asynchronous = " VALUES " in statement.sql and statement.settings.get("async_insert") != "0"
+    partly = [Effect.PART] * (statement.is_insert and is_partitioned)
+    anywhere = [Effect.NONE, *partly, Effect.FULL]
+    later = [Effect.AFTER_RETRY, Effect.AFTER_NEXT] * (statement.is_write and not on_cluster)
+
+    seen = {
+        (Sees.CLOSED, 0): anywhere + later,
+        (Sees.PROXY, 502): anywhere,
+        (Sees.PROXY, 503): anywhere,
+        (Sees.PROXY, 504): anywhere + later,
+        (Sees.TIMEOUT, 0): (anywhere + later) * (statement.timeout is not None),
+        (Sees.DEATH, 0): [Effect.NONE, Effect.FULL] * can_be_killed,
+        # The replica dies with the rows in its queue, or their flush fails.
+        (Sees.SUCCESS, 0): [Effect.NONE] * (statement.settings.get("wait_for_async_insert") == "0"),
+    }
+    at_admission = {
+        202: [Effect.NONE],  # TOO_MANY_SIMULTANEOUS_QUERIES
+        252: [Effect.NONE] * statement.is_insert,  # TOO_MANY_PARTS
+        473: [Effect.NONE],  # DEADLOCK_AVOIDED
+    }
+    while_running = {
+        159: anywhere + [Effect.PART] * on_cluster + later * is_asynchronous,  # TIMEOUT_EXCEEDED
+        241: [Effect.NONE, *partly],  # MEMORY_LIMIT_EXCEEDED
+        242: [Effect.NONE, *partly] * statement.is_write,  # TABLE_IS_READ_ONLY
+        243: [Effect.NONE, *partly] * statement.is_insert,  # NOT_ENOUGH_SPACE
+        319: anywhere * statement.is_insert,  # UNKNOWN_STATUS_OF_INSERT
+        394: anywhere,  # QUERY_WAS_CANCELLED
+        # KEEPER_EXCEPTION. An insert reports a commit with an unknown result as 319; other writes do not.
+        999: ([Effect.NONE, *partly] if statement.is_insert else anywhere) * statement.is_write,
+    }
+    seen |= {(Sees.ERROR, code): effects for code, effects in (at_admission | while_running).items()}
+    if "send_progress_in_http_headers" in statement.settings:
+        seen |= {(Sees.ERROR_UNDER_200, code): effects for code, effects in while_running.items()}
+
+    for (sees, code), effects in seen.items():
+        for effect in effects:
+            fault = Fault(sees, effect, code)
+            yield fault
+            if effect is Effect.NONE and (sees, code) in ((Sees.CLOSED, 0), (Sees.ERROR, 242), (Sees.PROXY, 503)):
+                yield replace(fault, attempts=OUTAGE_ATTEMPTS)
+
+
+def response_to(fault: Fault) -> tuple[int, str]:
+    """Return the status and the body, or raise what a socket raises. Statuses follow exceptionCodeToHTTPStatus."""
+    error = f"Code: {fault.code}. DB::Exception: Injected."
+    match fault.sees:
+        case Sees.CLOSED:
+            raise ConnectionResetError
+        case Sees.TIMEOUT:
+            raise TimeoutError
+        case Sees.DEATH:
+            raise Killed
+        case Sees.ERROR:
+            return 408 if fault.code == 159 else 500, error
+        case Sees.ERROR_UNDER_200:
+            return 200, error
+        case Sees.PROXY:
+            return fault.code, "<html>The upstream server failed.</html>"
+        case Sees.SUCCESS:
+            return 200, ""
+
+
+class Killed(BaseException):
+    """Unwinds the program, which has no handler for it."""
