@@ -27,6 +27,7 @@ from clickhouse_sim.endpoints.running_queries import RunningQueries
 from clickhouse_sim.endpoints.servers import EndpointServers, LocalReplica
 from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.faults.injector import Injector
+from clickhouse_sim.faults.statements import StatementFaults
 from clickhouse_sim.sql.context import network_profile
 from clickhouse_sim.sql.ddl_statements import DispatchedStatements
 from clickhouse_sim.sql.server_zone import use_server_zone
@@ -146,7 +147,7 @@ async def _serve(options: ReplicaOptions) -> None:
     )
     server = Server(environment, config)
     endpoint = Endpoint(server, host, port, secret)
-    service = _service(options, server, endpoint, port)
+    service = _service(options, server, endpoint, port, injector)
     server.ddl_queue.start(DispatchedStatements(service.servers, service.profile))
     running = asyncio.create_task(server.run())
     started = asyncio.create_task(_wait_until_ready(server))
@@ -221,7 +222,7 @@ def _peer_addresses(options: ReplicaOptions) -> Callable[[], dict[str, str]]:
     return partial(peers_in_folder, folder, options.name) if folder else partial(listed_peers, options.peers)
 
 
-def _service(options: ReplicaOptions, server: Server, endpoint: Endpoint, port: int) -> Service:
+def _service(options: ReplicaOptions, server: Server, endpoint: Endpoint, port: int, injector: Injector) -> Service:
     name, peers = options.name, _peer_addresses(options)
     member = Member(name, options.peers.get(name, f"{options.listen[0]}:{port}"), options.shard)
     native = partial(native_in_folder, options.cluster_folder) if options.cluster_folder else asked_native
@@ -233,6 +234,7 @@ def _service(options: ReplicaOptions, server: Server, endpoint: Endpoint, port: 
         queries,
         endpoint.answer,
         network_profile(options.settings.clickhouse_version, options.configured),
+        observer=StatementFaults(injector, endpoint.answer).observer,
     )
 
 

@@ -1,7 +1,7 @@
 """The faults by name: where each fires and what it does.
 
 A client can tell only so much apart: what it receives, and whether its statement took no effect, a part of it, all of
-it, or takes it later. docs/concepts/verify-method.md has that table.
+it, or takes it later. docs/reference/faults.md has that table.
 """
 
 from __future__ import annotations
@@ -57,8 +57,8 @@ class Fault:
 
     It also fires at the `statements` of these kinds: before them with INSERT_RECEIVED or BEFORE_WRITE, and otherwise
     after them. With `lasts`, it recurs for the length of an outage. With `is_late`, the client gets the `error`, and
-    the statement is executed after its retry. With `needs_retry`, a program that exits after it at an insert has given
-    up, unless the user says that it is restarted.
+    the statement is executed after its retry or, with `waits_for_exit`, after the program has exited. With
+    `needs_retry`, a program that exits after it at an insert has given up, unless the user says that it is restarted.
     """
 
     name: str
@@ -69,6 +69,7 @@ class Fault:
     error: type[ClickHouseError] = ConnectionDropped
     lasts: bool = False
     is_late: bool = False
+    waits_for_exit: bool = False
     needs_retry: bool = False
     is_default: bool = True
 
@@ -91,9 +92,18 @@ class Fault:
 
     @property
     def needs_verify(self) -> bool:
-        if self.lasts or self.point is None or (self.is_late and not self.is_default):
+        if self.lasts or self.waits_for_exit:
             return True
-        return self.effect in (Effect.KILL_PROGRAM, Effect.LOSE_POWER)
+        return self.effect in (Effect.LAG, Effect.DELAY_DDL, Effect.KILL_PROGRAM, Effect.LOSE_POWER)
+
+    @property
+    def is_held(self) -> bool:
+        """True if the request waits while its client gives up. This needs HTTP or the native protocol."""
+        return self.is_late or (self.effect is Effect.DELAY and self.is_before)
+
+    @property
+    def needs_sent_status(self) -> bool:
+        return self.error is ErrorAfterHeaders
 
     @property
     def needs_http(self) -> bool:
@@ -108,6 +118,27 @@ class Fault:
     def needs_replication(self) -> bool:
         is_keeper_error = self.error in (errors.TableIsReadOnly, errors.KeeperException)
         return is_keeper_error or self.effect in (Effect.LOSE_SESSION, Effect.EVICT_IDS)
+
+    def raised(self, table: str = "") -> ClickHouseError:
+        """Return the error for the client. Its message begins as ClickHouse's does, since some programs match it."""
+        where = f": {table}" if table else ""
+        return self.error(f"{_MESSAGES.get(self.error.name, self.description)}{where} (injected fault {self.name})")
+
+
+_MESSAGES = {
+    "DEADLOCK_AVOIDED": "Locking attempt has timed out! Possible deadlock avoided. Client should retry",
+    "KEEPER_EXCEPTION": "Coordination error: Connection loss",
+    "MEMORY_LIMIT_EXCEEDED": "(total) memory limit exceeded",
+    "NOT_ENOUGH_SPACE": "Cannot reserve 1.00 MiB, not enough space",
+    "QUERY_WAS_CANCELLED": "Query was cancelled",
+    "TABLE_IS_READ_ONLY": "Table is in readonly mode",
+    "TIMEOUT_EXCEEDED": "Timeout exceeded",
+    "TOO_MANY_PARTS": "Too many parts in table",
+    "TOO_MANY_SIMULTANEOUS_QUERIES": "Too many simultaneous queries",
+    "UNFINISHED": "The statement is not finished on all replicas. It will be done asynchronously",
+    "UNKNOWN_STATUS_OF_INSERT": "Unknown quorum status: timeout while waiting for it",
+    "UNKNOWN_TABLE": "Table does not exist",
+}
 
 
 def _kill(point: Point, when: str) -> Fault:
@@ -124,14 +155,17 @@ def _fail(
     else:
         what = "The connection closes" if error is ConnectionDropped else error.name
     when = {_AFTER: "after the statement", _MIDWAY: "after a part of an insert"}.get(point, "before the statement")
-    return Fault(name, point, Effect.FAIL, f"{what} {when}", statements, error, needs_retry=needs_retry)
+    description = f"{what} {when}"
+    return Fault(
+        name, point, Effect.FAIL, description, statements, error, needs_retry=needs_retry, is_default=needs_retry
+    )
 
 
 def _late(
     name: str, what: str, error: type[ClickHouseError], statements: Kind, effect: Effect = Effect.FAIL
 ) -> Fault:
     description = f"{what}, and the statement is executed after its retry"
-    return Fault(name, _BEFORE, effect, description, statements, error, is_late=True)
+    return Fault(name, _BEFORE, effect, description, statements, error, is_late=True, is_default=False)
 
 
 def _kill_program(name: str, point: Point, when: str, statements: Kind = Kind.NONE) -> Fault:
@@ -255,6 +289,7 @@ FAULTS = {
             Effect.FAIL,
             "TOO_MANY_PARTS in the target of a materialized view",
             error=errors.TooManyParts,
+            is_default=False,
         ),
         _fail("timeout-exceeded-after", _AFTER, errors.TimeoutExceeded, Kind.WRITE),
         _fail("cancelled-after", _AFTER, errors.QueryWasCancelled, Kind.WRITE),
@@ -265,6 +300,7 @@ FAULTS = {
             "KEEPER_EXCEPTION after a statement other than an insert",
             Kind.DDL | Kind.CHANGE,
             errors.KeeperException,
+            is_default=False,
         ),
         Fault(
             "unfinished",
@@ -273,6 +309,7 @@ FAULTS = {
             "UNFINISHED after an ALTER or a mutation, which continues",
             Kind.CHANGE,
             errors.Unfinished,
+            is_default=False,
         ),
         _fail("proxy-502", _BEFORE, BadGateway, Kind.ANY),
         _fail("proxy-503", _BEFORE, ServiceUnavailable, Kind.ANY),
@@ -289,6 +326,7 @@ FAULTS = {
             Effect.DELAY,
             "The request waits, and is dropped if the client leaves",
             Kind.ANY,
+            is_default=False,
         ),
         _late("late-request", "The connection closes", ConnectionDropped, Kind.CHANGE),
         _late("proxy-504-late", "A proxy returns status 504", GatewayTimeout, Kind.CHANGE),
@@ -296,7 +334,7 @@ FAULTS = {
         _late(
             "slow-request", "The request waits until the client leaves", ConnectionDropped, Kind.CHANGE, Effect.DELAY
         ),
-        # Few pipelines survive the rest, so `chsim verify` runs them only on request or for a program that restarts.
+        # Few pipelines survive the rest.
         Fault(
             "overtaken-request",
             _BEFORE,
@@ -304,6 +342,7 @@ FAULTS = {
             "The connection closes, and the statement is executed after the program has exited",
             Kind.WRITE,
             is_late=True,
+            waits_for_exit=True,
             is_default=False,
         ),
         Fault(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, NoReturn, Protocol
@@ -12,7 +13,7 @@ from typing import Any, NoReturn, Protocol
 from clickhouse_sim.faults.catalog import Effect, Fault, can_fire, fault_named
 from coordinator.api import Coordinator, NoNode
 from replica.api.commands import ArmFault, FaultCommand
-from replica.api.errors import BadArguments, ClickHouseError
+from replica.api.errors import BadArguments
 from replica.api.fault_points import CoordinatorOutage, Point
 from replica.dedup.hashes import HashKind
 from replica.protocol.znodes import TableZnodes
@@ -54,19 +55,35 @@ class Injector(FaultPoints):
 
     def execute(self, command: FaultCommand) -> list[dict[str, Any]]:
         if isinstance(command, ArmFault):
-            fault = fault_named(command.name)
-            if fault.needs_verify:
-                raise BadArguments(f"{fault.name} works only in `chsim verify`, which follows the whole program")
-            if command.skip < 0 or not 0 <= command.seconds < math.inf:
-                raise BadArguments("The skip and seconds of a fault must be finite and not negative")
-            self._armed.append(_Armed(fault, command, command.skip))
+            self._armed.append(_Armed(checked_fault(command), command, command.skip))
         elif command.clear:
             self._armed.clear()
             self.sends_allowed.set()
         return [
-            {"fault": each.fault.name, "table": each.command.table, "skip": each.skip, "fired": each.fired}
-            for each in self._armed
+            {
+                "fault": armed.fault.name,
+                "table": armed.command.table,
+                "skip": armed.skip,
+                "fired": armed.fired,
+                "statement": armed.command.statement,
+            }
+            for armed in self._armed
         ]
+
+    @property
+    def awaits_statement(self) -> bool:
+        """True if `StatementFaults` has a fault to fire. Any thread may read this."""
+        return any(not armed.fired and _needs_client(armed.fault, armed.command) for armed in list(self._armed))
+
+    def take(self, is_due: Callable[[Fault, ArmFault], bool]) -> tuple[Fault, float] | None:
+        """Count a pass of each fault that is due. Return the first that has none left to skip, with its seconds."""
+        for armed in self._armed:
+            if not armed.fired and is_due(armed.fault, armed.command):
+                armed.fired, armed.skip = not armed.skip, max(0, armed.skip - 1)
+                if armed.fired:
+                    log.warning("Injecting the fault %s", armed.fault.name)
+                    return armed.fault, armed.command.seconds
+        return None
 
     async def reach(self, point: Point, table: str, zookeeper_path: str = "") -> None:
         if zookeeper_path and point is Point.BLOCK_NUMBER_ALLOCATED:
@@ -75,17 +92,21 @@ class Injector(FaultPoints):
             await self.sends_allowed.wait()
         elif point is Point.BEFORE_QUORUM:
             self.sends_allowed.set()
-        for armed in [each for each in self._armed if not each.fired and each.command.table in ("", table)]:
-            if point is Point.INSERT_RECEIVED and armed.fault.effect is Effect.LOSE_DISK and not armed.skip:
+        for armed in self._armed if point is Point.INSERT_RECEIVED else ():
+            is_next = not (armed.fired or armed.skip) and armed.command.table in ("", table)
+            if is_next and armed.fault.effect is Effect.LOSE_DISK:
                 self.sends_allowed.clear()
-            if can_fire(armed.fault, point, zookeeper_path):
-                armed.fired, armed.skip = not armed.skip, max(0, armed.skip - 1)
-                if armed.fired:
-                    await self.fire(armed.fault, table, armed.command.seconds)
-                    return
+
+        def is_due(fault: Fault, command: ArmFault) -> bool:
+            is_own = command.table in ("", table) and not _needs_client(fault, command)
+            return is_own and can_fire(fault, point, zookeeper_path)
+
+        if self._armed and (due := self.take(is_due)):
+            fault, seconds = due
+            await self.fire(fault, table, seconds)
 
     async def fire(self, fault: Fault, table: str, seconds: float) -> None:
-        log.warning("%s: injecting the fault %s", table, fault.name)
+        """`table` is empty at a statement other than an insert."""
         match fault.effect:
             case Effect.KILL_REPLICA | Effect.LOSE_POWER:
                 self._host.crash()
@@ -98,7 +119,7 @@ class Injector(FaultPoints):
             case Effect.FAIL | Effect.KILL_PROGRAM | Effect.EVICT_IDS:
                 if fault.effect is Effect.EVICT_IDS:
                     await self._evict_ids()
-                raise error_of(fault, table)
+                raise fault.raised(table)
 
     async def _evict_ids(self) -> None:
         """Empty the deduplication windows of the tables that this server has written to."""
@@ -113,6 +134,21 @@ class Injector(FaultPoints):
             await session.close()
 
 
-def error_of(fault: Fault, table: str) -> ClickHouseError:
-    """Return the error that a client gets from the fault. `table` is empty at a statement other than an insert."""
-    return fault.error(f"{fault.description}: {table} (injected fault)")
+def checked_fault(command: ArmFault) -> Fault:
+    """Raises BadArguments if the fault could never fire."""
+    fault = fault_named(command.name)
+    if fault.needs_verify:
+        raise BadArguments(f"{fault.name} works only in `chsim verify`, which follows the whole program")
+    if command.skip < 0 or not 0 <= command.seconds < math.inf:
+        raise BadArguments("The skip and seconds of a fault must be finite and not negative")
+    if command.statement and command.table:
+        raise BadArguments("Give a table or a statement, not both. The statement's text can include the table")
+    if command.statement and not fault.statements:
+        raise BadArguments(f"{fault.name} fires only in an insert: give its table instead of a statement")
+    if not (command.statement or fault.point):
+        raise BadArguments(f"{fault.name} does not fire in an insert: give a part of the statement, such as ALTER")
+    return fault
+
+
+def _needs_client(fault: Fault, command: ArmFault) -> bool:
+    return fault.is_held or bool(command.statement)

@@ -24,6 +24,10 @@ class Cancellation:
         for connection in list(self._connections):
             connection.cancel()
 
+    @property
+    def is_cancelled(self) -> bool:
+        return self._cancelled
+
     def check(self) -> None:
         if self._cancelled:
             raise QueryWasCancelled("Query was cancelled")

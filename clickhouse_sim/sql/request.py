@@ -61,6 +61,12 @@ class StatementObserver:
         """Return the servers that execute the statement."""
         return servers
 
+    def started(self) -> None:
+        """The statement is in system.processes, and has had no effect."""
+
+    def sending(self, table: str) -> None:
+        """A block of an insert has been read from the client. `table` is `db.name`."""
+
     def executed(self) -> None:
         """The rows of a query have not been computed yet."""
 
@@ -127,11 +133,12 @@ def _run(request: Request, sql: str, dispatcher: Dispatcher) -> Response:
     dispatcher = replace(dispatcher, servers=request.observer.parsed(parsed, dispatcher.servers))
     dispatcher.require_database(request.database or "default")
     request.progress.started(parsed)
+    request.observer.started()
     summary, rows = request.progress.summary, None
     with closing(dispatcher.execute(parsed)) as results:
         for result in results:
             if isinstance(result, PendingInsert):
-                run_insert(result, summary, dispatcher.cancellation)
+                run_insert(result, summary, dispatcher.cancellation, request.observer)
             elif isinstance(result, HostStatuses):
                 rows = result.rows
             elif isinstance(result, QueryResult):
@@ -168,21 +175,25 @@ def _is_blank(data: BinaryIO) -> bool:
     return isinstance(data, io.BytesIO) and data.getvalue().strip() in (b"", b";")
 
 
-def run_insert(insert: PendingInsert, summary: Summary, cancellation: Cancellation) -> None:
+def run_insert(
+    insert: PendingInsert, summary: Summary, cancellation: Cancellation, observer: StatementObserver | None = None
+) -> None:
     """Send the blocks until one fails. Raises ClickHouseError."""
+
+    def send(sink: BlockSink, block: pa.Table) -> None:
+        if observer:
+            observer.sending(f"{insert.database}.{insert.table}")
+        cancellation.check()
+        if error := sink.send(block).failure():
+            raise error
+        summary.add_written(block)
+
     try:
-        insert.run(partial(_send, summary, cancellation))
+        insert.run(send)
     except MemoryLimitExceeded as error:
         if not summary.written_rows:
             raise
         raise MemoryLimitExceeded(f"{error.message}. The first {summary.written_rows:,} rows are stored") from None
-
-
-def _send(summary: Summary, cancellation: Cancellation, sink: BlockSink, block: pa.Table) -> None:
-    cancellation.check()
-    if error := sink.send(block).failure():
-        raise error
-    summary.add_written(block)
 
 
 def _chunks(rows: QueryResult | None, format: str, summary: Summary) -> Generator[bytes]:

@@ -100,7 +100,7 @@ class ThrowawayCluster:
         """The errors that INSERT statements have returned to clients."""
         self.has_abandoned_insert = False
         """Whether a client has disconnected or cancelled before the response to an INSERT."""
-        self.observer: Callable[[ReplicaHost], AbstractContextManager[StatementObserver]] = _no_observer
+        self.observer: Callable[[ReplicaHost], AbstractContextManager[StatementObserver]] = _armed_faults
         """Observes each statement of a network client, until `reset`."""
         with ExitStack() as stack:
             stack.enter_context(holding_server_zone(configured.time_zone))
@@ -152,10 +152,17 @@ class ThrowawayCluster:
         )
 
     def inject(
-        self, fault: str, *, replica: str | None = None, table: str = "", skip: int = 0, seconds: float = 5.0
+        self,
+        fault: str,
+        *,
+        replica: str | None = None,
+        table: str = "",
+        skip: int = 0,
+        seconds: float = 5.0,
+        statement: str = "",
     ) -> None:
         """Arm a fault on a replica, by default the one behind `url`. See `ArmFault` for the other arguments."""
-        command = ArmFault(fault, table and ".".join(parse_table_name(table)), skip, seconds)
+        command = ArmFault(fault, table and ".".join(parse_table_name(table)), skip, seconds, statement)
         self._run(lambda: self.replicas.host(replica).injector.execute(command))
 
     def pending_faults(self) -> list[str]:
@@ -198,7 +205,7 @@ class ThrowawayCluster:
     def _restart(self, make_server: ServerFactory, stored: StoredState | None) -> None:
         self.call(self.replicas.close())
         self._services, self.failed_inserts, self.has_abandoned_insert = {}, [], False
-        self.observer = _no_observer
+        self.observer = _armed_faults
         self.replicas = self._new_replicas(make_server, stored)
         self.call(self.replicas.heal())
 
@@ -328,8 +335,8 @@ class _AnyCredentials(Credentials):
         """The program under test may be configured with a user of its own."""
 
 
-def _no_observer(host: ReplicaHost) -> AbstractContextManager[StatementObserver]:
-    return nullcontext(StatementObserver())
+def _armed_faults(host: ReplicaHost) -> AbstractContextManager[StatementObserver]:
+    return host.statement_faults.observer()
 
 
 def _read_schema(paths: SchemaPaths) -> str | None:

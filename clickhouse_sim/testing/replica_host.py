@@ -16,6 +16,7 @@ from typing import Any, NoReturn, TypeVar
 import pyarrow as pa
 
 from clickhouse_sim.faults.injector import Injector
+from clickhouse_sim.faults.statements import StatementFaults
 from clickhouse_sim.simulation.world.disk import SimulatedDisk
 from clickhouse_sim.simulation.world.disk_image import DiskImage
 from clickhouse_sim.simulation.world.gate import Gate
@@ -85,6 +86,7 @@ class ReplicaHost:
             operation_timeout_seconds=NO_TIMEOUT_SECONDS,
         )
         self.injector = Injector(self, self._coordinator)
+        self.statement_faults = StatementFaults(self.injector, self.on_loop)
         environment = Environment(
             coordinator=self._coordinator,
             disk=self._disk,

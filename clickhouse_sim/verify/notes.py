@@ -154,7 +154,9 @@ def untested(
         OTHER_PARTS: bool(options.split and options.split[1] > 1),
         "other schedules": bool(options.schedule),
         "the other faults": bool(options.faults),
-        "late retries, lost disks and a killed program (--faults)": bool(omitted and not options.faults),
+        "other server errors, proxies, late requests and retries, lost disks and a killed program (--faults)": bool(
+            omitted and not options.faults
+        ),
         "the other statements": bool(options.positions or options.statements),
         "statements outside the sample (--max-positions)": is_sampled,
         "other combinations of faults" if options.explore else "several faults in one run (--explore)": True,

@@ -7,14 +7,14 @@ from collections.abc import Iterator, Sequence
 from itertools import combinations
 from typing import TypeVar
 
-from clickhouse_sim.faults.catalog import FAULTS, Effect, Fault
-from clickhouse_sim.faults.catalog import can_fire
+from clickhouse_sim.faults.catalog import FAULTS, Effect, Fault, can_fire
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.run.attempts import Attempt
 from clickhouse_sim.verify.run.history import History, Statement
 from clickhouse_sim.verify.run.schedule import Injection, Schedule, parse_schedule
 from replica.api.commands import Definition, FlushDistributed, Mutate, PartitionCommand
-from replica.api.fault_points import Point
+from replica.api.errors import TimeoutExceeded
+from replica.api.fault_points import ConnectionDropped, Point
 from replica.protocol.plurals import counted
 
 T = TypeVar("T")
@@ -57,7 +57,7 @@ class Planner:
         if fault.effect is Effect.LAG:
             is_wanted = fault.name in self._options.faults or not (positions or statements)
             return [Injection(fault)] * (is_wanted and self._has_queues())
-        found = [self._at_insert(fault, each) for each in self._clean.attempts if _reaches(each, fault)]
+        found = [self._at_insert(fault, each) for each in self._clean.attempts if self._reaches(each, fault)]
         found += [
             self._at_statement(fault, each)
             for each in self._clean.statements
@@ -77,7 +77,7 @@ class Planner:
             elif each.statement:
                 statement = self._clean.statements[each.statement - 1]
                 is_own = _applies(each.fault, statement) or not statement.attempts
-                attempts = [one for one in statement.attempts if _reaches(one, each.fault)] or statement.attempts
+                attempts = [one for one in statement.attempts if self._reaches(one, each.fault)] or statement.attempts
                 each = (
                     self._at_statement(each.fault, statement) if is_own else self._at_insert(each.fault, attempts[0])
                 )
@@ -131,7 +131,7 @@ class Planner:
             for group in (first.values(), last.values(), self._shuffled(found))
             for each in sorted(group, key=lambda each: _rank(self._clean.statements[each.statement - 1]))
         ]
-        is_message = fault.effect is Effect.DROP_CONNECTION and not fault.lasts
+        is_message = (fault.effect, fault.error) == (Effect.FAIL, ConnectionDropped) and not fault.lasts
         limit = max(self._options.max_positions, len(first) * is_message)
         return sorted(list(dict.fromkeys(chosen))[:limit], key=lambda each: each.statement)
 
@@ -139,6 +139,14 @@ class Planner:
         shuffled = list(found)
         random.Random(self._options.seed).shuffle(shuffled)
         return shuffled
+
+    def _reaches(self, attempt: Attempt, fault: Fault) -> bool:
+        if fault.needs_replication and not any(path for _, path in attempt.points):
+            return False
+        if fault.is_late and fault.error is TimeoutExceeded and (Point.BEFORE_ASYNC_FLUSH, "") not in attempt.points:
+            return False
+        is_reached = any(can_fire(fault, *point) for point in attempt.points)
+        return is_reached and _can_observe(self._clean.statement_of(attempt), fault)
 
     def _at_insert(self, fault: Fault, attempt: Attempt) -> Injection:
         return Injection(fault, attempt.number, attempt.statement)
@@ -166,18 +174,25 @@ def smaller_schedules(schedule: Schedule) -> Iterator[Schedule]:
     return iter(dict.fromkeys(each for size in range(1, len(schedule)) for each in combinations(schedule, size)))
 
 
-def _reaches(attempt: Attempt, fault: Fault) -> bool:
-    is_replicated = any(path for _, path in attempt.points)
-    return any(can_fire(fault, *each) for each in attempt.points) and (is_replicated or not fault.needs_replication)
+def _can_observe(statement: Statement, fault: Fault) -> bool:
+    if fault.needs_sent_status:
+        return statement.sends_status_early or statement.is_streamed
+    return statement.is_http or not fault.needs_http
 
 
 def _applies(fault: Fault, statement: Statement) -> bool:
     """The faults of an INSERT with rows fire at its blocks."""
     if fault.effect is Effect.DELAY_DDL:
         return statement.is_distributed_ddl
-    if statement.refusal and (fault.point is Point.BEFORE_RESPONSE or not statement.servers):
+    if statement.refusal and (fault.is_held or not (fault.is_before and statement.servers)):
         return False  # it ended before that point
-    return fault.in_statements and not (statement.is_insert and statement.attempts)
+    if statement.is_insert and statement.attempts:
+        return False
+    if fault.needs_replication and not statement.uses_keeper:
+        return False
+    if fault.is_late and statement.is_distributed_ddl:
+        return False  # partial-on-cluster is its late form
+    return bool(statement.kind & fault.statements) and _can_observe(statement, fault)
 
 
 def _is_redundant(fault: Fault, statement: Statement) -> bool:

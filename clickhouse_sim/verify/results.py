@@ -71,8 +71,8 @@ def _planned(options: Options, experiment: Experiment, schedule: Schedule) -> Re
         return replace(result, ends_fault=True)
     if judgement.passed and seen.trial.faults.outwaited:
         note = (
-            f"The program waited {options.delay:g} s for the slow response, so that fault did not run at "
-            "later inserts. To test its timeout, raise --delay above it."
+            f"The program waited {options.delay:g} s for a response, so {schedule[0].fault.name} did not run at "
+            "later statements. To test its timeout, raise --delay above it."
         )
         return replace(result, ends_fault=True, notes=(*result.notes, note))
     return result
@@ -87,7 +87,7 @@ def _is_advisory(options: Options, injection: Injection) -> bool:
     """A program need not finish under a fault that the user did not ask for, unless it is one of an insert."""
     if _is_exact(options):
         return False
-    return injection.fault.name not in options.faults if injection.fault.is_advisory else not injection.position
+    return not injection.position if injection.fault.needs_retry else injection.fault.name not in options.faults
 
 
 def _explored(options: Options, experiment: Experiment, task: Task) -> Result:

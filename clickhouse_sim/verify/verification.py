@@ -227,7 +227,7 @@ class _Verification:
         if not options.faults:
             if len(self._cluster.topology.shards) == 1:
                 unreached = [each for each in unreached if not each.needs_shards]
-            if names := [each.name for each in unreached if each.point and not each.is_advisory]:
+            if names := [each.name for each in unreached if each.point and each.needs_retry]:
                 report.notes.append(f"No insert reaches {', '.join(names)}.")
             return is_sampled
         for fault in (each for each in unreached if each in planner.own_faults):
@@ -274,7 +274,7 @@ class _Verification:
                 self._add(result)
                 patience = result.patience
                 if result.ends_fault:
-                    waiting = [each for each in waiting if not _is_at_insert(each, task.schedule[0].fault)]
+                    waiting = [each for each in waiting if not _is_single(each, task.schedule[0].fault)]
                     expected = None
                 yield
         path = files.changed() if jobs > 1 else ""
@@ -313,8 +313,12 @@ class _Verification:
         return judgement.passed
 
 
-def _is_at_insert(task: Task, fault: Fault) -> bool:
-    return not task.is_random and bool(task.schedule[0].position) and task.schedule[0].fault == fault
+def _is_single(task: Task, fault: Fault) -> bool:
+    """Return True for a run of the fault at an insert or, if it is a delay, anywhere."""
+    injection = task.schedule[0]
+    return (
+        not task.is_random and injection.fault == fault and (injection.position > 0 or fault.effect is Effect.DELAY)
+    )
 
 
 def _digest(options: Options, schema: str) -> str:

@@ -303,7 +303,12 @@ async def _store(
             )
         else:
             if outcomes:
-                await table.environment.fault_points.reach(Point.BETWEEN_PARTITIONS, table.full_name)
+                try:
+                    await table.environment.fault_points.reach(Point.BETWEEN_PARTITIONS, table.full_name)
+                except ClickHouseError:
+                    for _, uncommitted in written[len(outcomes) :]:
+                        await table.store.discard(uncommitted)
+                    raise
             commit = commit_of(table, piece, temporary, quorum, options.insert_keeper_max_retries)
             outcomes.append(await commit.run())
             record_in_part_log(table, commit, outcomes[-1], started)

@@ -237,7 +237,7 @@ class Server:
         """Insert one block, the `source_number`-th of its INSERT, and what materialized views make of it.
 
         With `async_insert` rows that are not those of a SELECT, and not too many, wait for others to be inserted
-        with. After a ClickHouseError nothing is written.
+        with. After a ClickHouseError nothing is written, unless a fault point has raised it.
         """
         await self._reach(Point.INSERT_RECEIVED, f"{database}.{table}")
         outcome = await self._insert_locally(database, table, options, source_number, block)

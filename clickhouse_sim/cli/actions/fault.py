@@ -11,9 +11,10 @@ from clickhouse_sim.client.flight import EndpointClient
 from clickhouse_sim.cluster.cluster import Cluster
 from clickhouse_sim.cluster.folder import ClusterFolder
 from clickhouse_sim.faults.catalog import FAULTS
+from clickhouse_sim.faults.injector import checked_fault
 from replica.api.commands import ArmFault, DescribeTable, ListFaults
 
-_COLUMNS = ("fault", "table", "skip", "fired")
+_COLUMNS = ("fault", "table", "skip", "fired", "statement")
 
 
 def describe_faults(renderer: Renderer) -> None:
@@ -24,6 +25,8 @@ def describe_faults(renderer: Renderer) -> None:
 def run_fault_commands(
     commands: Sequence[ArmFault], folder: Path, replica: str | None, renderer: Renderer, *, clear: bool
 ) -> None:
+    for command in commands:  # so that none is armed if one is refused
+        checked_fault(command)
     cluster, rows = Cluster(ClusterFolder(folder)), []
     chosen = cluster.chosen_replica(replica)
     for name, address in [chosen] if replica or commands else cluster.living_replicas().items():

@@ -29,9 +29,19 @@ def fault_names(context: click.Context, option: click.Parameter, values: tuple[s
 @click.option("--clear", is_flag=True, help="Disarm all faults.")
 @replica_option("Replica to act on. Default: the first running one to arm, all of them to show or clear.")
 @click.option("--table", default="", help="Fire only for this table.")
+@click.option(
+    "--statement",
+    default="",
+    metavar="TEXT",
+    help="Fire at a statement of an HTTP or native client that contains this text, instead of at an insert.",
+)
 @click.option("--skip", type=click.IntRange(0), default=0, help="Let the fault's point pass this many times first.")
 @click.option(
-    "--delay", type=FiniteRange(0, 3000), default=5.0, show_default=True, help="Seconds that slow-response waits."
+    "--delay",
+    type=FiniteRange(0, 3000),
+    default=5.0,
+    show_default=True,
+    help="Seconds that a response is delayed, or a request held at most.",
 )
 @cluster_folder
 @output_format
@@ -41,17 +51,19 @@ def fault(
     clear: bool,
     replica: str | None,
     table: str,
+    statement: str,
     skip: int,
     delay: float,
     folder: Path,
     renderer: Renderer,
 ) -> None:
-    """Make an insert fail at an exact point.
+    """Make a statement fail at an exact point.
 
     \b
     chsim fault --list
     chsim fault lost-response --replica r1
     chsim fault kill-after-commit --table events --skip 2
+    chsim fault proxy-504-after --statement "EXCHANGE TABLES"
 
     A fault fires once. Without NAME, shows the faults that are armed or have fired. The fault lost-disk deletes all
     parts of the replica.
@@ -65,5 +77,6 @@ def fault(
     if describe:
         describe_faults(renderer)
     else:
-        commands = [ArmFault(name, table and ".".join(parse_table_name(table)), skip, delay) for name in names]
+        table = table and ".".join(parse_table_name(table))
+        commands = [ArmFault(name, table, skip, delay, statement) for name in names]
         run_fault_commands(commands, folder, replica, renderer, clear=clear)

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
+from typing import Any
 from weakref import WeakKeyDictionary
 
 from aiohttp import web
@@ -15,16 +16,15 @@ from aiohttp.typedefs import Handler
 
 from clickhouse_sim.access.http_guard import HttpGuard
 from clickhouse_sim.endpoints.http.connection import ClientConnection
-from clickhouse_sim.endpoints.http.errors import error_response
+from clickhouse_sim.endpoints.http.errors import error_response, proxy_response
 from clickhouse_sim.endpoints.http.parameters import MAX_FORM_BYTES, Parameters
 from clickhouse_sim.endpoints.http.protocol import HttpProtocol
 from clickhouse_sim.endpoints.http.query import HttpQuery
 from clickhouse_sim.endpoints.http.replicas_status import replicas_status
 from clickhouse_sim.endpoints.http.sessions import NamedSessions
 from clickhouse_sim.endpoints.service import Service
-from coordinator.primitives.shielded import shielded
 from replica.api.errors import AccessDenied, ClickHouseError, as_clickhouse_error, error_class
-from replica.api.fault_points import ConnectionDropped
+from replica.api.fault_points import ConnectionDropped, ProxyError
 from replica.protocol.configured import DEFAULT_USER
 
 _OK = "Ok.\n"
@@ -77,6 +77,8 @@ class _Routes:
         except web.HTTPException as problem:
             problem.text = f"{problem.reason}. Use GET or POST / for queries, and GET /ping or /replicas_status.\n"
             raise
+        except ProxyError as error:
+            return proxy_response(error)
         except ConnectionDropped as error:
             if request.transport:
                 request.transport.close()
@@ -122,9 +124,13 @@ class _Routes:
             except ConnectionDropped as dropped:  # as a future's exception, it would be logged if the loop stops now
                 return dropped
 
+        running = asyncio.wrap_future(self._threads.submit(run))
+        running.add_done_callback(lambda done: done.cancelled() or done.exception())  # it may outlive the handler
         try:
-            response = await shielded(asyncio.wrap_future(self._threads.submit(run)))
-            if isinstance(response, ConnectionDropped):
+            outcomes: list[asyncio.Future[Any]] = [running, client.early_error]
+            await asyncio.wait(outcomes, return_when=asyncio.FIRST_COMPLETED)
+            response = client.early_error.result() if client.early_error.done() else running.result()
+            if isinstance(response, ClickHouseError):
                 raise response
             return response
         except asyncio.CancelledError:

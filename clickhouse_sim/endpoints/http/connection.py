@@ -6,6 +6,7 @@ import asyncio
 import io
 import threading
 from collections.abc import Awaitable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from typing import TypeVar
 
 from aiohttp import web
@@ -13,6 +14,8 @@ from aiohttp.http import HttpProcessingError
 
 from clickhouse_sim.endpoints.servers import OnLoop
 from clickhouse_sim.formats.chunked_file import CHUNK_BYTES
+from clickhouse_sim.sql.cancellation import Cancellation
+from clickhouse_sim.sql.request import Client
 from replica.api.errors import CannotReadAllData, ClickHouseError, NetworkError, SocketTimeout
 
 T = TypeVar("T")
@@ -21,14 +24,36 @@ _IDLE_SECONDS = 300.0
 _LATER_BYTES = 2**21  # each chunk after the first costs a call to the event loop
 
 
-class ClientConnection:
-    """The blocking methods move one chunk at a time, so the slower side holds the other back."""
+class ClientConnection(Client):
+    """The blocking methods move one chunk at a time, so the slower side holds the other back.
+
+    Construct it on the event loop. `early_error` is set when the response must not wait for the statement.
+    """
+
+    is_http = True
 
     def __init__(self, request: web.BaseRequest, on_loop: OnLoop) -> None:
         self.request = request
         self.stream: web.StreamResponse | None = None  # set once the status is sent
         self._on_loop = on_loop
         self._first, self._ended = b"", True
+        self.is_abandoned = False
+        self.cancellation = Cancellation()
+        self.early_error: asyncio.Future[ClickHouseError] = asyncio.get_running_loop().create_future()
+
+    def has_left(self) -> bool:
+        return self.is_abandoned
+
+    def is_cancelled(self) -> bool:
+        return self.cancellation.is_cancelled
+
+    def cut_off(self, error: ClickHouseError) -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            self.early_error.get_loop().call_soon_threadsafe(self._set_early_error, error)
+
+    def _set_early_error(self, error: ClickHouseError) -> None:
+        if not self.early_error.done():
+            self.early_error.set_result(error)
 
     async def start_body(self) -> None:
         """Read the first chunk, which for most requests saves the thread all calls to the event loop."""
@@ -52,6 +77,8 @@ class ClientConnection:
         return stream
 
     async def _read(self, enough: int) -> bytes:
+        if self.early_error.done():  # aiohttp is discarding the rest, so a read would leave out some of it
+            raise CannotReadAllData("The connection was closed before the end of the HTTP body")
         content, data = self.request.content, io.BytesIO()
         while data.tell() < enough and not content.at_eof():
             data.write(await _transfer(content.readany(), CannotReadAllData))

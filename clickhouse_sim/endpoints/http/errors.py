@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from http import HTTPStatus
 
 from aiohttp import web
 
 from replica.api.errors import ClickHouseError
+from replica.api.fault_points import ProxyError
 
 PLAIN_TEXT = "text/plain; charset=UTF-8"
+UNMARKED_RELEASE = "24.8"  # it appends an error to the rows, and ends the response normally
 
 _NAMES_BY_STATUS = {
     400: """
@@ -44,9 +47,30 @@ def error_response(error: ClickHouseError, headers: Mapping[str, str], status: i
     return response
 
 
-def error_trailer(error: ClickHouseError, tag: str) -> bytes:
+def late_error_response(error: ClickHouseError, headers: Mapping[str, str], tag: str, release: str) -> web.Response:
+    """Return the response to an error that follows progress headers (`WriteBufferFromHTTPServerResponse.cpp`).
+
+    The body is complete in every release, as it is behind a proxy that speaks HTTP/1.0 to the server.
+    """
+    response = error_response(error, headers, HTTPStatus.OK)
+    response.body = error_trailer(error, tag, release)
+    response.headers["X-ClickHouse-Progress"] = '{"read_rows":"0","read_bytes":"0"}'
+    return response
+
+
+def proxy_response(error: ProxyError) -> web.Response:
+    title = f"{error.status} {HTTPStatus(error.status).phrase}"
+    page = f"<html><head><title>{title}</title></head><body><h1>{title}</h1></body></html>\n"
+    return web.Response(status=error.status, text=page, content_type="text/html")
+
+
+def error_trailer(error: ClickHouseError, tag: str, release: str) -> bytes:
     """Return the end of a body whose status is already sent. `tag` is its X-ClickHouse-Exception-Tag."""
     text, mark = _text(error, _MAX_TRAILER_MESSAGE), tag.encode()
+    if release == UNMARKED_RELEASE:
+        return text
+    if release:
+        return b"__exception__\r\n" + text
     return b"\r\n__exception__\r\n%s\r\n%s%d %s\r\n__exception__\r\n" % (mark, text, len(text), mark)
 
 

@@ -20,14 +20,19 @@ from aiohttp import web
 from clickhouse_sim.endpoints.compressed_blocks import compress_blocks, decompress_blocks
 from clickhouse_sim.endpoints.http.connection import ClientConnection
 from clickhouse_sim.endpoints.http.encodings import decoded, encoded, preferred_encoding
-from clickhouse_sim.endpoints.http.errors import PLAIN_TEXT, error_response, error_trailer
+from clickhouse_sim.endpoints.http.errors import (
+    PLAIN_TEXT,
+    UNMARKED_RELEASE,
+    error_response,
+    error_trailer,
+    late_error_response,
+)
 from clickhouse_sim.endpoints.http.parameters import Parameters
 from clickhouse_sim.endpoints.http.sessions import DEFAULT_TIMEOUT, NamedSessions
 from clickhouse_sim.endpoints.service import Service
 from clickhouse_sim.formats.chunked_file import as_file, chunks_of
 from clickhouse_sim.formats.native.block import Block
 from clickhouse_sim.formats.native.revisions import LAST_COMPATIBLE_REVISION, OLDEST_REVISION, REVISION
-from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.progress import HTTP, Progress, Summary
 from clickhouse_sim.sql.query.native_blocks import native_blocks
 from clickhouse_sim.sql.query.result import QueryResult
@@ -35,7 +40,7 @@ from clickhouse_sim.sql.request import Request, Response, StatementObserver, run
 from clickhouse_sim.sql.session import ContextChange, Session
 from clickhouse_sim.sql.temporary.external import external_tables
 from replica.api.errors import ClickHouseError, InvalidSessionTimeout, LimitExceeded, NotImplementedInModel
-from replica.api.fault_points import ConnectionDropped
+from replica.api.fault_points import ConnectionDropped, ErrorAfterHeaders
 from replica.sql_engine.engine import connect
 
 _MEMORY_BUFFER_BYTES = 2**20
@@ -52,9 +57,9 @@ class HttpQuery:
         self._started = time.monotonic_ns()
         self._id = _printable(parameters.text("query_id")) or str(uuid.uuid4())
         self._tag = secrets.token_hex(8)
-        self._cancellation = Cancellation()
+        self._cancellation = client.cancellation
         self._progress = Progress()
-        self._is_abandoned = self._is_read_only = self._has_inserted = False
+        self._is_read_only = self._has_inserted = False
         self._headers = {
             "X-ClickHouse-Server-Display-Name": _printable(service.servers.local().name),
             "X-ClickHouse-Query-Id": self._id,
@@ -81,23 +86,29 @@ class HttpQuery:
                 external_tables(given.external_tables(), session, given.settings),
             ):
                 output = self._output(session)  # before the statement, which a bad parameter must not let run
+                observer.client = self._client
                 result = run_request(self._request(observer), session, service.servers, self._cancellation)
                 if output.revision and result.rows and result.format.lower() == "native":
                     result = replace(result, chunks=_native_chunks(result.rows, output.revision, result.summary))
                 with closing(result.chunks):
                     self._is_read_only, self._has_inserted = result.is_read_only, result.summary.written_rows > 0
-                    if self._is_abandoned:
+                    if self._client.is_abandoned:
                         self.abandon()
-                    return self._respond(result, output)
+                    return self._respond(result, output, observer)
         except ConnectionDropped:
             raise
         except ClickHouseError as error:
-            self.is_complete = self._client.stream is None
-            return error_response(error, self._headers) if self._client.stream is None else self._client.stream
+            if self._client.stream is not None:
+                self.is_complete = False
+                return self._client.stream
+            self.is_complete = True
+            if isinstance(error, ErrorAfterHeaders) and self._client.sends_status_early:
+                return late_error_response(error, self._headers, self._tag, service.profile.release)
+            return error_response(error, self._headers)
 
     def abandon(self) -> None:
         """Report from any thread that the client has gone. A statement that changes data continues."""
-        self._is_abandoned = True
+        self._client.is_abandoned = True
         if self._is_read_only:
             self._cancellation.cancel()
         elif self._has_inserted:
@@ -133,16 +144,18 @@ class HttpQuery:
         waits = given.flag("wait_end_of_query", given.flag("http_wait_end_of_query")) or request.method == "HEAD"
         size = given.number("buffer_size", given.number("http_response_buffer_size")) or _MEMORY_BUFFER_BYTES
         context = ContextChange(settings=given.settings).applied_to(session.context)
+        self._client.sends_status_early = context.is_on("send_progress_in_http_headers")
         compresses = context.is_on("enable_http_compression", default=True)
         accepted = request.headers.get("Accept-Encoding", "") if compresses else ""
         revision = given.number("client_protocol_version")
         return _Output(math.inf if waits else size, preferred_encoding(accepted), given.flag("compress"), revision)
 
-    def _respond(self, result: Response, output: _Output) -> web.StreamResponse:
+    def _respond(self, result: Response, output: _Output, observer: StatementObserver) -> web.StreamResponse:
         with SpooledTemporaryFile(_MEMORY_BUFFER_BYTES) as buffer:
             size = _fill(buffer, result.chunks, output.buffer_bytes)
             headers = self._result_headers(result)
-            body: Iterable[bytes] = chain(chunks_of(buffer), self._rest(result.chunks))
+            is_streamed = size > output.buffer_bytes
+            body: Iterable[bytes] = chain(chunks_of(buffer), self._rest(result.chunks, observer, is_streamed))
             body = compress_blocks(body) if output.in_blocks else body
             if output.encoding and size:
                 headers["Content-Encoding"] = output.encoding
@@ -154,13 +167,17 @@ class HttpQuery:
                 return web.Response(body=b"".join(body), headers=headers)
             return self._client.send(headers, body)
 
-    def _rest(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
+    def _rest(self, chunks: Iterator[bytes], observer: StatementObserver, is_streamed: bool) -> Iterator[bytes]:
+        release = self._service.profile.release
         try:
+            if is_streamed:
+                observer.streaming()
             yield from chunks
             self.is_complete = True
         except ClickHouseError as error:
             self._progress.error = error
-            yield error_trailer(error, self._tag)
+            self.is_complete = release == UNMARKED_RELEASE or isinstance(error, ErrorAfterHeaders)
+            yield error_trailer(error, self._tag, release)
 
     def _result_headers(self, result: Response) -> dict[str, str]:
         summary = {

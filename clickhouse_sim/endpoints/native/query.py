@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import io
+import socket
 import time
 import uuid
 from collections.abc import Iterator, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 
@@ -21,11 +22,11 @@ from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.insert import ClientBlocks
 from clickhouse_sim.sql.progress import NATIVE, Progress, Summary
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.request import Request, StatementObserver, run_request
+from clickhouse_sim.sql.request import Client, Request, StatementObserver, run_request
 from clickhouse_sim.sql.script import next_statement
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.temporary.external import ExternalTable, external_tables
-from replica.api.errors import ClickHouseError, IncompatibleColumns, QueryWasCancelled
+from replica.api.errors import ClickHouseError, IncompatibleColumns, NetworkError, QueryWasCancelled
 from replica.api.fault_points import ConnectionDropped
 from replica.runtime.insert_memory import INSERT_MEMORY, Reservation
 from replica.schema import TableSchema
@@ -34,7 +35,7 @@ from replica.sql_engine.syntax import to_sql
 _CANCEL = bytes([ClientPacket.CANCEL])
 
 
-class NativeQuery:
+class NativeQuery(Client):
     def __init__(self, service: Service, session: Session, channel: Channel, revision: int, query: Query) -> None:
         self._service = service
         self._session = session
@@ -75,6 +76,18 @@ class NativeQuery:
             self._is_cancelled_by_client = bool(byte)  # after a half-close, the result must not look complete
             self.cancellation.cancel()
 
+    def has_left(self) -> bool:
+        return self._is_cancelled_by_client or self._channel.peek() == b""
+
+    def is_cancelled(self) -> bool:
+        return self.cancellation.is_cancelled
+
+    def cut_off(self, error: ClickHouseError) -> None:
+        if not isinstance(error, ConnectionDropped):
+            with suppress(NetworkError):
+                self._channel.send(server_packets.exception(error))
+        self._channel.shut_down(socket.SHUT_RDWR)
+
     def _execute(self) -> bytes:
         """Return the packets that precede EndOfStream."""
         external: dict[str, list[Block]] = {}
@@ -93,6 +106,7 @@ class NativeQuery:
             self._service.observer() as observer,
             external_tables(tables, self._session, self._settings()),
         ):
+            observer.client = self
             response = run_request(
                 self._request(observer, progress), self._session, self._service.servers, self.cancellation
             )

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 
+from clickhouse_sim.faults.catalog import fault_named
 from clickhouse_sim.simulation.harness.cluster import SimulatedCluster
 from clickhouse_sim.simulation.harness.recording import Recording
 from clickhouse_sim.simulation.harness.sharded import ShardedCluster
@@ -30,7 +31,7 @@ from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.statements import parse_statements
 from clickhouse_sim.sql.view_select import ViewEngine
 from replica.api.commands import ArmFault, BlockOutcome, InsertOptions, ListFaults
-from replica.api.errors import ClickHouseError, NetworkError
+from replica.api.errors import BadArguments, ClickHouseError, NetworkError
 from replica.api.fault_points import Point
 from replica.protocol.topology import Shard, Topology
 from replica.runtime.environment import Environment
@@ -178,7 +179,10 @@ class _Play:
             case "lose disk":
                 lose_disk(world, who)
             case "fault":
-                self._injector(who).execute(ArmFault(step.values["fault"]))
+                fault = fault_named(step.values["fault"])
+                if not fault.needs_verify and (fault.is_held or fault.needs_http or not fault.point):
+                    raise BadArguments(f"{fault.name} needs an HTTP or native client: use `chsim fault` or verify")
+                self._injector(who).execute(ArmFault(fault.name))
             case "pause at":
                 self._injector(who).pauses.append(Point(step.values["point"]))
             case "continue":

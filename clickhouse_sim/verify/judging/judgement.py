@@ -11,6 +11,7 @@ from clickhouse_sim.verify.judging.causes import (
     cause_of_loss,
     unconfirmed_loss,
 )
+from clickhouse_sim.verify.judging.request_causes import still_running, unread_error
 from clickhouse_sim.verify.judging.retries import was_stored_by_retry
 from clickhouse_sim.verify.judging.safer_model import reliance
 from clickhouse_sim.verify.judging.shard_causes import scattered_rows, shared_flush, unsent_rows
@@ -100,6 +101,8 @@ def judge_fault(seen: Observation, clean: Observation, keys: Keys) -> Judgement:
     side = side_writes(seen, clean, [*found, *left], keys)
     own = [each for each in found if each.table not in side.tables]
     judgement = _judge_differences(seen, clean, keys, own)
+    if judgement.verdict.exit_code == 1 and (overtaken := still_running(seen)):
+        judgement = replace(judgement, cause=overtaken)
     if side.is_error_log:
         judgement = replace(judgement, error_logs=side.tables)
     else:
@@ -205,7 +208,7 @@ def loss_after_faults(
             if not any(each.table in own or each.missing_sample for each in found):
                 continue  # the insert was stored, although the program did not learn of it
         if cause := abandoned_statement(seen, hit) or cause_of_loss(seen, clean, hit):
-            return cause
+            return (unread_error(hit) or cause) if cause.kind == "ignored-error" else cause
     return None
 
 

@@ -9,22 +9,21 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
-from clickhouse_sim.faults.catalog import Effect, Fault
-from clickhouse_sim.faults.catalog import can_fire
+from clickhouse_sim.faults.catalog import Effect, Fault, can_fire
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query_settings import amount
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.run.attempts import Attempt
 from clickhouse_sim.verify.run.balancer import fails_over, move_on
-from clickhouse_sim.verify.run.history import History, Statement
+from clickhouse_sim.verify.run.history import History, Statement, error_name
 from clickhouse_sim.verify.run.lag import Lag
+from clickhouse_sim.verify.run.late import LateRequests
 from clickhouse_sim.verify.run.schedule import Conditions, Injection, Outage
 from replica.api.errors import TimeoutExceeded
 from replica.api.fault_points import Point
 
 _KILLS = (Effect.KILL_REPLICA, Effect.LOSE_POWER)
-_BEFORE_STORING = (Point.INSERT_RECEIVED, Point.BEFORE_ASYNC_FLUSH, Point.BEFORE_WRITE, Point.BEFORE_COMMIT)
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +64,9 @@ class Faults:
         self._kill_program = kill_program
         self.hits: list[Hit] = []
         self.late: set[Statement] = set()  # those that the other servers execute later
-        self.outwaited = False  # the program waited for the slow response
+        self.outwaited = False  # the program waited for the slow response or request
+        self.requests = LateRequests(options.delay, options.outage_seconds)
+        self._uncounted: set[Statement] = set()
         self.no_failover = ""  # why the load balancer stayed on its replica after a fault
         self._pending = [each for each in conditions.schedule if not each.is_lag]
         self._armed: dict[Statement | Attempt, Injection] = {}
@@ -83,6 +84,7 @@ class Faults:
         ]
         self._pending = [each for each in self._pending if each in queued]
         self._outages.clear()
+        self.requests.end()
         for each in self._delayed.values():
             each.set()
 
@@ -96,7 +98,15 @@ class Faults:
     async def before(self, statement: Statement) -> None:
         if not statement.is_insert:
             await self._continue_outage(statement, Point.INSERT_RECEIVED, "", statement.replica)
-        await self._statement_point(statement, Point.INSERT_RECEIVED)
+        for delayed, is_retried in self._delayed.items():
+            if not delayed.attempts and delayed.sql == statement.sql:
+                is_retried.set()
+        await self._statement_point(statement, is_before=True)
+
+    async def started(self, statement: Statement) -> None:
+        """A request is held only now, so that the program can find it in system.processes and kill it."""
+        if (armed := self._armed.get(statement)) and armed.fault.is_held:
+            await self._hit(armed, statement, None, "")
 
     async def distributing(self, statement: Statement, context: Context) -> None:
         waits_for_all = amount(context.settings.get("distributed_ddl_task_timeout", "180")) < 0
@@ -139,10 +149,19 @@ class Faults:
                 "The distributed DDL task is not finished on the other hosts within distributed_ddl_task_timeout. "
                 "They are going to execute it in the background (injected fault)"
             )
-        await self._statement_point(statement, Point.BEFORE_RESPONSE)
+        await self._statement_point(statement, is_before=False)
+
+    async def streaming(self, statement: Statement) -> None:
+        if (armed := self._armed.get(statement)) and armed.fault.needs_sent_status:
+            await self._hit(armed, statement, None, "")
 
     def ended(self, statement: Statement) -> None:
-        if statement.error and statement.fault:
+        self.requests.ended(statement)
+        self._uncount(statement)
+
+    def _uncount(self, statement: Statement) -> None:
+        if statement.error and statement.fault and statement not in self._uncounted:
+            self._uncounted.add(statement)
             self._inserts -= len(statement.attempts)
             self._shapes[statement.shape] -= 1
 
@@ -152,8 +171,11 @@ class Faults:
         if due := next(filter(is_due, self._pending), None):
             self._armed[target] = due
 
-    async def _statement_point(self, statement: Statement, point: Point) -> None:
-        if (armed := self._armed.get(statement)) and armed.fault.point is point:
+    async def _statement_point(self, statement: Statement, *, is_before: bool) -> None:
+        armed = self._armed.get(statement)
+        if not armed or armed.fault.is_held or armed.fault.effect is Effect.DELAY_DDL:
+            return
+        if armed.fault.is_before == is_before and (statement.sends_status_early or not armed.fault.needs_sent_status):
             await self._hit(armed, statement, None, "")
 
     async def _hit(
@@ -178,16 +200,15 @@ class Faults:
         self._lag.begin()
         is_sent_later = attempt and attempt.is_queued and statement.ended is not None
         has_written = not all(each.is_read for each in self._history.statements)
-        is_early = is_sent_later or (attempt and fault.point in _BEFORE_STORING)
+        is_early = is_sent_later or (attempt and fault.is_before)
         if self._conditions.next_second and has_written and not is_early:
             await asyncio.sleep(1 - time.time() % 1)
+        if fault.is_held:
+            return await self._hold(statement, fault)
         if fault.effect is Effect.DELAY:
             return await self._delay(statement)
-        if is_error and fails_over(self._conditions.routing) and statement.replica == replicas.primary:
-            if reason := await self._why_single_server(statement.replica):
-                self.no_failover = reason if self._history.attempts else ""  # until then, no rows can be stale
-            else:
-                move_on(replicas, self._conditions.routing)
+        if is_error:
+            await self._fail_over(statement)
         if fault.lasts:
             self._outages.append(
                 (fault, table, Outage(self._options.outage_attempts, self._options.outage_seconds, 1))
@@ -198,9 +219,25 @@ class Faults:
             await self._lag.sends.lose_unsynced(server)
         return await replicas.host(server).injector.fire(fault, table, 0)
 
+    async def _fail_over(self, statement: Statement) -> None:
+        if fails_over(self._conditions.routing) and statement.replica == self._replicas.primary:
+            if reason := await self._why_single_server(statement.replica):
+                self.no_failover = reason if self._history.attempts else ""  # until then, no rows can be stale
+            else:
+                move_on(self._replicas, self._conditions.routing)
+
+    async def _hold(self, statement: Statement, fault: Fault) -> None:
+        """The program stays on its server: only that one knows the request's query id."""
+
+        def fail() -> None:
+            statement.error = "no response in time" if fault.effect is Effect.DELAY else error_name(fault.raised())
+            self._uncount(statement)
+
+        self.outwaited = not await self.requests.hold(statement, fault, fail)
+
     async def _continue_outage(self, statement: Statement, point: Point, table: str, server: str) -> None:
         for fault, affected, outage in self._outages:
-            is_affected = fault.point is point and (fault.in_statements or affected == table)
+            is_affected = fault.point is point and (bool(fault.statements) or affected == table)
             if is_affected and outage.fails_attempt():
                 self._mark(statement, fault, None, server)
                 await self._replicas.host(server).injector.fire(fault, table, 0)

@@ -10,11 +10,15 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 from clickhouse_sim.access.redaction import redacted
+from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.sql.request import Client
 from clickhouse_sim.sql.script import tokens
 from clickhouse_sim.verify.report import StatementSummary, Step
 from clickhouse_sim.verify.reports.excerpt import one_line
 from clickhouse_sim.verify.run.attempts import Attempt
 from replica.api.commands import Command, Definition, DropTable, InsertStatus, RowSource
+from replica.api.errors import ClickHouseError
+from replica.api.fault_points import ConnectionDropped, ProxyError
 from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 
@@ -23,6 +27,13 @@ NO_RESPONSE = "a closed connection"
 _SQL_LENGTH = 400
 _WORD = re.compile(r"[^\W_]+")
 _LITERALS = re.compile(r"\?(?: , \?)+")
+
+
+def error_name(error: ClickHouseError) -> str:
+    """Return what the program sees of an error."""
+    if isinstance(error, ProxyError):
+        return f"status {error.status} from a proxy"
+    return NO_RESPONSE if isinstance(error, ConnectionDropped) else error.name
 
 
 @dataclass(eq=False)
@@ -41,8 +52,12 @@ class Statement:
     shape: str = ""
     started: float = field(default_factory=time.monotonic)
     ended: float | None = None
-    is_read: bool = False
-    is_insert: bool = False
+    kind: Kind = Kind.NONE  # until it is parsed
+    client: Client = field(default_factory=Client)  # only while it runs
+    is_http: bool = False
+    sends_status_early: bool = False  # it asked for progress in HTTP headers
+    is_streamed: bool = False  # HTTP status 200 was sent before its last row
+    uses_keeper: bool = False
     error: str = ""
     refusal: str = ""
     fault: str = ""
@@ -62,6 +77,14 @@ class Statement:
     unsent: dict[str, list[Statement]] = field(default_factory=dict)  # the part of `stale` that was in send queues
     local_reads: dict[tuple[str, str], str] = field(default_factory=dict)  # engines, by table and server
     reloads: set[tuple[str, str]] = field(default_factory=set)  # a dictionary, or "" for all, and a server
+
+    @property
+    def is_read(self) -> bool:
+        return self.kind in (Kind.READ, Kind.SESSION)
+
+    @property
+    def is_insert(self) -> bool:
+        return self.kind is Kind.INSERT
 
     @cached_property
     def without_literals(self) -> str:

@@ -14,10 +14,11 @@ import numpy as np
 import pyarrow as pa
 
 from clickhouse_sim.endpoints.servers import LocalReplica, OnLoop
+from clickhouse_sim.faults.statements import kind_of
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.ddl_statements import DispatchedStatements
 from clickhouse_sim.sql.dispatch import is_read_only
-from clickhouse_sim.sql.insert import InsertSelect, InsertStatement
+from clickhouse_sim.sql.insert import InsertSelect
 from clickhouse_sim.sql.request import StatementObserver
 from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.servers import Member, Replica, Servers
@@ -29,7 +30,7 @@ from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.testing.replica_host import ReplicaHost
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.run.attempts import Attempt
-from clickhouse_sim.verify.run.history import NO_RESPONSE, Statement
+from clickhouse_sim.verify.run.history import NO_RESPONSE, Statement, error_name
 from clickhouse_sim.verify.run.placement import routes
 from clickhouse_sim.verify.run.trial import Trial
 from replica.api.commands import (
@@ -126,8 +127,13 @@ class _Observer(StatementObserver):
     def parsed(self, statement: Parsed, servers: Servers) -> Servers:
         assert self.statement is not None
         self._parsed = statement
-        self.statement.is_read = is_read_only(statement)
-        self.statement.is_insert = any(isinstance(step, InsertStatement) for step in statement.steps)
+        self.statement.kind = kind_of(statement)
+        self.statement.client = self.client
+        self.statement.is_http, self.statement.sends_status_early = (
+            self.client.is_http,
+            self.client.sends_status_early,
+        )
+        self.statement.uses_keeper = bool(statement.on_cluster)
         queries = (step.query if isinstance(step, InsertSelect) else step for step in statement.steps)
         contexts = [each.context for each in queries if isinstance(each, Query)]
         self.statement.may_skip_shards = any(each.is_on("skip_unavailable_shards", default=True) for each in contexts)
@@ -137,11 +143,22 @@ class _Observer(StatementObserver):
         self._host.on_loop(self._trial.starting(self.statement, statement), _HOOK_SECONDS)
         return _StatementServers(servers, self.statement)
 
+    def started(self) -> None:
+        assert self.statement is not None
+        if self._trial.faults.is_armed_for(self.statement):
+            self._host.on_loop(self._trial.faults.started(self.statement), _HOOK_SECONDS)
+
     def executed(self) -> None:
         assert self.statement is not None
         # Without a fault, the response leaves even if the replica has ended.
         if self._trial.faults.is_armed_for(self.statement):
             self._host.on_loop(self._trial.faults.executed(self.statement, self._parsed.context), _HOOK_SECONDS)
+
+    def streaming(self) -> None:
+        assert self.statement is not None
+        self.statement.is_streamed = True
+        if self._trial.faults.is_armed_for(self.statement):
+            self._host.on_loop(self._trial.faults.streaming(self.statement), _HOOK_SECONDS)
 
 
 def _changes_session(statement: Parsed) -> bool:
@@ -385,9 +402,11 @@ class RecordingServer(Server):
         try:
             outcome = await super().insert(database, table, attempt.options, source_number, block)
             attempt.error = failure.name if (failure := outcome.failure()) else ""
+            if statement and statement.error:  # a late request, whose client has left
+                attempt.error = statement.error
             return outcome
         except ClickHouseError as error:
-            attempt.error = NO_RESPONSE if isinstance(error, ConnectionDropped) else error.name
+            attempt.error = error_name(error)
             raise
         finally:
             _ATTEMPTS.reset(outer)

@@ -13,6 +13,7 @@ from dataclasses import replace
 import numpy as np
 import pyarrow as pa
 
+from clickhouse_sim.sql.request import Client
 from clickhouse_sim.sql.statements import Parsed
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.options import Options
@@ -21,7 +22,7 @@ from clickhouse_sim.verify.run.attempts import Attempt
 from clickhouse_sim.verify.run.balancer import move_on
 from clickhouse_sim.verify.run.effects import REPLICATION_TABLES, effects_of, is_detach, tables_named
 from clickhouse_sim.verify.run.firing import Faults
-from clickhouse_sim.verify.run.history import NO_RESPONSE, History, Statement
+from clickhouse_sim.verify.run.history import History, Statement, error_name
 from clickhouse_sim.verify.run.lag import Copy, Lag, identity
 from clickhouse_sim.verify.run.placement import Placement
 from clickhouse_sim.verify.run.schedule import Conditions, Staleness
@@ -35,6 +36,7 @@ from replica.api.commands import (
     Question,
     ReloadDictionaries,
     SwitchDistributedSends,
+    SyncReplica,
 )
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ConnectionDropped, Point
@@ -96,6 +98,7 @@ class Trial:
     # --- statements ----------------------------------------------------------------------------------------------
 
     async def received(self, replica: str, sql: str) -> Statement:
+        await self.faults.requests.execute_released()
         statement = self.history.add(replica, sql)
         self.history.add_step(statement, PROGRAM, replica, statement.text)
         if self.conditions.routing == "round-robin":
@@ -142,6 +145,7 @@ class Trial:
         else:
             statement.is_distributed_ddl = True
         effects = effects_of(command, self._replicas.host(server).server)
+        statement.uses_keeper |= isinstance(command, SyncReplica) or any(effects.writes.values())
         if not isinstance(command, FlushDistributed | SwitchDistributedSends):
             for name in tables_named(command):
                 self.overtaking(statement, name)
@@ -188,10 +192,10 @@ class Trial:
     async def ended(self, statement: Statement, error: ClickHouseError | None) -> None:
         if watch := self._watches.pop(statement, None):
             watch.cancel()
-        if error is not None:
-            is_dropped = isinstance(error, ConnectionDropped)
-            statement.error = NO_RESPONSE if is_dropped else error.name
-            statement.refusal = "" if is_dropped or statement.fault else error.message
+        if error is not None and not statement.error:  # the client of a late request already has its error
+            statement.error = error_name(error)
+            statement.refusal = "" if isinstance(error, ConnectionDropped) or statement.fault else error.message
+        statement.client = Client()  # the real one holds the request's data
         self.faults.ended(statement)
         await self.lag.ended(statement)
         statement.ended = time.monotonic()

@@ -9,13 +9,15 @@ from dataclasses import dataclass
 class ArmFault:
     """Fire a fault once, after its point has been passed `skip` times for `table` (`db.name`; empty for any).
 
-    `seconds` is the delay of a slow response.
+    With `statement`, it fires at a statement of an HTTP or native client that contains this text, in any case.
+    `seconds` is the delay of a slow response, and the longest that a request is held.
     """
 
     name: str
     table: str = ""
     skip: int = 0
     seconds: float = 5.0
+    statement: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -48,6 +48,14 @@ put("stage", 1, 2, 3, 4); run("SYSTEM SYNC REPLICA ON CLUSTER default stage")
 run("SYSTEM RELOAD DICTIONARY {} names")
 run("INSERT INTO events SELECT number + 1 AS n, dictGet(names, 'name', n) FROM numbers(4) ORDER BY ALL")
 """
+APPENDS = """
+run("INSERT INTO events SELECT number + 1, 'n' FROM numbers(4) ORDER BY ALL")
+def append():
+    if once("SELECT max(name) FROM events") != "n": return
+    try: once("ALTER TABLE events UPDATE name = name || toString(id) WHERE 1", query_id="append", mutations_sync=2)
+    except OSError: {}; raise
+attempts(append)
+"""
 DETACH, ATTACH = (f"ALTER TABLE events {verb} PARTITION tuple()" for verb in ("DETACH", "ATTACH"))
 RECORDS = "[dict(id=n, name=f'n{n}') for n in (1, 2, 3, 4)]"
 REFILLS = "once('TRUNCATE stage'); once(values('stage', (1, 2, 3, 4)))\n"
@@ -457,6 +465,27 @@ CASES = [
         "done = 0\nfor _ in 'ab':" + NEXT_BATCH,
         "by acknowledged batches",
         "done = 0\nwhile done < 4:" + NEXT_BATCH,
+    ),
+    Case(
+        "error-under-200",
+        "--faults error-under-200",
+        f"run({ALL}, send_progress_in_http_headers=1)",
+        "DB::Exception",
+        f"while 'DB::Exception' in run({ALL}, send_progress_in_http_headers=1): pass",
+    ),
+    Case(
+        "still-running",
+        "--faults late-request",
+        f"attempts(lambda: once('SELECT count() FROM events') != '0' or once({ALL}, deduplicate_insert='disable'))",
+        "Retry an insert unchanged with deduplication on",
+        f"run({ALL})",
+    ),
+    Case(
+        "still-running",
+        "--faults proxy-504-late --statement 3",
+        APPENDS.format("0"),
+        "KILL QUERY",
+        APPENDS.format("once(\"KILL QUERY WHERE query_id = 'append' SYNC\", kill_throw_if_noop=0)"),
     ),
 ]
 

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pyarrow as pa
 import pytest
 
+from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.testing import ThrowawayCluster
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.run import daemon
@@ -23,11 +24,11 @@ def other(started, sql, ended=None, **fields):
 
 def write(started, ended=None, *, rows=(1,), token="", table="t", **fields):
     attempt = Attempt(0, "r1", table, InsertOptions(insert_deduplication_token=token), pa.table({"id": list(rows)}))
-    return other(started, "INSERT", ended, is_insert=True, attempts=[attempt], **fields)
+    return other(started, "INSERT", ended, kind=Kind.INSERT, attempts=[attempt], **fields)
 
 
 def read(at, **fields):
-    return other(at, "SELECT", is_read=True, **fields)
+    return other(at, "SELECT", kind=Kind.READ, **fields)
 
 
 def failed(at, **fields):
@@ -74,7 +75,7 @@ IDLE = {
     "the next batch is no retry": ([failed(1), write(2, rows=(2,))], 11),
     "an error log is no retry": ([failed(1), write(2, table="errors")], 11),
     "DDL at a restart is no retry": ([failed(1), other(2, "CREATE"), write(8)], 10),
-    "other polls are no retry": ([write(1), other(2, "MAX", is_read=True, **FAULT), *map(read, range(3, 50))], 12),
+    "other polls are no retry": ([write(1), other(2, "MAX", kind=Kind.READ, **FAULT), *map(read, range(3, 50))], 12),
     "a refusal after a fault": ([failed(1), write(2), other(3, "ALTER", error="error"), write(4)], 13),
     "a retry with the same token": ([failed(1, token="a"), write(2, rows=(2,), token="a")], 4),
     "another thread's earlier write": ([write(1, 3), failed(2)], 12),
