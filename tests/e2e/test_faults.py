@@ -1,6 +1,7 @@
 """`chsim fault` on real processes."""
 
 import http.client
+import urllib.error
 import urllib.request
 
 import pytest
@@ -17,6 +18,11 @@ def test_faults_fire_in_a_running_cluster(tmp_path):
         (url,) = {row["http"] for row in chsim.records("status") if row["http"]}
         assert urllib.request.urlopen(url, b"SHOW SETTING async_insert").read() == b"0\n"
         assert "UNKNOWN_TABLE" in chsim.run("fault", "read-only", "--table", "u").stderr
+
+        chsim.records("fault", "proxy-503", "--statement", "select 1")
+        with pytest.raises(urllib.error.HTTPError, match="503"):
+            urllib.request.urlopen(url, b"SELECT 1")
+        chsim.records("fault", "--clear")
 
         chsim.records("fault", "lost-response", "--table", "t")
         with pytest.raises(http.client.RemoteDisconnected):

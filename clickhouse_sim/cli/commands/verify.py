@@ -20,7 +20,11 @@ _INPUT_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _OUTPUT_FILE = click.Path(dir_okay=False, writable=True, path_type=Path)
 _TOML_FILE = "verify.toml"
 _delay = click.option(
-    "--delay", type=FiniteRange(0, 3000), default=5.0, show_default=True, help="Seconds that slow-response waits."
+    "--delay",
+    type=FiniteRange(0, 3000),
+    default=5.0,
+    show_default=True,
+    help="Seconds that a slow response or request waits.",
 )
 _format = click.option(
     "--format",

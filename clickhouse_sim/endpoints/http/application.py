@@ -23,6 +23,7 @@ from clickhouse_sim.endpoints.http.query import HttpQuery
 from clickhouse_sim.endpoints.http.replicas_status import replicas_status
 from clickhouse_sim.endpoints.http.sessions import NamedSessions
 from clickhouse_sim.endpoints.service import Service
+from coordinator.primitives.shielded import shielded
 from replica.api.errors import AccessDenied, ClickHouseError, as_clickhouse_error, error_class
 from replica.api.fault_points import ConnectionDropped, ProxyError
 from replica.protocol.configured import DEFAULT_USER
@@ -124,8 +125,7 @@ class _Routes:
             except ConnectionDropped as dropped:  # as a future's exception, it would be logged if the loop stops now
                 return dropped
 
-        running = asyncio.wrap_future(self._threads.submit(run))
-        running.add_done_callback(lambda done: done.cancelled() or done.exception())  # it may outlive the handler
+        running = asyncio.create_task(shielded(asyncio.wrap_future(self._threads.submit(run))))
         try:
             outcomes: list[asyncio.Future[Any]] = [running, client.early_error]
             await asyncio.wait(outcomes, return_when=asyncio.FIRST_COMPLETED)
@@ -137,5 +137,6 @@ class _Routes:
             self._threads.submit(query.abandon)
             raise
         finally:
+            running.cancel()  # the thread continues
             if client.stream is not None and not query.is_complete and request.transport:
                 request.transport.close()  # without the last chunk, so that no client takes the result for complete

@@ -7,8 +7,10 @@ from urllib.parse import urlencode
 import pytest
 from clickhouse_driver import Client, errors
 
+from clickhouse_sim.faults.catalog import FAULTS
 from clickhouse_sim.testing import ThrowawayCluster
 from replica.api.errors import BadArguments
+from tests.support.paths import ROOT
 
 TABLE = "CREATE TABLE t (id UInt64, n UInt64) ENGINE = ReplicatedMergeTree PARTITION BY id ORDER BY id"
 INSERT = "INSERT INTO t VALUES (1, 0), (2, 0)"
@@ -229,3 +231,8 @@ def test_a_stalled_request_is_executed_if_its_client_waits(cluster):
 def test_a_fault_that_cannot_fire_is_refused(cluster, fault, where, advice):
     with pytest.raises(BadArguments, match=advice):
         cluster.inject(fault, **where)
+
+
+def test_the_docs_name_every_fault():
+    text = "".join((ROOT / "docs" / page).read_text() for page in ("guides/verify.md", "reference/faults.md"))
+    assert [name for name in FAULTS if f"`{name}`" not in text] == []

@@ -52,7 +52,7 @@ APPENDS = """
 run("INSERT INTO events SELECT number + 1, 'n' FROM numbers(4) ORDER BY ALL")
 def append():
     if once("SELECT max(name) FROM events") != "n": return
-    try: once("ALTER TABLE events UPDATE name = name || toString(id) WHERE 1", query_id="append", mutations_sync=2)
+    try: once("ALTER TABLE events UPDATE name = name || toString(id) WHERE 1", query_id={!r}, mutations_sync=2)
     except OSError: {}; raise
 attempts(append)
 """
@@ -483,9 +483,9 @@ CASES = [
     Case(
         "still-running",
         "--faults proxy-504-late --statement 3",
-        APPENDS.format("0"),
+        APPENDS.format("", "0"),
         "KILL QUERY",
-        APPENDS.format("once(\"KILL QUERY WHERE query_id = 'append' SYNC\", kill_throw_if_noop=0)"),
+        APPENDS.format("append", "once(\"KILL QUERY WHERE query_id = 'append' SYNC\", kill_throw_if_noop=0)"),
     ),
 ]
 
@@ -515,7 +515,7 @@ def test_only_a_crash_keeps_the_current_release_from_retrying_create_as_select(v
 def kinds_in(paths):
     nodes = (node for path in paths for node in ast.walk(ast.parse(path.read_text())))
     texts = (node.value for node in nodes if isinstance(node, ast.Constant))
-    return {text for text in texts if isinstance(text, str) and re.fullmatch(r"[a-z]+(-[a-z]+)+", text)}
+    return {text for text in texts if isinstance(text, str) and re.fullmatch(r"[a-z]+(-[a-z0-9]+)+", text)}
 
 
 def test_every_cause_of_wrong_rows_has_a_case():
