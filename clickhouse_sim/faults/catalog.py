@@ -156,16 +156,14 @@ def _fail(
         what = "The connection closes" if error is ConnectionDropped else error.name
     when = {_AFTER: "after the statement", _MIDWAY: "after a part of an insert"}.get(point, "before the statement")
     description = f"{what} {when}"
-    return Fault(
-        name, point, Effect.FAIL, description, statements, error, needs_retry=needs_retry, is_default=needs_retry
-    )
+    return Fault(name, point, Effect.FAIL, description, statements, error, needs_retry=needs_retry)
 
 
 def _late(
     name: str, what: str, error: type[ClickHouseError], statements: Kind, effect: Effect = Effect.FAIL
 ) -> Fault:
     description = f"{what}, and the statement is executed after its retry"
-    return Fault(name, _BEFORE, effect, description, statements, error, is_late=True, is_default=False)
+    return Fault(name, _BEFORE, effect, description, statements, error, is_late=True)
 
 
 def _kill_program(name: str, point: Point, when: str, statements: Kind = Kind.NONE) -> Fault:
@@ -289,7 +287,6 @@ FAULTS = {
             Effect.FAIL,
             "TOO_MANY_PARTS in the target of a materialized view",
             error=errors.TooManyParts,
-            is_default=False,
         ),
         _fail("timeout-exceeded-after", _AFTER, errors.TimeoutExceeded, Kind.WRITE),
         _fail("cancelled-after", _AFTER, errors.QueryWasCancelled, Kind.WRITE),
@@ -300,7 +297,6 @@ FAULTS = {
             "KEEPER_EXCEPTION after a statement other than an insert",
             Kind.DDL | Kind.CHANGE,
             errors.KeeperException,
-            is_default=False,
         ),
         Fault(
             "unfinished",
@@ -309,7 +305,6 @@ FAULTS = {
             "UNFINISHED after an ALTER or a mutation, which continues",
             Kind.CHANGE,
             errors.Unfinished,
-            is_default=False,
         ),
         _fail("proxy-502", _BEFORE, BadGateway, Kind.ANY),
         _fail("proxy-503", _BEFORE, ServiceUnavailable, Kind.ANY),
@@ -326,7 +321,6 @@ FAULTS = {
             Effect.DELAY,
             "The request waits, and is dropped if the client leaves",
             Kind.ANY,
-            is_default=False,
         ),
         _late("late-request", "The connection closes", ConnectionDropped, Kind.CHANGE),
         _late("proxy-504-late", "A proxy returns status 504", GatewayTimeout, Kind.CHANGE),

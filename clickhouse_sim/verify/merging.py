@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from clickhouse_sim.faults.catalog import FAULTS
-from clickhouse_sim.verify import notes
+from clickhouse_sim.verify.coverage import NO_RESTART, OTHER_PART, Cells
 from clickhouse_sim.verify.options import BadOptions
-from clickhouse_sim.verify.report import Report, Run, Split, StatementSummary
+from clickhouse_sim.verify.report import EARLIER_VERSION, Report, Run, Split, StatementSummary
 from clickhouse_sim.verify.reports.text_report import report_lines
 from replica.api.commands.serialization import from_record
-
-T = TypeVar("T")
 
 _ADVICE = "Write each part with chsim verify --split I/N --format json"
 
@@ -37,42 +35,51 @@ def parse_part(name: str, data: bytes) -> Report:
 def _report(record: dict[str, Any]) -> Report:
     report = Report(**{key: value for key, value in record.items() if key not in ("verdict", "exit_code")})
     report.runs, report.unjudged = ([from_record(Run, each) for each in record[key]] for key in ("runs", "unjudged"))
-    report.refused = [from_record(StatementSummary, each) for each in record["refused"]]
+    report.refused, report.sent = (
+        [from_record(StatementSummary, each) for each in record.get(key, ())] for key in ("refused", "sent")
+    )
+    report.coverage = [from_record(Cells, each) for each in record.get("coverage", ())]
     if split := record.get("split"):
         report.split = from_record(Split, split)
         if not all(type(split[key]) is int for key in ("part", "parts", "promoted")):
             raise TypeError
+        if "coverage" not in record:
+            _add_coverage(report, report.split.promoted)
     return report
+
+
+def _add_coverage(report: Report, promoted: int) -> None:
+    """Complete a report of version 0.3.0, in which each run is one cell."""
+    counted = len(report.runs) - promoted
+    runs = [
+        replace(run, gap=run.cause.kind) if run.cause and run.verdict.exit_code == 3 else run
+        for run in report.runs[:counted]
+    ]
+    runs += [replace(run, gap=NO_RESTART) for run in (*report.runs[counted:], *report.unjudged)]
+    for run in runs:
+        inserts, statements = (
+            ((run.position,), ()) if run.position else ((), (run.statement,) if run.statement else ())
+        )
+        report.coverage.append(Cells(run.fault, run.verdict, run.gap, inserts, statements))
+    report.accepted, report.stated = [NO_RESTART], [EARLIER_VERSION]
+    report.set_runs(runs)
 
 
 def merged(parts: Mapping[str, Report]) -> Report:
     """`parts` are by file name. Raises BadOptions unless they are all parts of one verification, each once."""
-    ordered = _in_order(parts)
-    first, restart = ordered[0][0], ordered[0][1].restart
-    whole = replace(first, runs=[], unjudged=[], notes=[], untested=[], split=None, hint="")
-    for report, split in ordered:
-        judged = len(report.runs) - split.promoted
-        whole.runs += [run for run in report.runs[:judged] if report is first or _adds_to(whole.runs, run)]
-        whole.unjudged += [*report.runs[judged:], *report.unjudged]
-        own = {notes.EMPTY_PART, *notes.notes_on_unjudged(report, restart=restart)}
-        whole.notes += [each for each in report.notes if each not in own]
-        own = {notes.OTHER_PARTS, notes.unfinished_phrase(len(report.unjudged))}
-        whole.untested += [each for each in report.untested if each not in own]
-    places = {name: place for place, name in enumerate(("", *FAULTS))}
-    for runs in (whole.runs, whole.unjudged):
-        runs.sort(key=lambda run: len(places) if run.schedule else places.get(run.fault, len(places)))
-    whole.require_a_judged_fault()
-    whole.notes = _distinct([*whole.notes, *notes.notes_on_unjudged(whole, restart=restart)])
-    whole.untested = _distinct(whole.untested) + [notes.unfinished_phrase(len(whole.unjudged))] * bool(whole.unjudged)
-    whole.assumed = _distinct(each for report, _ in ordered for each in report.assumed)
-    if notes.ONE_SERVER in whole.assumed:
-        whole.assumed = next(report.assumed for report, _ in ordered if notes.ONE_SERVER in report.assumed)
+    first, *others = reports = [report for report, _ in _in_order(parts)]
+    coverage, runs = list(first.coverage), [*first.runs, *first.unjudged]
+    for report in others:  # every part repeats the runs without faults
+        coverage += [cells for cells in report.coverage if cells.fault or cells not in coverage]
+        causes = [run.cause for run in runs if not run.fault]
+        runs += [run for run in (*report.runs, *report.unjudged) if run.fault or run.cause not in causes]
+    order = {name: place for place, name in enumerate(("", *FAULTS))}
+    whole = replace(first, coverage=[cells for cells in coverage if cells.gap != OTHER_PART], split=None, hint="")
+    whole.coverage.sort(key=lambda cells: order.get(cells.fault, len(order)))
+    whole.set_runs(sorted(runs, key=lambda run: order.get(run.fault, len(order)) + len(order) * bool(run.schedule)))
+    for name in ("notes", "assumed", "warnings"):
+        setattr(whole, name, list(dict.fromkeys(text for report in reports for text in getattr(report, name))))
     return whole
-
-
-def _adds_to(runs: Sequence[Run], run: Run) -> bool:
-    """Every part repeats the runs without faults."""
-    return bool(run.fault) or (run.cause is not None and all(run.cause != each.cause for each in runs))
 
 
 def _in_order(parts: Mapping[str, Report]) -> list[tuple[Report, Split]]:
@@ -90,7 +97,3 @@ def _in_order(parts: Mapping[str, Report]) -> list[tuple[Report, Split]]:
     if missing := next((part for part in range(1, first.parts + 1) if part not in found), 0):
         raise BadOptions(f"Part {missing} of {first.parts} is missing. Run it with --split {missing}/{first.parts}")
     return sorted(((report, split) for _, report, split in named), key=lambda each: each[1].part)
-
-
-def _distinct(items: Iterable[T]) -> list[T]:
-    return list(dict.fromkeys(items))

@@ -11,7 +11,7 @@ from pathlib import Path
 from clickhouse_sim.access.redaction import redacted, redacted_command
 
 _SELECTS_RUNS = ("faults", "positions", "max_positions", "seed", "statements", "schedule", "explore", "jobs", "split")
-_REPEATABLE = ("keys", "expect", "assertions", "tables", "clusters", "macros", "clickhouse_config")
+_REPEATABLE = ("keys", "expect", "assertions", "tables", "clusters", "macros", "clickhouse_config", "accept")
 _FREE_TEXT = ("--setup", "--until", "--assert")
 
 
@@ -28,7 +28,7 @@ class Options:
     keys: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     faults: tuple[str, ...] = ()
     positions: tuple[int, ...] = ()
-    max_positions: int = 10
+    max_positions: int | None = None
     seed: int = 0
     replicas: int = 3
     port: int = 0
@@ -42,7 +42,7 @@ class Options:
     routing: str = "failover"
     outage_attempts: int = 10
     outage_seconds: float = 10.0
-    restart: bool = False
+    restart: bool | None = None  # None restarts the program, although the user has not said that anything does
     until_idle: float | None = None
     until: str = ""
     setup: str = ""
@@ -55,6 +55,7 @@ class Options:
     macros: Mapping[str, str] = field(default_factory=dict)
     shards: int | None = None  # one, although the user has not said so
     clickhouse_config: tuple[Path, ...] = ()
+    accept: tuple[str, ...] = ()
     jobs: int = 1
     split: tuple[int, int] | None = None  # a part, from 1, and the number of parts
 
@@ -65,13 +66,15 @@ class Options:
             if each.name in ("command", *_REPEATABLE, *_SELECTS_RUNS):
                 continue
             if (value := getattr(self, each.name)) != each.default:
-                words += [f"--{each.name.replace('_', '-')}", *([] if value is True else [str(value)])]
+                flag = f"--{'no-' if value is False else ''}{each.name.replace('_', '-')}"
+                words += [flag] if isinstance(value, bool) else [flag, str(value)]
         repeated = {
             "--key": [f"{table}={','.join(columns)}" for table, columns in self.keys.items()],
             "--expect": [f"{table}={path}" for table, path in self.expect.items()],
             "--assert": list(self.assertions),
             "--tables": [",".join(self.tables)] * bool(self.tables),
             "--clickhouse-config": list(map(str, self.clickhouse_config)),
+            "--accept": list(self.accept),
             "--cluster": list(self.clusters),
             "--macro": [f"{name}={value}" for name, value in self.macros.items()],
         }

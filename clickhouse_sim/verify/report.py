@@ -3,28 +3,19 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field, replace
-from enum import StrEnum
 from typing import Any
 
+from clickhouse_sim.verify.coverage import Cells, Verdict, verdict_of, waived
 from replica.protocol.plurals import counted
+from replica.protocol.quoting import abbreviated
 
+__all__ = ["Cause", "Difference", "Report", "Run", "Split", "StatementSummary", "Step", "Verdict"]
+
+SEVERAL = "several faults"
+EARLIER_VERSION = "0.3.0"  # in `stated` of a report that did not record it
 PROGRAM, COORDINATOR = "program", "coordinator"  # the actors of a step, besides the replicas
-
-
-class Verdict(StrEnum):
-    """From the worst to the best."""
-
-    LOST = "lost"
-    DUPLICATED = "duplicated"
-    WRONG = "wrong rows"  # by --expect or --assert
-    GAVE_UP = "gave up"
-    INCONCLUSIVE = "inconclusive"
-    EXACTLY_ONCE = "exactly once"
-
-    @property
-    def exit_code(self) -> int:
-        return {Verdict.LOST: 1, Verdict.DUPLICATED: 1, Verdict.WRONG: 1, Verdict.EXACTLY_ONCE: 0}.get(self, 3)
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,8 +100,9 @@ class StatementSummary:
 class Run:
     """One run. Without a fault, `fault` is empty and `position` is 0. `exit_status` is None after a timeout.
 
-    A fault is at the insert `position`, at `statement`, or in the whole run. With several faults, `fault` is
-    `several faults` and `schedule` lists them as `--schedule` does. `statements` and `steps` are empty after a pass.
+    A fault is at the insert `position`, at `statement`, in the whole run, or at several `places` of a sweep. With
+    other combinations, `schedule` lists the faults as `--schedule` does. `gap` is the name that `--accept` takes.
+    `statements` and `steps` are empty after a pass.
     """
 
     fault: str
@@ -127,11 +119,15 @@ class Run:
     schedule: str = ""
     statements: tuple[StatementSummary, ...] = ()
     restarts: int = 0
+    places: int = 1
+    gap: str = ""
 
     @property
     def name(self) -> str:
         if self.schedule:
-            return self.schedule.replace(",", ", ").replace("@", " at ").replace(":", " ")
+            return abbreviated(self.schedule.replace(",", ", ").replace("@", " at ").replace(":", " "))
+        if self.places > 1:
+            return f"{self.fault} at {self.places:,} places"
         place = f" at insert {self.position}" if self.position else f" at statement {self.statement}"
         return (self.fault or "no fault") + place * bool(self.position or self.statement)
 
@@ -140,7 +136,7 @@ class Run:
 class Split:
     """One part of `--split`. The parts of a verification have the same `digest` of their options and schema.
 
-    The last `promoted` runs are judged only because this part has no other run with a fault.
+    `promoted` is 0, except in reports without `coverage`. There, so many last runs count only in this part.
     """
 
     part: int
@@ -152,11 +148,11 @@ class Split:
 
 @dataclass(slots=True)
 class Report:
-    """`inserts`, `rows`, `statements` and `refused` describe the run without faults.
+    """The verdict follows from `coverage` and the `accepted` gaps alone. `unjudged` has the runs with such a gap.
 
-    `assumed` and `untested` are short phrases that limit a pass, and `notes` are sentences. `unjudged` has the runs
-    in which the program did not finish under a fault that only gives a note; they do not affect the verdict.
-    `hint` says how to finish sooner, if the verification mostly waited.
+    `inserts`, `rows`, `statements`, `refused` and `sent` describe the run without faults. `stated` names the options
+    that state the right result. `assumed` and `untested` are short phrases that limit a pass, and `warnings` and
+    `notes` are sentences. `hint` says how to finish sooner, if the verification mostly waited.
     """
 
     command: str
@@ -174,10 +170,15 @@ class Report:
     shards: list[list[str]] = field(default_factory=list)  # the servers of each
     split: Split | None = None
     hint: str = ""
+    coverage: list[Cells] = field(default_factory=list)
+    accepted: list[str] = field(default_factory=list)
+    sent: list[StatementSummary] = field(default_factory=list)
+    stated: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
 
     @property
     def verdict(self) -> Verdict:
-        return min((run.verdict for run in self.runs), key=list(Verdict).index, default=Verdict.INCONCLUSIVE)
+        return verdict_of(self.coverage, self.accepted)
 
     @property
     def passed(self) -> bool:
@@ -187,31 +188,32 @@ class Report:
         """So that `assert verify(...)` cannot pass by mistake."""
         return self.passed
 
-    def require_a_judged_fault(self) -> None:
-        """A pass needs one survived failure. Without any, the unfinished runs count."""
-        if not any(run.position or run.statement or run.schedule for run in self.runs):
-            self.split = self.split and replace(self.split, promoted=len(self.unjudged))
-            self.runs, self.unjudged = self.runs + self.unjudged, []
+    @property
+    def waived(self) -> set[str]:
+        return waived(self.coverage, self.accepted)
+
+    def set_runs(self, runs: Sequence[Run]) -> None:
+        """Call after `coverage` has changed."""
+        gaps = self.waived
+        self.runs = [run for run in runs if run.gap not in gaps]
+        self.unjudged = [run for run in runs if run.gap in gaps]
+        self.untested = [f"{counted(count, 'cell')} ({gap})" for gap, count in self.gaps().items() if gap in gaps]
+
+    def gaps(self) -> Counter[str]:
+        """Return the number of cells of each gap."""
+        counts: Counter[str] = Counter()
+        for cells in self.coverage:
+            if cells.gap:
+                counts[cells.gap] += cells.count
+        return counts
 
     def findings(self) -> list[list[Run]]:
         """Return the runs that did not pass, grouped by verdict and cause, the worst first."""
-        groups: dict[tuple[Verdict, str], list[Run]] = {}
+        groups: dict[tuple[Verdict, str, str], list[Run]] = {}
         for run in sorted(self.runs, key=lambda each: list(Verdict).index(each.verdict)):
             if run.cause is not None:
-                groups.setdefault((run.verdict, run.cause.kind), []).append(run)
+                groups.setdefault((run.verdict, run.gap, run.cause.kind), []).append(run)
         return list(groups.values())
-
-    def by_fault(self) -> dict[str, list[Run]]:
-        groups: dict[str, list[Run]] = {}
-        for run in self.runs:
-            groups.setdefault(run.fault or "no fault", []).append(run)
-        return groups
 
     def record(self) -> dict[str, Any]:
         return {"verdict": self.verdict, "exit_code": self.verdict.exit_code, **asdict(self)}
-
-
-def tally(runs: list[Run]) -> str:
-    """Return counts such as `2 lost, 8 exactly once`."""
-    counts = Counter(run.verdict for run in runs)
-    return ", ".join(f"{counts[verdict]} {verdict}" for verdict in Verdict if counts[verdict])

@@ -69,6 +69,15 @@ def _table_names(context: click.Context, option: click.Parameter, values: tuple[
     return names
 
 
+def _gap_names(context: click.Context, option: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
+    from clickhouse_sim.verify.coverage import GAPS
+
+    names = tuple(dict.fromkeys(name.strip() for value in values for name in value.split(",")))
+    if unknown := [name for name in names if name not in GAPS]:
+        raise click.BadParameter(f"{unknown[0]!r} is not a gap that can be accepted. Choose from {', '.join(GAPS)}.")
+    return names
+
+
 def _part(context: click.Context, option: click.Parameter, value: str | None) -> tuple[int, int] | None:
     if value is None:
         return None
@@ -187,7 +196,18 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     type=click.Path(exists=True, file_okay=False, path_type=Path),
     help="Folder in which the program and --setup run.",
 )
-@click.option("--restart/--no-restart", help="Run the program again if it exits with an error, as a scheduler does.")
+@click.option(
+    "--restart/--no-restart",
+    default=None,
+    help="State that a scheduler runs the program again after an error or a kill, or that nothing does.",
+)
+@click.option(
+    "--accept",
+    multiple=True,
+    callback=_gap_names,
+    metavar="GAP,...",
+    help="Pass although the cells with this gap were not shown to be right. Repeatable.",
+)
 @click.option(
     "--until-idle",
     type=FiniteRange(0.1, 86_400),
@@ -239,9 +259,7 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
 @click.option(
     "--max-positions",
     type=click.IntRange(1),
-    default=10,
-    show_default=True,
-    help="Sample this many inserts or statements for each fault.",
+    help="Test only a sample of this many inserts, and as many other statements, for each fault. Default: all.",
 )
 @click.option("--seed", type=int, default=0, show_default=True, help="Seed of that sample and of --explore.")
 @click.option(
@@ -321,16 +339,16 @@ def verify(context: click.Context, /, output: str, junit: Path | None, html: Pat
     chsim verify --key events=id --faults lost-request,lost-response -- node loader.mjs
     chsim verify --schema schema.sql --until-idle 2 -- ./consumer
 
-    The program runs many times, each time against an empty throwaway cluster: twice without faults, then once for
-    each fault and each insert or statement. It finds the cluster in CLICKHOUSE_URL, or in CLICKHOUSE_HOST and
+    The program runs many times, each time against an empty throwaway cluster: twice without faults, then until
+    each fault has hit each insert and statement. It finds the cluster in CLICKHOUSE_URL, or in CLICKHOUSE_HOST and
     CLICKHOUSE_PORT (HTTP) or CLICKHOUSE_NATIVE_PORT. CLICKHOUSE_URLS lists the replicas, and CHSIM_STATE_DIR is an
     empty folder for its checkpoints.
 
     Options and the command can be stored under [verify] in chsim.toml, or under [tool.chsim.verify] in
     pyproject.toml. The command line wins.
 
-    Exit codes: 0 exactly once, 1 rows lost, duplicated or wrong, 2 usage error, 3 inconclusive or the program
-    gave up.
+    Exit codes: 0 all cells are right or accepted, 1 rows were lost, duplicated or wrong, 2 usage error, 3 a gap:
+    something could not be checked, or the program gave up.
     """
     from replica.sql_engine.engine import ENGINE
 

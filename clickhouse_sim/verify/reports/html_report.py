@@ -5,40 +5,33 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from html import escape
 from importlib.resources import files
+from itertools import groupby
 
 from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.timeline import sequence
+from clickhouse_sim.verify.coverage import Cells
 from clickhouse_sim.verify.report import PROGRAM, Difference, Report, Run, StatementSummary, Step
 from clickhouse_sim.verify.reports.excerpt import Gap, excerpt, one_line, shortened
-from clickhouse_sim.verify.reports.text_report import (
-    NOT_JUDGED,
-    conclusion,
-    headline,
-    limits,
-    refusals,
-    runs_by_fault,
-)
+from clickhouse_sim.verify.reports.text_report import conclusion, coverage_lines, ending, headline, remarks
 from clickhouse_sim.verify.reports.tracebacks import error_lines
 from replica.protocol.plurals import counted
 
 _DIAGRAM_STATEMENTS = 40
 _LISTED_STATEMENTS = 600
 _STEP_WIDTH = 300
+_LABEL_WIDTH = 40
+_LEGEND = "✓ right, = equivalent to a right cell, ✗ wrong, ? open gap, · accepted gap. A blank cell cannot occur."
 
 
 def html_page(report: Report) -> str:
     anchors = {id(run): f"run-{number}" for number, run in enumerate([*report.runs, *report.unjudged])}
-    overview = ""
-    for fault, (runs, unjudged) in runs_by_fault(report).items():
-        badges = [_badge(run, anchors[id(run)], run.verdict, f"exit-{run.verdict.exit_code}") for run in runs]
-        badges += [_badge(run, anchors[id(run)], NOT_JUDGED, "unjudged") for run in unjudged]
-        overview += f"<tr><th>{escape(fault)}</th><td>{' '.join(badges)}</td></tr>"
     details = [
         _details(run, anchors[id(run)], run.verdict, is_open=run is runs[0])
         for runs in report.findings()
         for run in runs
     ]
-    details += [_details(run, anchors[id(run)], NOT_JUDGED, is_open=False) for run in report.unjudged]
+    details += [_details(run, anchors[id(run)], f"accepted ({run.gap})", is_open=False) for run in report.unjudged]
+    summary = "\n".join([*coverage_lines(report), "", *remarks(report)])
     return printable(f"""<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
@@ -48,18 +41,48 @@ def html_page(report: Report) -> str:
 <style>{files(__package__).joinpath("report.css").read_text()}{sequence.sequence_style()}</style>
 <h1 class="exit-{report.verdict.exit_code}">{escape(conclusion(report))}</h1>
 <p><code>{escape(report.command)}</code></p>
-{_each("p", [headline(report), *limits(report), *refusals(report), *report.notes])}
-<table><tr><th>Fault</th><th>Verdict at each insert or statement</th></tr>{overview}</table>
+{_each("p", [headline(report)])}
+{_each("pre", [summary])}
+{_coverage(report, anchors)}
 {"".join(details)}
 </html>
 """)
 
 
-def _badge(run: Run, anchor: str, verdict: str, style: str) -> str:
-    link = f' href="#{anchor}"' * (run.cause is not None)
-    place = f"insert {run.position}" if run.position else f"statement {run.statement}" * bool(run.statement)
-    place = run.name if run.schedule else place
-    return f'<a class="badge {style}"{link}>{escape(f"{place}: " * bool(place) + verdict)}</a>'
+def _coverage(report: Report, anchors: dict[int, str]) -> str:
+    """Draw a row for each place and a column for each fault. Neighboring places that ended alike share a row."""
+    texts = {statement.number: statement.sql for statement in report.sent}
+    statement_of = {insert: statement.number for statement in report.sent for insert in statement.inserts}
+    links = {
+        (run.fault, run.verdict, run.gap): anchors[id(run)]
+        for run in (*report.runs, *report.unjudged)[::-1]
+        if run.cause
+    }
+    rows: dict[tuple[int, int], dict[str, str]] = {}
+    for cells in report.coverage:
+        places = [(statement_of.get(insert, 0), insert) for insert in cells.inserts]
+        drawn = _cell(report, cells, links.get((cells.fault, cells.verdict, cells.gap), ""))
+        for place in [*places, *((statement, 0) for statement in cells.statements)]:
+            rows.setdefault(place, {})[cells.fault] = drawn
+    faults = list(dict.fromkeys(cells.fault for cells in report.coverage if cells.inserts or cells.statements))
+    body = ""
+    for (sql, row), group in groupby(sorted(rows), lambda place: (texts.get(place[0], ""), rows[place])):
+        (statement, insert), *others = group
+        label = f"Insert {insert}" if insert else f"Statement {statement}"
+        label += f" and {len(others):,} more" if others else ""
+        body += f'<tr><th title="{escape(sql)}">{label} <code>{escape(shortened(sql, _LABEL_WIDTH))}</code></th>'
+        body += "".join(row.get(fault, "<td></td>") for fault in faults) + "</tr>"
+    heads = "".join(f"<th><span>{escape(fault)}</span></th>" for fault in faults)
+    table = f'<div class="coverage"><table><thead><tr><th></th>{heads}</tr></thead>{body}</table></div>'
+    return f"<p>{_LEGEND}</p>{table}" if body else ""
+
+
+def _cell(report: Report, cells: Cells, anchor: str) -> str:
+    style, mark = f"exit-{cells.verdict.exit_code}", "=" if cells.equivalent else "✓?✗"[cells.verdict.severity]
+    if cells.gap in report.waived:
+        style, mark = "accepted", "·"
+    link = f'<a href="#{anchor}">{mark}</a>' if anchor else mark
+    return f'<td class="{style}" title="{escape(f"{cells.fault}: {ending(report, cells)}")}">{link}</td>'
 
 
 def _details(run: Run, anchor: str, verdict: str, *, is_open: bool) -> str:

@@ -1,4 +1,4 @@
-"""The report as JUnit XML: wrong rows are failures, unjudged runs are skipped, and other findings are errors."""
+"""The report as JUnit XML: wrong rows are failures, open gaps are errors, and accepted gaps are skipped."""
 
 from __future__ import annotations
 
@@ -6,30 +6,35 @@ import re
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
 from clickhouse_sim.verify.report import Report
-from clickhouse_sim.verify.reports.text_report import NOT_JUDGED, headline, limits, refusals, run_lines
+from clickhouse_sim.verify.reports.text_report import conclusion, coverage_lines, headline, remarks, run_lines
+from replica.protocol.plurals import counted
 
 _NOT_XML = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 
 
 def junit_xml(report: Report) -> str:
-    codes = [run.verdict.exit_code for run in report.runs]
-    runs = [*report.runs, *report.unjudged]
-    counts = {"tests": str(len(runs)), "failures": str(codes.count(1)), "errors": str(codes.count(3))}
-    root = Element("testsuites", counts)
-    name = f"chsim verify -- {report.command}"
-    suite = SubElement(root, "testsuite", counts, name=name, skipped=str(len(report.unjudged)))
+    """There is a test case for each run, and for each gap that no run stands for."""
+    root = Element("testsuites")
+    suite = SubElement(root, "testsuite", name=f"chsim verify -- {report.command}")
+    runs, accepted = [*report.runs, *report.unjudged], report.waived
     for number, run in enumerate(runs, start=1):
         name = run.name if run.fault else f"{run.name}, run {number}"
         case = SubElement(suite, "testcase", classname="chsim.verify", name=name, time=str(run.program_seconds))
-        if number > len(report.runs):
-            message = run.cause.explanation if run.cause else NOT_JUDGED
-            SubElement(case, "skipped", message=message).text = "\n".join(run_lines(run))
-        elif run.cause is not None:
-            tag = "failure" if run.verdict.exit_code == 1 else "error"
+        if run.cause is not None:
+            tag = "skipped" if run.gap in accepted else "error" if run.gap else "failure"
             SubElement(case, tag, type=run.verdict, message=run.cause.explanation).text = "\n".join(run_lines(run))
         if run.output:
             SubElement(case, "system-out").text = run.output
-    summary = [headline(report), *refusals(report), *report.notes, *limits(report)]
+    for gap, count in report.gaps().items():
+        if all(run.gap != gap for run in runs):
+            case = SubElement(suite, "testcase", classname="chsim.verify", name=f"gap {gap}")
+            SubElement(
+                case, "skipped" if gap in accepted else "error", message=f"{counted(count, 'cell')} not checked"
+            )
+    for name, path in (("tests", "."), ("failures", "failure"), ("errors", "error"), ("skipped", "skipped")):
+        for element in (root, suite):
+            element.set(name, str(len(suite.findall(f"testcase/{path}"))))
+    summary = [headline(report), *coverage_lines(report), *remarks(report), conclusion(report)]
     SubElement(suite, "system-out").text = "\n".join(summary)
     indent(root)
     return _NOT_XML.sub("\ufffd", tostring(root, encoding="unicode")) + "\n"

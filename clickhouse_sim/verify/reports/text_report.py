@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
-from clickhouse_sim.verify.report import Report, Run, StatementSummary, Verdict, tally
+from clickhouse_sim.verify.coverage import BEHIND_FINDING, GAPS, NO_RESTART, NOT_RUN, NOT_SELECTED, OTHER_PART, Cells
+from clickhouse_sim.verify.report import EARLIER_VERSION, SEVERAL, Report, Run, StatementSummary, Verdict
 from clickhouse_sim.verify.reports.excerpt import Gap, Repeats, excerpt, short_sql, shortened
 from clickhouse_sim.verify.reports.tracebacks import error_lines
 from replica.protocol.plurals import counted
 
-NOT_JUDGED = "not judged"
-
+_LEFT_OUT = {NOT_SELECTED: "that the options leave out", OTHER_PART: "of other parts", NO_RESTART: "by --no-restart"}
+_LISTED_FAULTS = 8
 _STATEMENTS = 24
 _REFUSALS = 5
 _SQL_WIDTH = 90
@@ -18,30 +20,84 @@ _MESSAGE_WIDTH = 400
 
 
 def report_lines(report: Report) -> Iterator[str]:
-    """Yield a summary by fault, then one run for each cause. The lines may contain the user's text."""
+    """Yield the coverage by fault, then one run for each cause. The lines may contain the user's text."""
     yield headline(report)
     yield ""
-    for fault, (runs, unjudged) in runs_by_fault(report).items():
-        counts = [tally(runs), f"{len(unjudged)} {NOT_JUDGED}" * bool(unjudged)]
-        yield f"  {fault:<28} {', '.join(filter(None, counts))}"
+    yield from coverage_lines(report)
     for first, *others in report.findings():
+        more = f", and {counted(len(others), 'more run')}" if others else ""
         yield ""
-        yield f"{first.verdict.upper()}: {first.name}" + f", and {counted(len(others), 'more run')}" * bool(others)
+        yield f"{first.verdict.upper()}: {first.name}{more}"
         yield from (f"  {line}" for line in run_lines(first))
     yield ""
-    yield from refusals(report)
-    yield from (f"Note: {note}" for note in report.notes)
-    yield from [f"Hint: {report.hint}"] if report.hint else ()
-    yield from limits(report)
+    yield from remarks(report)
     yield conclusion(report)
 
 
-def runs_by_fault(report: Report) -> dict[str, tuple[list[Run], list[Run]]]:
-    """Return the judged and the unjudged runs of each fault."""
-    groups: dict[str, tuple[list[Run], list[Run]]] = {fault: (runs, []) for fault, runs in report.by_fault().items()}
-    for run in report.unjudged:
-        groups.setdefault(run.fault, ([], []))[1].append(run)
-    return groups
+def coverage_lines(report: Report) -> Iterator[str]:
+    """Yield a line for each fault that ran. If there are many, those with only right cells share one."""
+    rows: dict[str, list[Cells]] = defaultdict(list)
+    for cells in report.coverage:
+        if cells.gap not in (NOT_SELECTED, OTHER_PART) and (cells.gap != NOT_RUN or cells.fault != SEVERAL):
+            rows[cells.fault or "no fault"].append(cells)
+    right = [fault for fault, row in rows.items() if fault != "no fault" and not any(c.verdict.severity for c in row)]
+    if len(right) > _LISTED_FAULTS:
+        label = f"{len(right)} faults" if len(right) == len(rows) - 1 else f"{len(right)} other faults"
+        rows[label] = [cells for fault in right for cells in rows.pop(fault)]
+    for fault, row in rows.items():
+        yield f"  {fault:<29} {tally(report, row)}"
+
+
+def ending(report: Report, cells: Cells) -> str:
+    """Return how cells ended, in a word or two."""
+    if cells.gap == BEHIND_FINDING:
+        return "not run after a finding"
+    if cells.gap:
+        return f"{'accepted' if cells.gap in report.waived else 'open'} ({cells.gap})"
+    if cells.verdict.severity or EARLIER_VERSION in report.stated:
+        return cells.verdict
+    return "equivalent" if cells.equivalent else "right"
+
+
+def tally(report: Report, table: Sequence[Cells]) -> str:
+    """Return counts of cells such as `2 lost, 1 open (gave-up), 8 right`."""
+    counts: Counter[str] = Counter()
+    for cells in sorted(table, key=lambda cells: list(Verdict).index(cells.verdict)):
+        counts[ending(report, cells)] += cells.count
+    return ", ".join(f"{count:,} {word}" for word, count in counts.items())
+
+
+def remarks(report: Report) -> Iterator[str]:
+    yield from refusals(report)
+    yield from (f"Note: {note}" for note in report.notes)
+    if report.hint:
+        yield f"Hint: {report.hint}"
+    if report.passed and report.assumed:
+        yield "Assumed:"
+        yield from (f"  - {phrase}" for phrase in report.assumed)
+    yield from (f"Warning: {warning}" for warning in report.warnings)
+
+
+def conclusion(report: Report) -> str:
+    part = f" in part {report.split.part} of {report.split.parts}" if report.split else ""
+    gaps = report.waived
+    counted_cells = [cells for cells in report.coverage if cells.gap not in gaps]
+    accepted = [
+        f"{n:,} {_LEFT_OUT.get(gap, f'with the gap {gap}')}" for gap, n in report.gaps().items() if gap in gaps
+    ]
+    also = f" Accepted without a check: {', '.join(accepted)}." if accepted else ""
+    if not report.passed:
+        word = "FAILED" if report.verdict.exit_code == 1 else "NOT VERIFIED"
+        return (
+            f"{word}{part}: {tally(report, [c for c in counted_cells if c.gap != NOT_RUN] or counted_cells)}.{also}"
+        )
+    shown = "the same rows as without faults"
+    if "--expect" in report.stated:
+        shown = "every row of --expect was stored exactly once"
+    if "--assert" in report.stated:
+        shown += ", and every --assert held,"
+    total = sum(cells.count for cells in counted_cells)
+    return f"PASSED{part}: {shown} in {counted(total, 'cell')} ({counted(len(report.runs), 'run')}).{also}"
 
 
 def refusals(report: Report) -> Iterator[str]:
@@ -57,14 +113,6 @@ def refusals(report: Report) -> Iterator[str]:
         yield f"Refused without a fault: {counted(len(distinct) - _REFUSALS, 'more statement')}; see --format json."
 
 
-def limits(report: Report) -> Iterator[str]:
-    """Yield the line that limits a pass, if there is one."""
-    parts = (("Assumed", report.assumed), ("Not tested", report.untested))
-    line = " ".join(f"{label}: {'; '.join(phrases)}." for label, phrases in parts if phrases)
-    if line and report.verdict is Verdict.EXACTLY_ONCE:
-        yield line
-
-
 def headline(report: Report) -> str:
     rows = ", ".join(f"{counted(count, 'row')} in {table}" for table, count in report.rows.items() if count)
     stored = f", {rows or 'no rows'}" if report.rows else ""  # empty if no table was read
@@ -73,13 +121,6 @@ def headline(report: Report) -> str:
         f"ClickHouse {report.clickhouse_version} defaults. Without faults: {statements}"
         f"{counted(report.inserts, 'insert')}{stored}."
     )
-
-
-def conclusion(report: Report) -> str:
-    part = f" in part {report.split.part} of {report.split.parts}" if report.split else ""
-    if report.verdict is Verdict.EXACTLY_ONCE:
-        return f"PASSED{part}: every row was stored exactly once in all {len(report.runs)} runs."
-    return f"{'FAILED' if report.verdict.exit_code == 1 else 'NOT VERIFIED'}{part}: {tally(report.runs)}."
 
 
 def run_lines(run: Run) -> Iterator[str]:
@@ -97,6 +138,8 @@ def run_lines(run: Run) -> Iterator[str]:
         yield f"The program was restarted {counted(run.restarts, 'time')}."
     if run.restarts or run.verdict in (Verdict.GAVE_UP, Verdict.INCONCLUSIVE):
         yield from (f"Output: {shortened(line, _MESSAGE_WIDTH)}" for line in error_lines(run.output))
+    if run.gap in GAPS:
+        yield f"Gap:    {run.gap}. To pass without these cells, use --accept {run.gap}."
     yield f"Repeat: {run.repeat}"
 
 

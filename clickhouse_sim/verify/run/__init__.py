@@ -1,1 +1,1 @@
-"""One run: start the program, fire the faults of a schedule, and record its history."""
+"""Run the program under a schedule, with its restarts and background processes."""

@@ -8,92 +8,52 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterator, Sequence
-from numbers import Number
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Sequence
 
-from clickhouse_sim.access.redaction import redacted
-from clickhouse_sim.sql.select import Query
-from clickhouse_sim.sql.statements import parse_statements
-from clickhouse_sim.testing.cluster import ThrowawayCluster
-from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.backends import Backend
+from clickhouse_sim.verify.history.statements import Statement
+from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.run.program import StopCondition
-from replica.api import errors
-
-if TYPE_CHECKING:
-    from clickhouse_sim.verify.run.history import Statement
 
 _BACKOFF_SECONDS = 10.0
 _QUIET_SECONDS = 1.0
 _QUERY_SECONDS = 0.2
-_NOT_READY = (
-    errors.UnknownTable,
-    errors.UnknownDatabase,
-    errors.TableIsDropped,
-    errors.TableIsReadOnly,
-    errors.TableIsBeingRestarted,
-    errors.ReplicaIsNotInQuorum,
-    errors.NetworkError,
-    errors.KeeperException,
-    errors.Aborted,
-)
 
 
 def stop_condition(
     options: Options,
-    cluster: ThrowawayCluster,
+    backend: Backend,
     statements: Sequence[Statement],
-    catch_up: Callable[[], None],
     backoff: float = 0.0,
 ) -> StopCondition | None:
-    """Return the condition for one run, or None unless the program is a daemon. It and this raise BadOptions.
+    """Return the condition for one run, or None unless the program is a daemon. It raises BadOptions.
 
-    `statements` is the run's live list. `catch_up` lets all replicas execute what is held. After a failure, the
-    daemon gets at least `backoff` seconds for its retry.
+    `statements` is the run's live list. After a failure, the daemon gets at least `backoff` seconds for its retry.
     """
     if options.until_idle is None and not options.until:
         return None
-    goal = _Goal(options.until, cluster, catch_up) if options.until else None
+    goal = _Goal(options.until, backend) if options.until else None
     return _Finished(options.until_idle, goal, statements, max(backoff, _BACKOFF_SECONDS))
 
 
 class _Goal:
     """The query of `--until`."""
 
-    def __init__(self, sql: str, cluster: ThrowawayCluster, catch_up: Callable[[], None]) -> None:
-        try:
-            steps = parse_statements(sql)
-        except errors.ClickHouseError as error:
-            raise _invalid(error) from None
-        if len(steps) != 1 or not isinstance(steps[0], Query):
-            raise BadOptions("--until needs one SELECT query, such as SELECT uniqExact(id) >= 100 FROM events")
+    def __init__(self, sql: str, backend: Backend) -> None:
         self._sql = sql
-        self._cluster = cluster
-        self._catch_up = catch_up
+        self._backend = backend
         self._queried = self._caught_up_with = -math.inf
         self.holds_since = math.inf
 
     def check(self, now: float, last_write: float) -> None:
         if now < self._queried + _QUERY_SECONDS:
             return
-        holds = any(map(self._holds_on, list(self._cluster.replicas.running)))
+        holds = self._backend.holds(self._sql)
         self._queried = time.monotonic()
         self.holds_since = min(self.holds_since, now) if holds else math.inf
         if not holds and self._caught_up_with < last_write <= now - _QUIET_SECONDS:
             self._caught_up_with = last_write
-            self._catch_up()
-
-    def _holds_on(self, replica: str) -> bool:
-        try:
-            rows = self._cluster.sql(self._sql, replica)
-        except errors.ClickHouseError as error:
-            if error.code in (each.code for each in _NOT_READY):
-                return False
-            raise _invalid(error) from None
-        values = [value for row in rows for value in row]
-        if not all(value is None or isinstance(value, Number) for value in values):
-            raise BadOptions("--until must return a condition, such as SELECT uniqExact(id) >= 100 FROM events")
-        return bool(values) and all(values)
+            self._backend.catch_up()
 
 
 class _Finished:
@@ -161,7 +121,3 @@ def _retry_deadline(statements: Sequence[Statement], backoff: float, afterwards:
         last_backoff = ends[-1] - ends[-2:][0]
         deadlines.append(ends[-1] + max(backoff, 2 * last_backoff + _QUIET_SECONDS))
     return max(deadlines, default=-math.inf)
-
-
-def _invalid(error: errors.ClickHouseError) -> BadOptions:
-    return BadOptions(f"Cannot run the query of --until: {redacted(error.message)} ({error.name})")

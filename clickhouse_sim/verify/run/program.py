@@ -18,6 +18,7 @@ import psutil
 
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.cluster.processes import owner_only
+from clickhouse_sim.verify.history.observation import Exit
 from clickhouse_sim.verify.options import BadOptions
 from clickhouse_sim.verify.run.processes import STATE_VARIABLE, ProcessFinder
 from clickhouse_sim.verify.run.watchdog import Watchdog, watchdog
@@ -38,30 +39,11 @@ class StopCondition(Protocol):
         """`started` is the time.monotonic() of the daemon's latest start."""
 
 
-@dataclass(frozen=True, slots=True)
-class Exit:
-    """`status` is None after a timeout. `output` is the end of stdout and stderr.
-
-    `left_running` names the processes that outlived the first one until the timeout. `restarts` includes those after
-    a kill. A daemon got SIGTERM at the time.monotonic() `stopped_at`; with `never_reached`, because its time was up.
-    With `has_used_state`, the program has created or removed a file in CHSIM_STATE_DIR.
-    """
-
-    status: int | None
-    seconds: float = 0.0
-    output: str = ""
-    left_running: tuple[str, ...] = ()
-    restarts: int = 0
-    stopped_at: float = 0.0
-    never_reached: bool = False
-    has_used_state: bool = False
-
-
 class Program:
     """One run of a command, which may include restarts. On success, it waits for its background processes.
 
-    `timeout` applies separately to the setup, each start, and a daemon's shutdown. With `restart`, up to
-    `max_restarts` exits with an error are followed by another start. `folder` is the working directory. Once
+    `timeout` applies separately to the setup, each start, and a daemon's shutdown. After each exit with an error,
+    `should_restart` decides whether another start follows. `folder` is the working directory. Once
     `cancelled` is set, `run` kills the program and raises CancelledError.
     """
 
@@ -71,8 +53,7 @@ class Program:
         environment: Mapping[str, str],
         timeout: float,
         *,
-        restart: bool = False,
-        max_restarts: int = 15,
+        should_restart: Callable[[], bool] = lambda: False,
         setup: str = "",
         should_stop: StopCondition | None = None,
         folder: Path | None = None,
@@ -81,7 +62,7 @@ class Program:
         self._command = command
         self._environment = environment
         self._timeout = timeout
-        self._max_restarts = max_restarts if restart else 0
+        self._should_restart = should_restart
         self._setup = setup
         self._should_stop = should_stop
         self._folder = folder
@@ -102,17 +83,20 @@ class Program:
             on_start()
             with suppress(OSError):  # the setup may have removed it
                 os.utime(watcher.state, (0, 0))
-            started, restarts, failures = time.monotonic(), 0, 0
+            started, restarts = time.monotonic(), 0
             while True:
                 with self._started(self._command, watcher, finder, output) as start:
                     exit = start.wait() if self._should_stop is None else start.stop_when(self._should_stop)
-                if not self._was_killed:
-                    if not exit.status or failures == self._max_restarts:
-                        break
-                    failures += 1
+                if not (self._was_killed or (exit.status and self._should_restart())):
+                    break
                 restarts += 1
             exit = replace(exit, has_used_state=not watcher.state.exists() or watcher.state.stat().st_mtime != 0)
             return replace(exit, seconds=time.monotonic() - started, output=_tail(output), restarts=restarts)
+
+    def extend(self) -> None:
+        """Let the timeout begin again. Any thread may call this."""
+        if start := self._current:
+            start.deadline = time.monotonic() + self._timeout
 
     def kill_and_restart(self) -> None:
         """Call from another thread while `run` waits. Does nothing if the program is not running."""
@@ -162,7 +146,7 @@ class Program:
         raise BadOptions("\n".join([problem + " Its output ends with:" * bool(lines), *lines]))
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _Start:
     """One start of a command: its first process and all that it starts."""
 
@@ -170,26 +154,28 @@ class _Start:
     finder: ProcessFinder
     timeout: float
     cancelled: threading.Event
+    deadline: float = 0.0
 
     def wait(self, successes: Collection[int] = (0,)) -> Exit:
-        deadline = time.monotonic() + self.timeout
+        self.deadline = time.monotonic() + self.timeout
         while (status := self.process.poll()) is None:
-            if time.monotonic() > deadline:
+            if time.monotonic() > self.deadline:
                 return Exit(None)
             self._sleep(_EXIT_POLL_SECONDS)
         if status not in successes:
             return Exit(status)
         while running := self.finder.running(self.process.pid):
-            if time.monotonic() > deadline:
+            if time.monotonic() > self.deadline:
                 return Exit(None, left_running=_names(running))
             self._sleep(_POLL_SECONDS)
         return Exit(0)
 
     def stop_when(self, should_stop: StopCondition) -> Exit:
         started = time.monotonic()
+        self.deadline = started + self.timeout
         while (status := self.process.poll()) is None or (status == 0 and self.finder.running(self.process.pid)):
             is_met = should_stop(started)
-            if is_met or time.monotonic() > started + self.timeout:
+            if is_met or time.monotonic() > self.deadline:
                 if not is_met and not should_stop.has_goal:
                     return Exit(None)
                 now = time.monotonic()

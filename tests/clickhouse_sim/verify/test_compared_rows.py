@@ -4,12 +4,11 @@ from collections import Counter
 
 import pytest
 
-from clickhouse_sim.verify.judging.keys import automatic_keys
+from clickhouse_sim.verify.history.tables import Contents, Roles, Tables
 from clickhouse_sim.verify.options import BadOptions
-from clickhouse_sim.verify.tables.column_roles import Roles
-from clickhouse_sim.verify.tables.comparison import differences, diverged
-from clickhouse_sim.verify.tables.contents import Contents, Tables
-from clickhouse_sim.verify.tables.table_choice import selected, without_scratch
+from clickhouse_sim.verify.oracle.comparison import differences, diverged
+from clickhouse_sim.verify.oracle.keys import automatic_keys
+from clickhouse_sim.verify.oracle.table_choice import selected, without_scratch
 
 
 def table(text, roles=None, unmerged=None):

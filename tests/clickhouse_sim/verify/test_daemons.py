@@ -8,7 +8,8 @@ from urllib.request import urlopen
 import psutil
 import pytest
 
-from clickhouse_sim.verify.run import observation, program
+from clickhouse_sim.verify.backends.model import backend
+from clickhouse_sim.verify.run import program
 from clickhouse_sim.verify.run.program import Program
 from tests.clickhouse_sim.verify.programs import finding
 
@@ -81,12 +82,12 @@ def test_another_process_is_neither_awaited_nor_killed(monkeypatch):
 
 
 def test_an_insert_during_the_comparison_is_inconclusive(verify, monkeypatch):
-    read_tables = observation.read_tables
+    read_tables = backend.read_tables
 
     def read_before_an_insert(cluster, unused):
         tables = read_tables(cluster, unused)
         urlopen(cluster.url, b"INSERT INTO events (id) VALUES (7)").close()
         return tables
 
-    monkeypatch.setattr(observation, "read_tables", read_before_an_insert)
+    monkeypatch.setattr(backend, "read_tables", read_before_an_insert)
     assert finding(verify("--faults read-only", "retry(EVENTS)")) == ("inconclusive", "late-insert")

@@ -7,9 +7,9 @@ import pyarrow.parquet as pq
 import pytest
 
 from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.verify.backends.model.contents import read_tables
+from clickhouse_sim.verify.backends.model.expectations import Stated, check_options, check_stated
 from clickhouse_sim.verify.options import BadOptions, Options
-from clickhouse_sim.verify.tables.contents import read_tables
-from clickhouse_sim.verify.tables.expectations import Stated, check_options, check_stated
 
 SCHEMA = """
 CREATE TABLE events (id UInt64, name String DEFAULT 'none', price Decimal(9, 2), at DateTime MATERIALIZED now())

@@ -2,7 +2,7 @@
 
 import pytest
 
-from clickhouse_sim.verify.run.history import History
+from clickhouse_sim.verify.history.statements import History
 
 FIRST = ["DROP TABLE tmp_0c2e9f11", "DROP TABLE load_202601010000", "DELETE FROM t WHERE id IN (1, 2) AND s = 'a'"]
 SECOND = ["DROP TABLE tmp_abcdefab", "DROP TABLE load_202601010000", "DELETE FROM t WHERE id IN (1, 2) AND s = 'a'"]

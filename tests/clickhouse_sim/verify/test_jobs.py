@@ -9,9 +9,9 @@ import pytest
 from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
-from clickhouse_sim.verify import notes
+from clickhouse_sim.verify import verification
+from clickhouse_sim.verify.backends.model import contents
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.tables import contents
 from clickhouse_sim.verify.verification import runs
 from replica.async_insert.queue import AsyncInserts
 from tests.clickhouse_sim.verify.programs import PASSED, PRELUDE, TABLE, finding
@@ -38,7 +38,7 @@ def summary(result):
         result.exit_code,
         *found,
         report["notes"],
-        set(report["assumed"]) - {notes.NO_SHARING},
+        set(report["assumed"]) - {verification.NO_SHARING},
         sorted(report["untested"]),
     )
 
@@ -75,7 +75,7 @@ def test_unfinished_runs_count_in_a_part_but_not_in_a_whole_that_survived_a_faul
 def test_only_all_parts_of_one_verification_are_merged(verify, tmp_path):
     first, second = (verify(f"--faults lost-request --position 1 --split {n}/2", SAFE).stdout for n in (1, 2))
     other = verify("--faults lost-response --position 1 --split 2/2", SAFE).stdout
-    assert notes.OTHER_PARTS in json.loads(first)["untested"]
+    assert any("other-part" in phrase for phrase in json.loads(second)["untested"])
     assert finding(merge(tmp_path, first, second)) == PASSED
     for texts, message in (
         ([second], "Part 1 of 2 is missing"),
@@ -123,7 +123,7 @@ def test_a_file_that_comes_and_goes_in_the_working_directory_ends_the_jobs(verif
     program = "while insert(EVENTS): open('resume', 'w').close(); os.remove('resume')"
     report = json.loads(verify("--faults lost-request,read-only --jobs 2", program).stdout)
     assert ["work changed" in note for note in report["notes"]] == [True]
-    assert notes.NO_SHARING not in report["assumed"]
+    assert verification.NO_SHARING not in report["assumed"]
 
 
 @pytest.mark.slow
@@ -136,7 +136,7 @@ sys.exit(bool(insert(EVENTS)))
 """
     result = verify("--faults lost-request --restart --jobs 2", program)
     assert (finding(result), len((tmp_path / "starts").read_text())) == (PASSED, starts)
-    assert notes.NO_SHARING in json.loads(result.stdout)["assumed"]
+    assert verification.NO_SHARING in json.loads(result.stdout)["assumed"]
 
 
 def test_an_abandoned_verification_kills_the_programs_of_its_jobs(tmp_path):
@@ -190,4 +190,4 @@ def test_only_a_sequential_program_skips_the_wait_for_a_flush(verify, monkeypatc
     ],
 )
 def test_the_hint_appears_when_jobs_would_help(options, seconds, cpu_seconds, is_shown):
-    assert ("--jobs" in notes.jobs_hint(Options(("x",), **options), 40, seconds, cpu_seconds)) is is_shown
+    assert ("--jobs" in verification.jobs_hint(Options(("x",), **options), 40, seconds, cpu_seconds)) is is_shown

@@ -12,6 +12,7 @@ from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.usefixtures("no_clock_tick")
 
+VERIFY = ROOT / "clickhouse_sim/verify"
 ROWS = [(n, f"n{n}") for n in (1, 2, 3, 4)]
 ALL = "values('events', (1, 2, 3, 4))"
 TOKEN = "insert_deduplication_token"
@@ -520,6 +521,8 @@ def kinds_in(paths):
 
 def test_every_cause_of_wrong_rows_has_a_case():
     """Those that need shards have their case and remedy in test_shards.py."""
-    kinds = kinds_in((ROOT / "clickhouse_sim/verify/judging").glob("*causes.py"))
+    kinds = kinds_in(
+        [*(VERIFY / "explain").glob("*.py"), VERIFY / "oracle/dropped_inserts.py", VERIFY / "oracle/shards.py"]
+    ) - {"gave-up"}
     with_shards = kinds & kinds_in([ROOT / "tests/clickhouse_sim/verify/test_shards.py"])
     assert kinds == {each.kind for each in CASES} | with_shards

@@ -9,10 +9,10 @@ import pytest
 
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.testing import ThrowawayCluster
+from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.run import daemon
-from clickhouse_sim.verify.run.attempts import Attempt
-from clickhouse_sim.verify.run.history import Statement
 from replica.api.commands import InsertOptions
 
 FAULT = {"error": "a closed connection", "fault": "lost-response"}

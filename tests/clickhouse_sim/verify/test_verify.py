@@ -15,7 +15,7 @@ import pytest
 from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
-from clickhouse_sim.verify.run import observation
+from clickhouse_sim.verify.backends.model import backend
 from tests.clickhouse_sim.verify.programs import EXAMPLES, NATIVE, PASSED, TABLE, events, finding
 
 pytestmark = pytest.mark.slow
@@ -242,7 +242,7 @@ def test_an_overridden_insert_deduplicate_is_named(verify, setting):
 
 
 def test_tables_that_could_not_be_read_are_not_called_empty(verify, monkeypatch):
-    monkeypatch.setattr(observation, "_SETTLE_SECONDS", 0.1)
+    monkeypatch.setattr(backend, "_SETTLE_SECONDS", 0.1)
     program = "retry(EVENTS); sql('SYSTEM STOP MERGES events'); sql('ALTER TABLE events DELETE WHERE id = 1')"
     lines = verify("--faults read-only --format pretty", program).stdout.splitlines()
     assert lines[0].endswith("Without faults: 3 statements, 1 insert.")

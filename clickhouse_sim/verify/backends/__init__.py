@@ -1,0 +1,43 @@
+"""What a verification needs from the servers that the program runs against."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from clickhouse_sim.faults.catalog import Fault
+from clickhouse_sim.verify.history.observation import Exit, Observation
+from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.statements import History
+from clickhouse_sim.verify.history.tables import Stated
+from clickhouse_sim.verify.plan.places import Places
+
+
+class Backend(Protocol):
+    """Serves one run at a time: `reset`, the setup, `start`, the program, and `finish`. Any may raise BadOptions."""
+
+    def version(self) -> str:
+        """Return the release whose defaults apply, such as `25.8`."""
+
+    def environment(self) -> dict[str, str]:
+        """Return the variables from which the program takes its addresses."""
+
+    def reset(self, conditions: Conditions, places: Places | None, on_fault: Callable[[Fault], None]) -> History:
+        """Leave only the schema, and return the history that the run will fill.
+
+        `on_fault` is called from another thread before each fault takes effect.
+        """
+
+    def start(self) -> None:
+        """Begin to record statements and to fire the faults of the schedule. A cell that cannot fire gets no hit."""
+
+    def catch_up(self) -> None:
+        """Let all replicas execute what they lack."""
+
+    def holds(self, sql: str) -> bool:
+        """Return True if the query of `--until` is true on any replica. It is not recorded."""
+
+    def finish(self, exit: Exit, first: Stated | None) -> Observation:
+        """End the faults, let the replicas settle and read the tables. `first` is from the first run."""
+
+    def close(self) -> None: ...

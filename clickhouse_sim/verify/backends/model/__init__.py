@@ -1,0 +1,1 @@
+"""The backend that runs the program against a throwaway cluster in this process."""

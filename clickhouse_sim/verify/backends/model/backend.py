@@ -1,0 +1,188 @@
+"""The backend itself: a throwaway cluster that is reset for each run."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
+from numbers import Number
+
+from clickhouse_sim.access.redaction import redacted
+from clickhouse_sim.faults.catalog import Fault
+from clickhouse_sim.sql.select import Query
+from clickhouse_sim.sql.statements import parse_statements
+from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.verify.backends.model.contents import Unused, read_tables
+from clickhouse_sim.verify.backends.model.expectations import as_usage_error, check_options, check_stated
+from clickhouse_sim.verify.backends.model.recording import RecordingServer, load_dictionaries, observed
+from clickhouse_sim.verify.backends.model.trial import Trial
+from clickhouse_sim.verify.history.observation import Exit, Observation
+from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.statements import History
+from clickhouse_sim.verify.history.tables import Stated, Tables
+from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.plan.places import Places
+from replica.api import errors
+from replica.metadata.releases import CURRENT
+
+_SETTLE_SECONDS = 60.0
+_NOT_READY = (
+    errors.UnknownTable,
+    errors.UnknownDatabase,
+    errors.TableIsDropped,
+    errors.TableIsReadOnly,
+    errors.TableIsBeingRestarted,
+    errors.ReplicaIsNotInQuorum,
+    errors.NetworkError,
+    errors.KeeperException,
+    errors.Aborted,
+)
+
+
+class ModelBackend:
+    """See `Backend`. `schema` is the text of `options.schema`. Raises BadOptions, and ClusterError."""
+
+    def __init__(self, options: Options, schema: str) -> None:
+        check_options(options)
+        if options.until:
+            _check_until(options.until)
+        self._options = options
+        self._schema = None if options.schema is None else schema
+        self._unused: Unused = {}
+        self._stack = ExitStack()
+        self._cluster = self._stack.enter_context(
+            ThrowawayCluster(
+                options.replicas,
+                shards=options.shards or 1,
+                config=options.clickhouse_config,
+                port=options.port,
+                native_port=options.native_port,
+                clickhouse_version=options.clickhouse_version,
+                clusters=options.clusters,
+                macros=options.macros,
+            )
+        )
+
+    def close(self) -> None:
+        self._stack.close()
+
+    def version(self) -> str:
+        if self._options.clickhouse_version != CURRENT:
+            return self._options.clickhouse_version
+        return ".".join(self._cluster.sql("SELECT version()")[0][0].split(".")[:2])
+
+    def environment(self) -> dict[str, str]:
+        cluster = self._cluster
+        no_proxy = ",".join(filter(None, (os.environ.get("no_proxy") or os.environ.get("NO_PROXY"), cluster.host)))
+        shards = (",".join(cluster.urls[name] for name in shard.replicas) for shard in cluster.topology.shards)
+        return {
+            "CLICKHOUSE_URL": cluster.url,
+            "CLICKHOUSE_HOST": cluster.host,
+            "CLICKHOUSE_PORT": str(cluster.port),
+            "CLICKHOUSE_URLS": ",".join(cluster.urls.values()),
+            "CLICKHOUSE_SHARD_URLS": ";".join(shards),
+            "CLICKHOUSE_NATIVE_PORT": str(cluster.native_port),
+            "CLICKHOUSE_NATIVE_PORTS": ",".join(map(str, cluster.native_ports.values())),
+            "no_proxy": no_proxy,
+            "NO_PROXY": no_proxy,
+        }
+
+    def reset(self, conditions: Conditions, places: Places | None, on_fault: Callable[[Fault], None]) -> History:
+        self._trial = Trial(self._options, conditions, places, on_fault)
+        try:
+            self._cluster.reset(partial(RecordingServer, self._trial), schema=self._schema)
+        except errors.ClickHouseError as error:
+            raise BadOptions(f"Cannot apply {self._options.schema}: {error.message} ({error.name})") from None
+        return self._trial.history
+
+    def start(self) -> None:
+        """The program finds the rows of the schema and the setup on every replica."""
+        cluster, trial = self._cluster, self._trial
+        if self._options.schema or self._options.setup:
+            with as_usage_error("The replicas do not finish --schema and --setup"):
+                cluster.wait_until_synced(_SETTLE_SECONDS)
+        cluster.call(load_dictionaries(trial, cluster.replicas), _SETTLE_SECONDS)
+        cluster.failed_inserts.clear()
+        cluster.has_abandoned_insert = False
+        cluster.call(trial.start(cluster.replicas))
+        cluster.observer = partial(observed, cluster, trial)
+
+    def catch_up(self) -> None:
+        self._cluster.call(self._trial.lag.catch_up())
+
+    def holds(self, sql: str) -> bool:
+        return any(_holds_on(self._cluster, replica, sql) for replica in list(self._cluster.replicas.running))
+
+    def finish(self, exit: Exit, first: Stated | None) -> Observation:
+        cluster, trial = self._cluster, self._trial
+        tables, stated, problem, is_late, settled_at = Tables({}, {}), Stated(), "", False, 0.0
+        try:
+            writes = cluster.call(self._settle(), _SETTLE_SECONDS)
+            settled_at = time.time()
+            tables = read_tables(cluster, self._unused)
+            if first or exit.status == 0:
+                stated = check_stated(cluster, self._options, tables, first)
+            is_late = self._writes() > writes
+        except errors.ClickHouseError as error:
+            problem = f"{error.message} ({error.name})"
+        return Observation(
+            trial.conditions,
+            cluster.topology,
+            trial.history,
+            exit,
+            tables,
+            stated,
+            failed_inserts=tuple(cluster.failed_inserts),
+            problem=problem,
+            has_late_inserts=is_late,
+            has_abandoned_insert=cluster.has_abandoned_insert,
+            unsent=cluster.call(self._unsent()),
+            settled_at=settled_at,
+            refreshable_views=trial.refreshable_views,
+            sharding_keys=trial.placement.keys,
+        )
+
+    async def _settle(self) -> int:
+        """Return the number of writing statements that the tables are known to reflect."""
+        await self._trial.end()
+        while self._cluster.running_queries:  # those that the program abandoned
+            await asyncio.sleep(0.005)
+        writes, replicas = self._writes(), self._cluster.replicas
+        await replicas.flush()
+        await replicas.heal()
+        await replicas.drain()
+        return writes
+
+    async def _unsent(self) -> str:
+        return next(self._trial.lag.sends.unsent(), "")
+
+    def _writes(self) -> int:
+        return sum(not statement.is_read for statement in self._trial.history.statements)
+
+
+def _check_until(sql: str) -> None:
+    try:
+        steps = parse_statements(sql)
+    except errors.ClickHouseError as error:
+        raise _invalid(error) from None
+    if len(steps) != 1 or not isinstance(steps[0], Query):
+        raise BadOptions("--until needs one SELECT query, such as SELECT uniqExact(id) >= 100 FROM events")
+
+
+def _holds_on(cluster: ThrowawayCluster, replica: str, sql: str) -> bool:
+    try:
+        values = [value for row in cluster.sql(sql, replica) for value in row]
+    except errors.ClickHouseError as error:
+        if error.code in (passing.code for passing in _NOT_READY):
+            return False
+        raise _invalid(error) from None
+    if not all(value is None or isinstance(value, Number) for value in values):
+        raise BadOptions("--until must return a condition, such as SELECT uniqExact(id) >= 100 FROM events")
+    return bool(values) and all(values)
+
+
+def _invalid(error: errors.ClickHouseError) -> BadOptions:
+    return BadOptions(f"Cannot run the query of --until: {redacted(error.message)} ({error.name})")

@@ -1,0 +1,224 @@
+"""Read every table on every replica, in a form that can be compared between runs."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+
+import pyarrow as pa
+
+from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.query.result import QueryResult
+from clickhouse_sim.sql.query.sources import ClusterSource, GivenSource, Source, Storage
+from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.verify.backends.model.column_roles import column_roles, mentions
+from clickhouse_sim.verify.backends.model.shards import (
+    Gathered,
+    Groups,
+    one_of_each,
+    partial_reader,
+    repeating_reader,
+    replica_groups,
+    scattering_writer,
+)
+from clickhouse_sim.verify.history.tables import Contents, Roles, Rows, Tables
+from replica.api.commands import QUEUE_ENGINES, CreateSpecialTable
+from replica.protocol.quoting import backquote
+from replica.schema import TableSchema
+from replica.schema.virtual_columns import with_part
+from replica.state.replicated import TableState
+
+_INNER = ".inner_id."
+_FRACTION = re.compile(r"\d+\.\d{7,}")
+
+
+Unused = dict[tuple[str, ...], tuple[Contents, dict[str, str]]]
+"""The contents and partition columns of tables that no request has needed, by their UUIDs on all servers."""
+
+
+def read_tables(cluster: ThrowawayCluster, unused: Unused | None = None) -> Tables:
+    """A table that is still as the stored schema left it is read only once for each `unused`."""
+    unused, deferred = {} if unused is None else unused, _deferred(cluster)
+    known = {name: unused[uuids] for name, uuids in deferred.items() if uuids in unused}
+    names: dict[TableName, str] = {}
+    contents: dict[str, Contents] = {}
+    views: dict[str, str] = {}
+    distributed: set[str] = set()
+    partition_columns: dict[str, dict[str, str]] = {}
+    held: dict[str, dict[str, _Held]] = defaultdict(dict)
+    targets: dict[str, str] = {}
+    reader, without_effect, keeper_maps = _Reader(), set[str](), set[str]()
+    for replica in cluster.urls:
+        source = ClusterSource(cluster.servers(replica))
+        without_effect.update(_entities(source))
+        for name, shown, engine, partition_key in _tables(source):
+            if engine in QUEUE_ENGINES:
+                without_effect.add(f"{engine} table {shown}")
+                continue
+            if engine == "KeeperMap":
+                keeper_maps.add(shown)
+                continue
+            if engine == "Distributed":
+                distributed.add(shown)
+                if found := cluster.replicas.host(replica).server.views.distributed.get((name.database, name.table)):
+                    targets[shown] = ".".join(found.target)
+                continue
+            views[str(name)] = names[name] = shown
+            if name in known:
+                contents[shown], partition_columns[shown] = known[name]
+                continue
+            storage = source.describe(name)
+            schema, roles, unmerged = storage.schema.stored, Roles(), None
+            if final := engine.removeprefix("Replicated") not in ("MergeTree", "Memory", "Join", "Set"):
+                stored = cluster.replicas.host(replica).server.table(name.database, name.table)
+                roles = column_roles(stored.state.definition, schema)
+                unmerged = Contents(schema.names, {}, roles)
+            table = contents.setdefault(shown, Contents(schema.names, {}, roles, unmerged))
+            partition_columns[shown] = {
+                c.name: c.default or "" for c in schema.columns if mentions(partition_key, c.name)
+            }
+            copy = replica if engine.startswith("Replicated") else ""
+            rows, total = reader.rows(source, name, storage, roles, final=final), table.copies.get(copy, Counter())
+            is_keyed = engine in ("Join", "Set") and _keeps_one_row(cluster, replica, name)
+            table.copies[copy] = total | rows if is_keyed else total + rows
+            before_merges = reader.rows(source, name, storage, roles, final=False) if table.unmerged else rows
+            if table.unmerged:
+                table.unmerged.copies.setdefault(copy, Counter()).update(before_merges)
+            if not is_keyed:
+                held[shown][replica] = _Held(name, storage, rows, before_merges)
+    for shown, copies in held.items():
+        contents[shown] = _whole(cluster, contents[shown], copies)
+    for name in deferred.keys() & names.keys():
+        unused[deferred[name]] = contents[names[name]], partition_columns[names[name]]
+    for shown, target in targets.items():
+        for _ in targets:  # it may name another Distributed table
+            target = targets.get(target, target)
+        views[shown] = views.get(target, target)
+    others = (tuple(sorted(each)) for each in (without_effect, keeper_maps))
+    return Tables(contents, views, tuple(sorted(distributed)), partition_columns, *others)
+
+
+def _deferred(cluster: ThrowawayCluster) -> dict[TableName, tuple[str, ...]]:
+    """Return the UUIDs of each table that all servers have and none has started."""
+    uuids: dict[TableName, list[str]] = defaultdict(list)
+    for replica in cluster.urls:
+        for table in cluster.replicas.host(replica).server.stored_tables():
+            if isinstance(table, TableState) and table.environment.startup.defers(table.znodes.table.root):
+                uuids[TableName(table.database, table.name)].append(table.uuid)
+    return {name: tuple(each) for name, each in uuids.items() if len(each) == len(cluster.urls)}
+
+
+@dataclass(frozen=True, slots=True)
+class _Held:
+    """A table on one server."""
+
+    name: TableName
+    storage: Storage
+    rows: Rows
+    unmerged: Rows
+
+
+def _whole(cluster: ThrowawayCluster, table: Contents, held: Mapping[str, _Held]) -> Contents:
+    """Add up the shards of a table. Merges combine rows only within a shard, but queries add up totals."""
+    first = next(iter(held.values()))
+    names = {each.name for each in held.values()}  # the inner table of a view can have a name on each server
+    found = [replica_groups(cluster, name, [r for r, each in held.items() if each.name == name]) for name in names]
+    groups: Groups = sorted(group for each in found for group in each)
+    if "" not in table.copies:
+        table = replace(table, read_twice_by=repeating_reader(cluster, first.name, groups))
+    else:
+        table = replace(table, read_in_part_by=partial_reader(cluster, first.name, groups))
+    if table.unmerged and not table.roles.sums:
+        order_by = first.storage.clauses["order_by"]
+        table = replace(table, scattered_by=scattering_writer(cluster, first.name, table.columns, order_by))
+    if len(cluster.topology.shards) == 1 and ("" not in table.copies or len(groups) == len(held)):
+        return table
+    is_copied = len(groups) < len(held) or "" not in table.copies
+    parts = {replica: one_of_each(groups, replica) for replica in (held if is_copied else [""])}
+    rows = {replica: sum((held[each].rows for each in servers), Rows()) for replica, servers in parts.items()}
+    if not table.unmerged:
+        return replace(table, copies=rows)
+    unmerged = {r: sum((held[each].unmerged for each in servers), Rows()) for r, servers in parts.items()}
+    whole = replace(table, copies=rows, unmerged=replace(table.unmerged, copies=unmerged))
+
+    def merged(replica: str) -> Rows:
+        source = Gathered([ClusterSource(cluster.servers(each)) for each in parts[replica]])
+        return read_rows(source, first.name, first.storage.schema.stored, table.roles, final=True)
+
+    if len(names) > 1 or sum(bool(held[group[0]].unmerged) for group in groups) < 2:
+        return whole
+    if table.roles.sums:
+        own = next(iter(parts))
+        usual = merged(own)
+        return replace(whole, copies={r: usual if rows[r] == rows[own] else merged(r) for r in parts})
+    if "Replacing" in first.storage.clauses["engine"]:
+        return replace(whole, split=max(0, whole.rows.total() - merged(next(iter(parts))).total()))
+    return whole
+
+
+def _keeps_one_row(cluster: ThrowawayCluster, replica: str, name: TableName) -> bool:
+    """Return True if a key has one row however often it is inserted, so that a copy elsewhere is no duplicate."""
+    definition = cluster.replicas.host(replica).server.views.definition((name.database, name.table))
+    return isinstance(definition, CreateSpecialTable) and definition.arguments["keeps"] != "all"
+
+
+class _Reader:
+    """Queries are a large share of a run's time, so a replica that stores the same rows as another needs none."""
+
+    def __init__(self) -> None:
+        self._known: dict[tuple[TableName, bool], tuple[Storage, pa.Table, Rows]] = {}
+
+    def rows(self, source: Source, name: TableName, storage: Storage, roles: Roles, *, final: bool) -> Rows:
+        schema = storage.schema.stored
+        stored = source.scan(name, with_part(schema) if final else schema, (), None)
+        if not stored.num_rows:
+            return Counter()
+        # SELECT cannot read all of a Join or Set table, and jobs would wait for each other's table in the mirror.
+        if not final:
+            source = GivenSource({name: (stored, schema)})
+        known = self._known.get((name, final))
+        if not (known and known[0] == storage and known[1].equals(stored)):
+            known = self._known[name, final] = storage, stored, read_rows(source, name, schema, roles, final=final)
+        return known[2]
+
+
+def _entities(source: ClusterSource) -> list[str]:
+    with source.servers.connect(source.servers.local()) as server:
+        rows = server.scan("system", "declarations", ["kind", "name"]).to_pylist()
+    return [f"{r['kind'].lower()} {r['name']}" for r in rows if r["kind"] != "FUNCTION" and r["name"] != "default"]
+
+
+def _tables(source: ClusterSource) -> Iterator[tuple[TableName, str, str, str]]:
+    with source.servers.connect(source.servers.local()) as server:
+        tables = server.scan("system", "tables", ["database", "name", "engine", "uuid", "partition_key"]).to_pylist()
+    owners = {f"{_INNER}{each['uuid']}": each["name"] for each in tables}
+    for each in tables:
+        if each["engine"].endswith(
+            ("MergeTree", "Memory", "Distributed", "Join", "Set", "KeeperMap", *QUEUE_ENGINES)
+        ):
+            shown = f"{each['database']}.{owners.get(each['name'], each['name'])}"
+            yield TableName(each["database"], each["name"]), shown, each["engine"], each["partition_key"]
+
+
+def select_values(name: TableName, schema: TableSchema) -> str:
+    """Return a query for the schema's columns, with the result of each aggregate state."""
+    values = (
+        f"finalizeAggregation({backquote(each.name)})"
+        if each.type.text.startswith("Aggregate")
+        else backquote(each.name)
+        for each in schema.columns
+    )
+    return f"SELECT {', '.join(values)} FROM {backquote(name.database)}.{backquote(name.table)}"
+
+
+def read_rows(source: Source, name: TableName, schema: TableSchema, roles: Roles, *, final: bool) -> Rows:
+    """Read the schema's columns as TabSeparated text. `final` also reaches the tables behind a view."""
+    result = QueryResult(select_values(name, schema), Context(settings={"final": "1"} if final else {}), source)
+    data = b"".join(output.data for output in result.formatted("TSV"))
+    text = data.decode(errors="backslashreplace")
+    if roles.sums:  # the last digits of a floating-point sum depend on the order of merges
+        text = _FRACTION.sub(lambda number: f"{float(number[0]):.12g}", text)
+    return Counter(tuple(line.split("\t")) for line in text.split("\n")[:-1])

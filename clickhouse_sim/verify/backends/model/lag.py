@@ -1,0 +1,337 @@
+"""Keep replicas behind until the program waits for them. Everything here runs on the cluster's event loop.
+
+A replica that lacks a write does not execute its queue of that table, as if it were slow. This is a schedule that
+ClickHouse allows: nothing bounds replication lag, or the time until a mutation starts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+
+from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.verify.backends.model.ddl_tasks import DdlTasks
+from clickhouse_sim.verify.backends.model.sends import Sends
+from clickhouse_sim.verify.history.schedule import Outage, Staleness
+from clickhouse_sim.verify.history.statements import Statement
+from coordinator.api import CoordinationError
+from replica.api.commands import Action, AlterTable, Mutate, OptimizeTable, SyncMode, SyncReplica
+from replica.api.errors import ClickHouseError, TableIsReadOnly
+from replica.mutations.loading import load_mutations
+from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType, LogEntry
+from replica.replication.sync import LIGHTWEIGHT_TYPES
+from replica.state.replicated import TableState
+from replica.state.stored_table import StoredTable
+
+_CATCH_UP_SECONDS = 30.0
+_POLL_SECONDS = 0.002
+_DDL_SECONDS = 10.0
+_MOST_WRITES = 200  # a table that waits executes no merges, and must not reach parts_to_delay_insert
+_RANGE_TYPES = (EntryType.DROP_RANGE, EntryType.DROP_PART, EntryType.REPLACE_RANGE)
+_STOP_REPLICATION = (Action.FETCHES, Action.REPLICATION_QUEUES, Action.PULLING_REPLICATION_LOG)
+
+Copy = tuple[str, str]
+"""A server, and the `identity` of a table."""
+
+
+@dataclass(slots=True)
+class _Polls:
+    last: Statement
+    patience: Outage
+    rounds: int = 0  # how often replicas have caught up for it since the last write
+
+
+def identity(table: StoredTable) -> str:
+    """Return the ZooKeeper path, which survives RENAME and EXCHANGE, or the name of a non-replicated table."""
+    return table.znodes.table.root if isinstance(table, TableState) else table.full_name
+
+
+class Lag:
+    """Until `begin`, and always with Staleness.NONE, a replica catches up before a statement uses it."""
+
+    def __init__(self, replicas: ReplicaSet, staleness: Staleness, attempts: int, seconds: float) -> None:
+        self._replicas = replicas
+        self._staleness = staleness
+        self._limits = (attempts, seconds)
+        self.is_visible = False
+        self._missing: dict[Copy, list[Statement]] = defaultdict(list)
+        self._subqueries: dict[str, tuple[Statement, dict[str, str]]] = {}  # by the table that is mutated
+        self._unassigned: dict[str, list[Statement]] = {}  # mutations that nothing has waited for, by table
+        self.ddl = DdlTasks(replicas)
+        self.sends = Sends(replicas)
+        self._late_ddl: dict[str, str] = {}  # the last held task of each server
+        self._waiters: list[tuple[object, Copy | None]] = []  # None stands for all copies
+        self._polls: dict[str, _Polls] = {}
+        self._writers: set[Statement] = set()
+        self._changed = asyncio.Event()
+
+    def begin(self) -> None:
+        self.is_visible = self._staleness is not Staleness.NONE
+
+    async def hold_queue(self, copy: Copy) -> None:
+        """Return when the table may execute its queue on that server."""
+        while self._missing.get(copy) and not any(awaited in (None, copy) for _, awaited in self._waiters):
+            await self._changed.wait()
+
+    def holds_entry(self, copy: Copy, entry: LogEntry) -> bool:
+        """A queue is not executed in order, so a statement that waits for one entry says nothing about the others."""
+        return bool(self._missing.get(copy)) and not any(
+            awaited is None
+            or (awaited == copy and (not isinstance(each, Statement) or self._needs(each, copy, entry)))
+            for each, awaited in self._waiters
+        )
+
+    def _needs(self, statement: Statement, copy: Copy, entry: LogEntry) -> bool:
+        """Return True if the statement may be unable to end before the copy has executed the entry."""
+        match statement.last_command:
+            case SyncReplica(mode=mode):
+                return mode is not SyncMode.LIGHTWEIGHT or entry.type in LIGHTWEIGHT_TYPES
+            case OptimizeTable():
+                return entry.type in MERGE_TYPES
+            case Mutate() | AlterTable():
+                return entry.type in (EntryType.MUTATE_PART, EntryType.ALTER_METADATA) or any(
+                    table.mutations.pending_for(part)
+                    for table in self._replicated(copy)
+                    for part in entry.virtual_parts
+                )
+            case _ if statement.attempts:
+                return bool(entry.quorum)
+            case _:  # a partition command
+                own = {table.znodes.name for name in statement.servers for table in self._replicated((name, copy[1]))}
+                return entry.type in _RANGE_TYPES and entry.source_replica in own
+
+    async def hold_mutations(self, table: str) -> None:
+        """Return when the table's mutations may enter its log. Until then, SYNC REPLICA does not wait for them."""
+        while table in self._unassigned:
+            await self._changed.wait()
+
+    # --- what statements do --------------------------------------------------------------------------------------
+
+    async def starting(self, statement: Statement) -> None:
+        """Let replicas catch up if the statement must see fresh data, or repeats one that the program waits on."""
+        if not self.is_visible:
+            await self.catch_up([statement.replica])
+            return
+        polls = self._polls.setdefault(statement.shape, _Polls(statement, Outage(*self._limits)))
+        last, polls.last = polls.last, statement
+        if last.fault or (polls.patience.fails_attempt() and not (last.inspects and polls.patience.failed > 1)):
+            return
+        polls.patience, polls.rounds = Outage(*self._limits), polls.rounds + 1
+        if last.error or (last.is_read and polls.rounds > (self._limits[0] if last.inspects else 1)):
+            await self.catch_up()  # it waits for something other than what it reads
+        elif last.is_read or any(each.deduplicated() for each in last.attempts):
+            servers = {statement.replica, *last.servers}
+            await self.execute_late_ddl(servers)
+            if "distribution_queue" in last.inspects or any(map(self.sends.waiting_for, last.reads)):
+                await self.sends.flush()
+            await asyncio.gather(*map(self._catch_up, self._asked_about(last, servers)))
+
+    def _asked_about(self, poll: Statement, servers: Iterable[str]) -> Iterator[Copy]:
+        """Yield the copies of the tables that a statement reads or names, or all if there are none."""
+        words = set(re.findall(r"\w+", poll.sql))
+        for server in filter(self._replicas.running.__contains__, servers):
+            tables = self._replicas.host(server).server.stored_tables()
+            named = [each for each in tables if each.name in words or each.full_name in poll.reads]
+            for table in named or tables:
+                if poll.inspects == {"distribution_queue"}:
+                    continue
+                if poll.inspects != {"mutations"} or table.mutations.unfinished():
+                    yield server, identity(table)
+
+    async def reading(self, statement: Statement, copy: Copy, name: str, *, reaches_program: bool = True) -> None:
+        """Before the first fault, a copy catches up only if the program would otherwise notice its lag."""
+        statement.reads.add(name)
+        if not self.is_visible and (reaches_program or self._staleness is Staleness.NONE):
+            await self._catch_up(copy)
+        elif missing := [each for each in self._missing.get(copy, ()) if each is not statement]:
+            statement.stale[name] = missing
+            statement.stale_on.setdefault(name, set()).add(copy[0])
+
+    def replicas_of(self, server: str, table: str) -> list[str]:
+        """Return the servers of this one's shard, and any others that have a replica of the table."""
+        shard_of = self._replicas.topology.shard_of
+        return [
+            name
+            for name in self._replicas.names
+            if shard_of(name) == shard_of(server) or self._replicated((name, table))
+        ]
+
+    def check_columns(self, statement: Statement, copy: Copy, name: str) -> None:
+        """Mark an insert into a copy that has not executed an ALTER."""
+        missing = self._missing.get(copy, ())
+        if alters := [each for each in missing if any(isinstance(one, AlterTable) for one in each.commands)]:
+            statement.stale.setdefault(name, alters)
+
+    async def writing(self, statement: Statement, table: str, servers: Iterable[str]) -> None:
+        """Call before a write that these servers will execute in the background."""
+        for copy in [(server, table) for server in servers]:
+            missing = self._missing[copy]
+            if missing and missing[-1] is statement:
+                continue
+            if len(missing) >= _MOST_WRITES or (self._staleness is Staleness.LAST_WRITE and not self.is_visible):
+                await self._catch_up(copy)
+            self._missing[copy].append(statement)
+        self._writers.add(statement)
+
+    async def mutating_by_subquery(self, statement: Statement, table: str, sources: dict[str, str]) -> None:
+        """Call before `writing`. `sources` are the identities of the tables that the subquery reads, by name.
+
+        Each replica evaluates the subquery on its own copies, and the first result that is committed wins.
+        """
+        for each in (table, *(() if self.is_visible else sources.values())):
+            await asyncio.gather(*(self._catch_up((server, each)) for server in self._replicas.names))
+        if self.is_visible:
+            self._subqueries[table] = (statement, sources)
+
+    def mutating(self, statement: Statement, table: str) -> None:
+        self._unassigned.setdefault(table, []).append(statement)
+
+    def defer(self, server: str, task: str) -> None:
+        self._late_ddl[server] = task
+
+    async def awaiting(self, statement: Statement, copy: Copy | None) -> None:
+        """Let a copy, or all of them, execute its queue until the statement ends."""
+        if copy is None or isinstance(statement.last_command, Mutate | AlterTable | OptimizeTable):
+            await self._start_mutations(copy[1] if copy else None)
+        self._open(statement, copy)
+
+    async def syncing(self, copy: Copy) -> None:
+        """Call when an OPTIMIZE waits for the copy's whole queue, and not only for its own merges."""
+        await self._catch_up(copy)
+
+    async def ended(self, statement: Statement) -> None:
+        has_written = statement in self._writers or any(each.is_unconfirmed for each in statement.attempts)
+        if has_written and not statement.refusal:
+            for polls in self._polls.values():  # a program that makes progress is not waiting
+                polls.patience.failed = polls.rounds = 0
+        if not statement.error:
+            awaited = {copy for waiter, copy in self._waiters if waiter is statement and copy}
+            await asyncio.gather(*(self._finish_wait(statement, each) for each in sorted(awaited)))
+        self._waiters = [each for each in self._waiters if each[0] is not statement]
+
+    async def _finish_wait(self, statement: Statement, copy: Copy) -> None:
+        """The copy has the statement's own effect, and all others unless its queue has entries that were held."""
+        if all(
+            self._needs(statement, copy, each.entry)
+            or (each.entry.type in INSERT_TYPES and each.entry.source_replica == table.znodes.name)
+            for table in self._replicated(copy)
+            for each in table.queue
+        ):
+            await self._catch_up(copy, starts_mutations=False)
+        elif rest := [each for each in self._missing[copy] if each is not statement]:
+            self._missing[copy] = rest
+
+    # --- catching up ---------------------------------------------------------------------------------------------
+
+    async def catch_up(self, servers: Iterable[str] | None = None) -> None:
+        """Wait until these servers, or all, have executed everything so far. Later writes are held again."""
+        names = list(self._replicas.names if servers is None else servers)
+        await self.execute_late_ddl(names)
+        await self.sends.flush()
+        await asyncio.gather(*(self._catch_up(copy) for copy in list(self._missing) if copy[0] in names))
+
+    async def end(self) -> None:
+        await self.execute_late_ddl(self._replicas.names)
+        await self._start_mutations(None)
+        self._open(self, None)
+        await self.sends.flush()
+        self.sends.released.set()
+
+    async def execute_late_ddl(self, servers: Iterable[str]) -> None:
+        """Release the held tasks of the DDL queue. One that takes long is taken to wait for replication."""
+        for server in servers:
+            if (task := self._late_ddl.pop(server, "")) and not await self.ddl.execute(server, task, _DDL_SECONDS):
+                await self._start_mutations(None)
+                with self._opened(None):
+                    await self.ddl.execute(server, task, _CATCH_UP_SECONDS)
+
+    async def _start_mutations(self, table: str | None) -> None:
+        self._unassigned = {name: each for name, each in self._unassigned.items() if table not in (None, name)}
+        self._notify()
+        for mutated in [each for each in self._subqueries if table in (None, each)]:
+            if found := self._subqueries.pop(mutated, None):
+                await self._evaluate_subquery(mutated, *found)
+
+    async def _evaluate_subquery(self, table: str, statement: Statement, sources: dict[str, str]) -> None:
+        """Execute the mutation first where its sources lack earlier writes, or else after all later ones."""
+
+        def lacks(server: str) -> dict[str, list[Statement]]:
+            missing = {name: self._missing[server, each] for name, each in sources.items()}
+            earlier = {
+                name: [each for each in found if each.number < statement.number] for name, found in missing.items()
+            }
+            return {name: found for name, found in earlier.items() if found}
+
+        servers = [each for each in self._replicas.names if statement in self._missing[each, table]]
+        if server := max(servers, key=lambda each: len(lacks(each)), default=None):
+            statement.stale.update(stale := lacks(server))
+            for source in () if stale else sources.values():
+                await self._catch_up((server, source))
+            await self._catch_up((server, table))
+
+    async def _catch_up(self, copy: Copy, *, starts_mutations: bool = True) -> None:
+        held = [] if starts_mutations else self._unassigned.get(copy[1], [])
+        if not (writes := [each for each in self._missing.get(copy, ()) if each not in held]):
+            return
+        if starts_mutations:
+            await self._start_mutations(copy[1])
+        with self._opened(copy), suppress(TimeoutError, ClickHouseError):
+            async with asyncio.timeout(_CATCH_UP_SECONDS):
+                await self._replicas.heal()
+                host = self._replicas.host(copy[0])
+                for table in host.server.stored_tables():
+                    if identity(table) == copy[1]:
+                        await host.call(_execute_pending(table, with_mutations=not held))
+            self._missing[copy] = [each for each in self._missing[copy] if each not in writes]
+
+    @contextmanager
+    def _opened(self, copy: Copy | None) -> Iterator[None]:
+        self._open(waiter := object(), copy)
+        try:
+            yield
+        finally:
+            self._waiters.remove((waiter, copy))
+
+    def _open(self, waiter: object, copy: Copy | None) -> None:
+        self._waiters.append((waiter, copy))
+        self._notify()
+        for each in [copy] if copy else self._missing:
+            for table in self._replicated(each):
+                table.queue_changed.set()
+
+    def _replicated(self, copy: Copy) -> list[TableState]:
+        host = self._replicas.running.get(copy[0])
+        tables = host.server.stored_tables() if host else ()
+        return [each for each in tables if isinstance(each, TableState) and identity(each) == copy[1]]
+
+    def _notify(self) -> None:
+        changed, self._changed = self._changed, asyncio.Event()
+        changed.set()
+
+
+async def _execute_pending(table: StoredTable, *, with_mutations: bool) -> None:
+    """Wait for the log and the mutations, except for what fails or what the program has stopped."""
+    names: list[str] = []
+    stopped = table.blockers.is_stopped
+    if isinstance(table, TableState):
+        while not any(map(stopped, _STOP_REPLICATION)):
+            with suppress(TableIsReadOnly, CoordinationError):  # until it has a new session
+                await table.puller().pull()
+                await load_mutations(table, table.writable_session())
+                break
+            await asyncio.sleep(_POLL_SECONDS)
+        else:
+            return
+        skipped = MERGE_TYPES if stopped(Action.MERGES) or stopped(Action.TTL_MERGES) else {EntryType.MUTATE_PART}
+        names = [each.znode_name for each in table.queue if each.entry.type not in skipped]
+    mutations = table.mutations.unfinished() if with_mutations and not stopped(Action.MERGES) else []
+    while (isinstance(table, TableState) and any(name in table.queue for name in names)) or any(
+        each in mutations for each in table.mutations.unfinished()
+    ):
+        if any(map(table.failure_of, mutations)):
+            return
+        await asyncio.sleep(_POLL_SECONDS)

@@ -1,0 +1,291 @@
+"""One run of the program: record its history, and pass each event to the run's lag and faults.
+
+The methods run on the cluster's event loop; `recording` calls them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+import numpy as np
+import pyarrow as pa
+
+from clickhouse_sim.faults.catalog import Fault, Kind
+from clickhouse_sim.sql.statements import Parsed
+from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.verify.backends.model.balancer import move_on
+from clickhouse_sim.verify.backends.model.effects import REPLICATION_TABLES, effects_of, tables_named
+from clickhouse_sim.verify.backends.model.firing import Faults
+from clickhouse_sim.verify.backends.model.lag import Copy, Lag, identity
+from clickhouse_sim.verify.backends.model.placement import Placement
+from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.schedule import Conditions, Staleness
+from clickhouse_sim.verify.history.statements import History, Statement, error_name, is_detach
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.plan.places import Places
+from clickhouse_sim.verify.report import COORDINATOR, PROGRAM
+from replica.api.commands import (
+    Command,
+    DeduplicateInsert,
+    DeduplicateInsertSelect,
+    FlushDistributed,
+    InsertOptions,
+    Mutate,
+    Question,
+    ReloadDictionaries,
+    SwitchDistributedSends,
+    SyncReplica,
+)
+from replica.api.errors import ClickHouseError
+from replica.api.fault_points import ConnectionDropped, Point
+from replica.protocol.plurals import counted
+from replica.quorum.size import quorum_size
+from replica.runtime.fault_points import Sharding
+from replica.state.replicated import TableState
+
+_BLOCKED_SECONDS = 10.0  # a statement that runs so long is taken to wait for replication
+_COORDINATOR_STEPS = {Point.BLOCK_NUMBER_ALLOCATED: "allocate a block number", Point.AFTER_COMMIT: "commit a part"}
+
+
+class Trial:
+    """It records nothing before `start`, which creates `lag` and `faults`."""
+
+    def __init__(
+        self, options: Options, conditions: Conditions, places: Places | None, on_fault: Callable[[Fault], None]
+    ) -> None:
+        self._options = options
+        self._places = places
+        self._on_fault = on_fault
+        self.conditions = conditions
+        self._has_lag = any(injection.is_lag for injection in conditions.schedule)
+        self.history = History(conditions.vocabulary)
+        self.is_recording = False
+        self.refreshable_views: list[str] = []
+        self.dictionaries: dict[str, list[tuple[str, str]]] = {}  # by server, when the program started
+        self.forwarded: dict[int, tuple[Sequence[Attempt], bool]] = {}  # by the id of a block on its way to a shard
+        self.placement = Placement(conditions.usual_keys)
+        self._last_points: dict[tuple[Attempt, str], Point] = {}  # on each server
+        self._watches: dict[Statement, asyncio.Task[None]] = {}
+
+    async def start(self, replicas: ReplicaSet) -> None:
+        self._replicas = replicas
+        options = self._options
+        self.lag = Lag(replicas, self.conditions.staleness, options.outage_attempts, options.outage_seconds)
+        self.faults = Faults(options, self.conditions, self.history, replicas, self.lag, self._places, self._on_fault)
+        if self._has_lag:
+            self.lag.begin()
+        replicas.restarts = self.is_recording = True
+
+    async def end(self) -> None:
+        """End the lag, outages and delays."""
+        self.faults.end()
+        await self._replicas.heal()
+        await self.lag.end()
+
+    @property
+    def holds_queues(self) -> bool:
+        return self.is_recording and self.conditions.staleness is not Staleness.NONE
+
+    async def hold(self, point: Point, copy: Copy) -> None:
+        if self.holds_queues:
+            await (self.lag.hold_queue(copy) if point is Point.BEFORE_QUEUE else self.lag.hold_mutations(copy[1]))
+
+    def statement_of(self, attempt: Attempt) -> Statement | None:
+        return self.history.statement_of(attempt) if attempt.statement else None
+
+    # --- statements ----------------------------------------------------------------------------------------------
+
+    async def received(self, replica: str, sql: str) -> Statement:
+        await self.faults.requests.execute_released()
+        statement = self.history.add(replica, sql)
+        self.history.add_step(statement, PROGRAM, replica, statement.text)
+        if self.conditions.routing == "round-robin":
+            move_on(self._replicas, self.conditions.routing)
+        self.faults.received(statement)
+        return statement
+
+    async def starting(self, statement: Statement, parsed: Parsed) -> None:
+        await self.faults.before(statement)
+        if parsed.on_cluster:  # the DDL queue is executed in order
+            await self.lag.execute_late_ddl(self._replicas.names)
+        await self.lag.starting(statement)
+        if parsed.on_cluster:
+            await self.faults.distributing(statement, parsed.context)
+        self._watches[statement] = asyncio.create_task(self._release_if_blocked(statement))
+
+    async def distribute(self, statement: Statement, task: str, hosts: Sequence[str]) -> None:
+        """Let the hosts execute a task of the DDL queue one after the other, the initiator first.
+
+        Any replica of a shard may execute an ALTER or OPTIMIZE for all (DDLWorker.cpp). Under the fault `lag`, one
+        that lags does.
+        """
+        prompt = sorted(hosts, key=lambda each: each != statement.replica)
+        if (
+            statement.kind is Kind.CHANGE
+            and self._has_lag
+            and self.lag.is_visible
+            and statement not in self.faults.late
+        ):
+            prompt.reverse()
+        if statement in self.faults.late:
+            for name in [each for each in prompt if each != statement.replica]:
+                prompt.remove(name)
+                statement.is_distributed_ddl = True
+                statement.servers.add(name)
+                self.lag.defer(name, task)
+        try:
+            for name in prompt:
+                await self.lag.ddl.execute(name, task, _BLOCKED_SECONDS)
+        finally:  # the initiator may have crashed
+            for name in prompt:
+                self.lag.ddl.release(name, task)
+
+    async def heal(self) -> None:
+        await self._replicas.heal()
+
+    async def executing(self, statement: Statement, server: str, command: Command) -> None:
+        if isinstance(command, Question):
+            return
+        statement.last_command = command
+        if isinstance(command, ReloadDictionaries):
+            statement.reloads.add((f"{command.database}.{command.table}" if command.table else "", server))
+        if server == statement.replica or (statement.kind is Kind.CHANGE and not statement.commands):
+            statement.commands.append(command)
+        statement.is_distributed_ddl |= server != statement.replica
+        effects = effects_of(command, self._replicas.host(server).server)
+        statement.uses_keeper |= isinstance(command, SyncReplica) or any(effects.writes.values())
+        if not isinstance(command, FlushDistributed | SwitchDistributedSends):
+            for name in tables_named(command):
+                self.overtaking(statement, name)
+        for name, table in effects.reads.items():
+            for reader in self.lag.replicas_of(server, table) if is_detach(command) else [server]:
+                await self.lag.reading(statement, (reader, table), name, reaches_program=reader == server)
+        for table, is_replicated in effects.writes.items():
+            if effects.subquery_reads:
+                await self.lag.mutating_by_subquery(statement, table, effects.subquery_reads)
+            await self.lag.writing(
+                statement, table, self.lag.replicas_of(server, table) if is_replicated else [server]
+            )
+            if is_replicated and isinstance(command, Mutate):
+                self.lag.mutating(statement, table)
+        if effects.subquery_reads and not self.lag.is_visible:
+            for table, is_replicated in effects.writes.items():  # before the next statement changes the sources
+                for name in self.lag.replicas_of(server, table) if is_replicated else [server]:
+                    await self.lag.awaiting(statement, (name, table))
+        statement.reads.update(effects.subquery_reads)
+        statement.has_subquery |= bool(effects.subquery_reads)
+
+    def overtaking(self, statement: Statement, table: str) -> None:
+        """Mark a statement that uses a table while rows of earlier inserts are queued for it."""
+        writers = (self.history.statement_of(each) for each in self.lag.sends.waiting_for(table))
+        if earlier := [each for each in writers if each is not statement]:
+            statement.stale[table] = statement.unsent[table] = earlier
+
+    async def inspecting(self, statement: Statement, server: str, system_table: str) -> None:
+        statement.inspects |= {system_table} & REPLICATION_TABLES
+        if not self.lag.is_visible:
+            await self.lag.catch_up([server])
+        elif system_table == "parts":
+            for table in self._replicas.host(server).server.stored_tables():
+                await self.lag.reading(statement, (server, identity(table)), table.full_name)
+
+    async def awaiting(self, statement: Statement, awaited: Copy) -> None:
+        """`awaited` has the path of a replica in place of that of its table."""
+        for name, host in self._replicas.running.items():
+            for table in host.server.stored_tables():
+                if isinstance(table, TableState) and table.znodes.root == awaited[1]:
+                    return await self.lag.awaiting(statement, (name, table.znodes.table.root))
+        return await self.lag.awaiting(statement, awaited)
+
+    async def ended(self, statement: Statement, error: ClickHouseError | None) -> None:
+        if watch := self._watches.pop(statement, None):
+            watch.cancel()
+        if error is not None and not statement.error:  # the client of a late request already has its error
+            statement.error = error_name(error)
+            statement.refusal = "" if isinstance(error, ConnectionDropped) or statement.fault else error.message
+        self.faults.ended(statement)
+        await self.lag.ended(statement)
+        statement.ended = time.monotonic()
+        self.history.add_step(statement, statement.replica, PROGRAM, statement.outcome, "response")
+        if not self.lag.is_visible:
+            await self.lag.sends.flush()
+
+    async def _release_if_blocked(self, statement: Statement) -> None:
+        await asyncio.sleep(_BLOCKED_SECONDS)
+        await self.lag.awaiting(statement, None)
+        await self.lag.sends.flush()
+
+    # --- inserts -------------------------------------------------------------------------------------------------
+
+    async def inserting(
+        self, statement: Statement | None, replica: str, table: str, options: InsertOptions, block: pa.Table
+    ) -> Attempt:
+        attempt = Attempt(len(self.history.attempts) + 1, replica, table, options, block)
+        if statement is None:
+            return attempt
+        if not self.conditions.deduplicates:
+            attempt.options = replace(
+                options,
+                deduplicate_insert=DeduplicateInsert.DISABLE,
+                deduplicate_insert_select=DeduplicateInsertSelect.DISABLE,
+            )
+        if self.conditions.flushes_at_once and options.async_insert and options.wait_for_async_insert:
+            attempt.options = replace(
+                attempt.options,
+                async_insert_busy_timeout_min_ms=min(1, options.async_insert_busy_timeout_min_ms),
+                async_insert_busy_timeout_max_ms=min(1, options.async_insert_busy_timeout_max_ms),
+            )
+        attempt.statement, attempt.number = statement.number, len(self.history.attempts) + 1
+        self.history.attempts.append(attempt)
+        statement.attempts.append(attempt)
+        token = f", token {attempt.token}" * bool(attempt.token)
+        self.history.add_step(
+            statement, PROGRAM, replica, f"{counted(block.num_rows, 'row')} for {table}{token}", insert=attempt
+        )
+        self.faults.inserting(statement, attempt)
+        return attempt
+
+    def placed(self, attempts: Sequence[Attempt], sharding: Sharding) -> np.ndarray:
+        if not attempts or len(sharding.choices) < 2:
+            return sharding.shards
+        for each in attempts if sharding.is_random else ():
+            each.random_key = sharding.table
+        fault = self.faults.armed_for(attempts[0])
+        is_split = fault is not None and fault.needs_shards
+        hits = len(self.faults.hits)
+        return self.placement.shards(attempts[0], sharding, hits, is_armed=fault is not None, is_split=is_split)
+
+    async def reached(
+        self, attempts: Sequence[Attempt], server: str, point: Point, table: str, zookeeper_path: str
+    ) -> None:
+        """There are several attempts if they are flushed together. `server` may be that of another shard."""
+        recorded = [(each, statement) for each in attempts if (statement := self.statement_of(each))]
+        if not recorded:
+            return
+        first, statement = recorded[0]
+        previous, self._last_points[first, server] = self._last_points.get((first, server)), point
+        for attempt, _ in recorded:
+            attempt.points.add((point, zookeeper_path))
+            attempt.last_point = point
+        if zookeeper_path and point in _COORDINATOR_STEPS:
+            self.history.add_step(
+                statement, server, COORDINATOR, f"{_COORDINATOR_STEPS[point]} in {table}", insert=first
+            )
+        await self.faults.reached(recorded, server, point, table, zookeeper_path)
+        others = self._before(server, zookeeper_path)
+        if zookeeper_path and point is Point.BEFORE_COMMIT:
+            self.lag.check_columns(statement, (server, zookeeper_path), table)
+            await self.lag.writing(statement, zookeeper_path, others)
+        elif point is Point.BEFORE_QUORUM:
+            size = quorum_size(first.options.insert_quorum) or (len(others) + 1) // 2 + 1
+            # The inserting replica counts, unless the block is a duplicate of a part that it may lack.
+            for name in [*others, server][: size - (previous is Point.AFTER_COMMIT)]:
+                await self.lag.awaiting(statement, (name, zookeeper_path))
+
+    def _before(self, replica: str, table: str) -> list[str]:
+        """Return the other replicas. The one that the load balancer would choose next comes last."""
+        names = self.lag.replicas_of(replica, table)
+        return [names[names.index(replica) - distance] for distance in range(1, len(names))]

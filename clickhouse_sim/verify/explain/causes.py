@@ -1,0 +1,263 @@
+"""Explain lost and duplicated rows from the inserts that the replicas received."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.explain.shard_causes import (
+    lost_from_queue,
+    moved_retry,
+    queue_duplicates,
+    resent_block,
+    shared_flush,
+)
+from clickhouse_sim.verify.explain.statement_causes import (
+    RETRY_OR_EXIT,
+    lost_session,
+    swapped_between,
+    was_emptied_between,
+)
+from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.statements import Hit
+from clickhouse_sim.verify.oracle.dropped_inserts import OWN_TOKEN, TOKEN_FROM_INPUT, dropped_inserts
+from clickhouse_sim.verify.oracle.retries import repeated_inserts, retry_of
+from clickhouse_sim.verify.report import Cause
+from replica.api.commands import DeduplicateInsert, DeduplicateInsertSelect, InsertStatus, RowSource
+from replica.api.errors import UnknownStatusOfInsert
+from replica.api.fault_points import Point
+from replica.dedup.chunk_number import chunk_number
+from replica.dedup.mode import deduplication_of
+from replica.protocol.plurals import counted
+
+_SAME_BATCH = (
+    "Retry with the same rows in the same order and with the same token, if any. "
+    "Never split a batch, and put new rows into the next batch."
+)
+_BY_ACKNOWLEDGEMENT = "Count progress by acknowledged batches, not by attempts or by the rows that a SELECT finds."
+_AFTER_A_PART = (Point.AFTER_COMMIT, Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW)
+_AFTER_STORING = (Point.AFTER_COMMIT, Point.BETWEEN_SHARDS, Point.BEFORE_RESPONSE)
+_SURVIVES_RESTART = ("changed-value", "changed-token", "changed-order", "rebuilt-batch")
+
+
+def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | None:
+    """Explain missing rows by what became of the insert that a fault hit."""
+    target, insert, effect = hit.attempt, hit.place, hit.injection.fault.effect
+    if target is None:
+        return next((cause for cause, _ in dropped_inserts(seen, retries_expected=True)), None)
+    if queued := lost_from_queue(hit):
+        return queued
+    if effect is Effect.LOSE_DISK:
+        return Cause(
+            "single-copy",
+            f"The rows of {insert} were acknowledged while only {target.replica} had them.",
+            "Use a replicated table with insert_quorum = 2 or 'auto'.",
+        )
+    for cause, _ in dropped_inserts(seen, retries_expected=True):
+        return cause
+    following = seen.history.statements[hit.statement.number :]
+    is_resent = any(map(target.has_rows_of, seen.attempts[target.number :]))
+    if (
+        target.last_point in _AFTER_A_PART
+        and not is_resent
+        and any(each.is_read and each.reads for each in following)
+    ):
+        return Cause(
+            "skipped-insert",
+            f"After {insert} had failed, the program read the table and did not send the batch again. A failed "
+            "insert can be stored in only some of its partitions or views.",
+            _BY_ACKNOWLEDGEMENT,
+        )
+    is_repeated = any(
+        each.sql == hit.statement.sql and not each.error for each in seen.history.repetitions(hit.statement)
+    )
+    if _rows_sent(seen, target.table) > _rows_sent(clean, target.table) or (
+        is_repeated and target.options.row_source is not RowSource.DATA
+    ):
+        return None
+    if any(each.table == target.table and each.has_rows_of(target) for each in seen.attempts[target.number :]):
+        return Cause(
+            "skipped-insert",
+            f"The program repeated {insert}, but then left out other rows that it sends without the fault.",
+            _BY_ACKNOWLEDGEMENT,
+        )
+    if effect is Effect.KILL_PROGRAM or seen.exit.restarts:
+        return Cause(
+            "early-checkpoint",
+            f"After its restart, the program did not repeat {insert}, which had not been acknowledged.",
+            "Record progress only after the insert has succeeded.",
+        )
+    retry = f"Retry the same insert {RETRY_OR_EXIT}"
+    if target.error == UnknownStatusOfInsert.name:
+        why = f"The program took {target.error} for success, but {insert} was not stored completely."
+        return Cause("unknown-status", why, f"{retry} A stored block is deduplicated.")
+    return Cause(
+        "ignored-error",
+        f"The program got {target.error or 'a late response'} for {insert} and continued without retrying it.",
+        retry,
+    )
+
+
+def cause_of_duplicates(
+    seen: Observation, clean: Observation, tables: set[str], *, only_stored: bool = False
+) -> Cause | None:
+    """`tables` are those that have duplicates. With `only_stored`, the retry of a failed write is no cause."""
+    for hit in seen.hits:
+        target = hit.attempt
+        if target and (resent := resent_block(seen, hit, tables)):
+            return _resent(seen, target, *resent, tables)
+        pairs = [each for each in repeated_inserts(seen, clean, hit.inserts, tables) if each[0] is not target]
+        retry = retry_of(target, seen, clean) if target else None
+        if target and retry and tables & seen.tables_written([target, retry]):
+            was_stored = any(point in _AFTER_STORING for point, _ in target.points)
+            if was_stored or (hit is seen.hits[-1] and not only_stored):
+                pairs.insert(0 if was_stored else len(pairs), (target, retry))
+        for original, again in pairs:
+            if cause := _cause_in_retry(seen, original, again, hit.injection.fault.effect, tables):
+                if cause.kind == "id-not-found":
+                    cause = shared_flush(seen, tables) or queue_duplicates(seen, hit, tables) or cause
+                if seen.exit.restarts and cause.kind in _SURVIVES_RESTART:
+                    cause = replace(cause, remedy=TOKEN_FROM_INPUT)
+                also = f"After the fault, the program also repeated insert {original.number}, which had succeeded. "
+                return replace(cause, explanation=also * (original is not target) + cause.explanation)
+    return None
+
+
+def cause_in_other_shard(seen: Observation, clean: Observation, tables: set[str]) -> Cause | None:
+    """Find a retry that reached other shards. It duplicates rows, and with a token it also loses some."""
+    for hit in seen.hits if len(seen.topology.shards) > 1 else ():
+        pairs = list(repeated_inserts(seen, clean, hit.inserts, tables))
+        if hit.attempt and (retry := retry_of(hit.attempt, seen, clean)) and retry.changed_key:
+            pairs.append((hit.attempt, retry))
+        for original, again in pairs:
+            was_stored = any(point in _AFTER_STORING for point, _ in original.points) or original.is_queued
+            if was_stored and (cause := moved_retry(seen, original, again)):
+                if not again.changed_key and (also := _changed_retry(original, again)):
+                    return Cause(
+                        cause.kind, f"{cause.explanation} {also.explanation}", f"{cause.remedy} {also.remedy}"
+                    )
+                return cause
+    return None
+
+
+def _resent(seen: Observation, target: Attempt, first: Attempt, again: Attempt, tables: set[str]) -> Cause:
+    why = f"A send queue sent rows of insert {target.number} to {again.replica} again, and they were stored twice."
+    off = _deduplication_off(seen, first, again, tables)
+    remedy = off.remedy if off else "Use a replicated local table whose partition key the server does not compute."
+    return Cause("resent-block", f"{why} A queue repeats a block until it gets a response.", remedy)
+
+
+def _cause_in_retry(
+    seen: Observation, target: Attempt, retry: Attempt, effect: Effect, tables: set[str]
+) -> Cause | None:
+    if cause := swapped_between(seen, target, retry):
+        return cause
+    if was_emptied_between(seen, target, retry):
+        return None
+    if retry.options != target.options and (cause := lost_session(seen)):
+        return cause
+    if cause := _deduplication_off(seen, target, retry, tables) or _changed_retry(target, retry):
+        return cause
+    if effect is Effect.EVICT_IDS:
+        return Cause(
+            "window-passed",
+            f"The retry of insert {target.number} arrived after its id had left the deduplication window.",
+            "Make replicated_deduplication_window and its _seconds outlast your retries, or use ReplacingMergeTree.",
+        )
+    if not tables & {seen.tables.shown(name) for name, part in retry.parts() if part.status is InsertStatus.STORED}:
+        return None
+    equal = f"The retry of insert {target.number} was equal, but"
+    if retry.replica != target.replica and not retry.paths:
+        return Cause("id-not-found", f"{equal} reached a server without its id.", "Use a replicated table.")
+    return Cause(
+        "id-not-found",
+        f"{equal} a value that the server computes gave it another partition or block id.",
+        "Set insert_deduplication_token, and do not compute the partition key from now() or random defaults.",
+    )
+
+
+def _deduplication_off(seen: Observation, target: Attempt, retry: Attempt, tables: set[str]) -> Cause | None:
+    for each in retry.delivered:
+        if cause := _deduplication_off(seen, target, each, tables):
+            return cause
+    if (outcome := retry.outcome) is None:
+        return None
+    written = [(seen.tables.shown(view.table), view.parts, view.deduplication) for view in outcome.views]
+    if is_own := bool(tables - {name for name, _, _ in written}):
+        written = [(retry.table, outcome.parts, outcome.deduplication)]
+    for table, parts, decision in written:
+        is_stored = any(part.status is InsertStatus.STORED for part in parts)
+        if (is_own or table in tables) and is_stored and not any(part.block_id for part in parts):
+            stored = seen.tables.contents.get(table if table in tables else min(tables))
+            remedy = _how_to_deduplicate(
+                retry, in_view=not is_own, is_replicated=bool(stored and "" not in stored.copies)
+            )
+            why = (
+                f"The retry of insert {target.number} was stored again because {table} did not deduplicate it: "
+                f"{decision.removeprefix('off: ')}."
+            )
+            return Cause("deduplication-off", why, remedy)
+    return None
+
+
+def _how_to_deduplicate(retry: Attempt, *, in_view: bool, is_replicated: bool) -> str:
+    options, is_async = retry.options, (Point.BEFORE_ASYNC_FLUSH, "") in retry.points
+    if deduplication_of(options, is_async=is_async).enabled:
+        if in_view and not options.deduplicate_blocks_in_dependent_materialized_views:
+            remedy = "Enable deduplicate_blocks_in_dependent_materialized_views."
+            return remedy + " In 24.8 and 25.8, that needs async_insert = 0." * options.async_insert
+        if is_replicated:
+            return "Set replicated_deduplication_window above 0" + ", also for async inserts" * is_async + "."
+        return "Use a replicated engine, or MergeTree with non_replicated_deduplication_window."
+    if options.row_source is not RowSource.DATA:
+        if options.deduplicate_insert_select is DeduplicateInsertSelect.DISABLE:
+            return "Set deduplicate_insert_select = 'enable_when_possible' and an insert_deduplication_token."
+        if options.row_source is RowSource.UNSTABLE_SELECT and not retry.token:
+            return "Add ORDER BY ALL or an insert_deduplication_token to the INSERT … SELECT."
+    if options.deduplicate_insert is DeduplicateInsert.DISABLE:
+        return (
+            "Enable deduplicate_insert. A server that forwards INSERT … SELECT to remote() or a Distributed "
+            "table disables it, unless the SELECT has ORDER BY ALL."
+        )
+    return f"Enable {'async_insert_deduplicate' if is_async else 'insert_deduplicate'}."
+
+
+def _changed_retry(target: Attempt, retry: Attempt) -> Cause | None:
+    because = f"The retry of insert {target.number} has another block id because"
+    is_same_size = retry.block.num_rows == target.block.num_rows
+    if retry.token != target.token and is_same_size:  # to keep the token for other rows would lose them
+        return Cause(
+            "changed-token", f"{because} its token is {retry.token!r} instead of {target.token!r}.", OWN_TOKEN
+        )
+    if (chunk_number(retry.block) or 0) != (chunk_number(target.block) or 0) and retry.rows == target.rows:
+        return Cause(
+            "rebuilt-batch",
+            f"{because} its rows arrived in a different number of blocks.",
+            "Keep the client's block size on retries.",
+        )
+    if (retry.token and retry.token == target.token) or list(retry.values.items()) == list(target.values.items()):
+        return None
+    if retry.block.column_names != target.block.column_names:
+        return Cause(
+            "changed-columns", f"{because} its column list differs.", "List the same columns in the same order."
+        )
+    if retry.rows == target.rows:
+        return Cause("changed-order", f"{because} its rows are in another order.", _SAME_BATCH)
+    changed = [f"`{name}`" for name, values in target.values.items() if values != retry.values[name]]
+    shared = (retry.rows & target.rows).total()
+    if is_same_size and len(changed) < len(target.values) and not shared:
+        return Cause(
+            "changed-value",
+            f"{because} column{'s' * (len(changed) > 1)} {', '.join(changed)} changed.",
+            "Set insert_deduplication_token or compute the value once.",
+        )
+    sizes = (
+        f"it has {counted(retry.block.num_rows, 'row')}, including {shared:,} of the original "
+        f"{target.block.num_rows:,}"
+    )
+    return Cause("rebuilt-batch", f"{because} the batch was rebuilt: {sizes}.", _SAME_BATCH)
+
+
+def _rows_sent(seen: Observation, table: str) -> int:
+    return sum(each.block.num_rows for each in seen.attempts if each.table == table)

@@ -1,0 +1,166 @@
+"""Choose the cause that explains a run best."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from clickhouse_sim.verify.explain.causes import cause_in_other_shard, cause_of_duplicates, cause_of_loss
+from clickhouse_sim.verify.explain.shard_causes import scattered_rows, shared_flush
+from clickhouse_sim.verify.explain.statement_causes import (
+    abandoned_statement,
+    deleted_before_retry,
+    interrupted_create,
+    left_behind,
+    missed_local_write,
+    possible_local_state,
+    repeated_statement,
+    repeated_update,
+    stale_cause,
+    started_over,
+)
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.statements import Hit
+from clickhouse_sim.verify.oracle.dropped_inserts import dropped_inserts, unconfirmed_loss
+from clickhouse_sim.verify.oracle.judgement import Judgement
+from clickhouse_sim.verify.report import Cause, Difference
+from replica.api.commands import RowSource
+
+_UNEXPLAINED = Cause(
+    "unexplained",
+    "The rows differ from those of the run without faults, and no known cause fits.",
+    "Compare the statements of this run with the sample rows. --html and --format json list all of them.",
+)
+_REMOVED_ROWS = Cause(
+    "deleted-before-retry",
+    "An insert was deduplicated against rows that are no longer in the table.",
+    "Make a new insert_deduplication_token after every statement that removes rows.",
+)
+_CHANGED_RETRY = ("changed-token", "changed-value", "changed-order", "changed-columns", "random-sharding-key")
+
+
+def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cause | None:
+    """Return a cause unless the run is right. Where the oracle's reason is the whole cause, that is returned."""
+    found = [difference for difference in judgement.differences if not difference.added]
+    if judgement.passed or judgement.gap:
+        return judgement.reason or (interrupted_create(seen) or _gave_up(seen) if judgement.gap else None)
+    if not (judgement.reason or seen.conditions.schedule):
+        cause = deleted_before_retry(seen, {difference.table for difference in found}) or deleted_before_retry(seen)
+        return cause or next((cause for cause, _ in dropped_inserts(seen, retries_expected=True)), _REMOVED_ROWS)
+    cause = judgement.reason or _still_running(seen) or _of_wrong_rows(seen, clean, found)
+    has_data = any(hit.attempt and hit.attempt.options.row_source is RowSource.DATA for hit in seen.hits)
+    if has_data and cause.kind in _CHANGED_RETRY:
+        return cause  # a retry that is deduplicated needs no fresh read
+    return stale_cause(seen) if judgement.is_due_to_lag else cause
+
+
+def _of_wrong_rows(seen: Observation, clean: Observation, found: Sequence[Difference]) -> Cause:
+    tables = {difference.table for difference in found}
+    lost = {difference.table for difference in found if difference.lost and not seen.exit.status}
+    duplicated = {difference.table for difference in found if difference.duplicated}
+    if moved := cause_in_other_shard(seen, clean, tables | seen.staging_tables()):
+        return moved
+    repeated = repeated_statement(seen, clean, is_changed=any(difference.changed for difference in found))
+    loss, local = _loss(seen, clean, found), missed_local_write(seen)
+    causes: list[Cause | None]
+    if lost or (loss and not duplicated):
+        causes = [deleted_before_retry(seen, lost), repeated, shared_flush(seen, lost, is_lost=True)]
+        causes += [interrupted_create(seen), loss, deleted_before_retry(seen)]
+    elif duplicated:
+        retry = cause_of_duplicates(seen, clean, duplicated)
+        retry = retry or cause_of_duplicates(seen, clean, seen.staging_tables(), only_stored=True)
+        if local and retry and retry.kind in ("changed-value", "rebuilt-batch"):  # either may have changed the retry
+            retry = Cause(local.kind, f"{local.explanation} {retry.explanation}", f"{local.remedy} {retry.remedy}")
+        causes = [repeated, retry, loss]
+    else:
+        causes = [
+            repeated,
+            repeated_update(seen),
+            deleted_before_retry(seen, tables),
+            local,
+            _changed(seen, found[0]),
+        ]
+    causes += [left_behind(seen), local, started_over(seen, clean), scattered_rows(seen, found)]
+    return next(filter(None, causes), _UNEXPLAINED)
+
+
+def _changed(seen: Observation, found: Difference) -> Cause:
+    why = f"{found.table} has the right number of rows, but some have other values than without the fault."
+    if possible := possible_local_state(seen):
+        remedy = f"Check whether the values that differ come from it. If so: {possible.remedy}"
+        return Cause("changed-rows", f"{why} {possible.explanation}", remedy)
+    remedy = (
+        "Retry with the same values, and do not let a retry replace a later update of its rows. Only if the columns "
+        "that differ do not matter, such as the number of an attempt, name the others with --key."
+    )
+    return Cause("changed-rows", why, remedy)
+
+
+def _loss(seen: Observation, clean: Observation, found: Sequence[Difference]) -> Cause | None:
+    """Return how a fault made the program leave something out. It must fit the differences."""
+    if cause := unconfirmed_loss(seen.attempts):
+        return cause
+    for hit in seen.hits:
+        if hit.attempt:
+            own = seen.tables_written([hit.attempt]) | clean.tables_written(
+                clean.attempts[hit.inserts - 1 : hit.inserts]
+            )
+            if not any(each.table in own or each.missing_sample for each in found):
+                continue  # the insert was stored, although the program did not learn of it
+        if cause := abandoned_statement(seen, hit) or cause_of_loss(seen, clean, hit):
+            return (_unread_error(hit) or cause) if cause.kind == "ignored-error" else cause
+    return None
+
+
+def _gave_up(seen: Observation) -> Cause:
+    why = (
+        f"The program exited with status {seen.exit.status}"
+        if seen.exit.status
+        else "The program exited with an error"
+    )
+    failed = [statement for statement in seen.history.statements if statement.error and seen.exit.status]
+    if failed and failed[-1].refusal:
+        why += f" after the server refused {failed[-1].label}: {failed[-1].summary().error} ({failed[-1].error})"
+    elif hits := seen.hits[: min(seen.history.exits, default=0)]:
+        why += f" after {hits[-1].statement.error or 'the fault'} at {hits[-1].place}"
+    if failed and failed[-1].refusal and failed[-1].stale:
+        stale = stale_cause(seen)
+        return Cause("gave-up", f"{why}. {stale.explanation}", stale.remedy)
+    if seen.exit.restarts and seen.exit.status:
+        remedy = "Make each statement safe to repeat, as with IF NOT EXISTS, so that a restart can finish the work."
+        return Cause("gave-up", f"{why}, and restarts did not help.", remedy)
+    remedy = (
+        "Retry the same statement after an error. If a scheduler or supervisor runs the program again, use --restart."
+    )
+    return Cause("gave-up", f"{why}. A restart left the right rows." if seen.exit.restarts else f"{why}.", remedy)
+
+
+def _unread_error(hit: Hit) -> Cause | None:
+    """Explain a statement that the program did not repeat, if its error came under status 200."""
+    if not hit.injection.fault.needs_sent_status:
+        return None
+    return Cause(
+        "error-under-200",
+        f"The program took HTTP status 200 for success, but {hit.place} failed after the status had been sent.",
+        "Read the whole response, and retry if it has the header X-ClickHouse-Exception-Code or the text "
+        "DB::Exception. For a write, you can instead turn send_progress_in_http_headers off.",
+    )
+
+
+def _still_running(seen: Observation) -> Cause | None:
+    """Find a request that took effect after the program had read the tables, or after a later write."""
+    for hit in seen.hits:
+        first = hit.statement
+        if not (hit.injection.fault.is_late and first.error and first.ended):
+            continue
+        meanwhile = [other for other in seen.history.statements[first.number :] if other.started < first.ended]
+        decisive = [other for other in meanwhile if other.reads or not (other.is_read or other.shape == first.shape)]
+        if decisive:
+            return Cause(
+                "still-running",
+                f"The program got {first.error} for {hit.place}, but the server executed it only after "
+                f"{decisive[0].label}.",
+                "After an error, the request may still be running. Retry an insert unchanged with deduplication on, "
+                "without checking for its rows. Give any other write a query_id, and end it with KILL QUERY … SYNC "
+                "before you check its effect or continue.",
+            )
+    return None

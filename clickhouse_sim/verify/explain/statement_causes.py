@@ -1,0 +1,430 @@
+"""Explain wrong rows from the statements of a run: what was read too early, repeated or left out."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Set
+from itertools import takewhile
+
+from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.explain.shard_causes import overtaken_rows
+from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.statements import NO_RESPONSE, Hit, Statement, is_detach
+from clickhouse_sim.verify.report import Cause
+from replica.api.commands import (
+    AlterTable,
+    CreateTable,
+    CreateView,
+    DropPartition,
+    DropTable,
+    MovePartition,
+    Mutate,
+    RenameTable,
+    ReplacePartition,
+    RowSource,
+)
+from replica.api.errors import ReplicaAlreadyExists
+from replica.api.fault_points import Point
+
+RETRY_OR_EXIT = "until it succeeds, or exit with an error."
+
+_SYNC = "SYSTEM SYNC REPLICA ON CLUSTER '{{cluster}}' {}"
+_START_OVER = (
+    "After an error, start over: create the staging table again with CREATE OR REPLACE … ON CLUSTER "
+    "and {uuid} in its ZooKeeper path, fill it, swap, and drop the table that was swapped out. "
+    "Or copy it with ALTER TABLE … REPLACE PARTITION, which can be repeated, after "
+    f"{_SYNC.format('TABLE')}."
+)
+
+
+def stale_cause(seen: Observation) -> Cause:
+    """Explain a run that has the right rows when it is repeated without lag."""
+    if queued := overtaken_rows(seen):
+        return queued
+    statements = seen.history.statements
+    # Reads that the program repeated were polls, so begin with the statements that used stale rows directly.
+    for each in sorted(statements, key=lambda each: (not each.has_subquery, each.is_read, -each.number)):
+        if each.has_subquery and (each.stale or not _is_awaited(each)):
+            return _stale_subquery(each)
+        for table, writes in each.stale.items():
+            return _stale_read(each, table, writes)
+    refused = "".join([f" {_first(each)} failed with {each.error}." for each in statements if each.refusal][:1])
+    return Cause(
+        "stale-read",
+        f"The rows are right only if every replica executes the log at once.{refused}",
+        f"Run {_SYNC.format('TABLE')} before a statement that depends on earlier ones.",
+    )
+
+
+def _stale_read(statement: Statement, table: str, writes: list[Statement]) -> Cause:
+    alters = [each for each in writes if any(isinstance(one, AlterTable) for one in each.commands)]
+    if alters and table not in statement.reads:
+        return Cause(
+            "stale-schema",
+            f"{_first(statement)} wrote to {table} on {statement.replica}, which had not yet executed "
+            f"{alters[-1].label}. Values for columns that a replica lacks can be skipped silently.",
+            "Set alter_sync = 2 for the ALTER, so that it waits for every replica.",
+        )
+    if any(map(is_detach, statement.commands)):
+        return Cause(
+            "stale-detach",
+            f"{_first(statement)} ran before every replica had replicated {writes[-1].label}. A replica detaches "
+            "only the parts that it has, so an ATTACH there does not find the others.",
+            f"Run {_SYNC.format(table)} before the DETACH, and again before every attempt of the ATTACH.",
+        )
+    servers = " and ".join(sorted(statement.stale_on.get(table, [statement.replica])))
+    read = f"{_first(statement)} read {table} on {servers}"
+    if not any(map(_is_awaited, writes)):
+        return Cause(
+            "unfinished-mutation",
+            f"{read} before the mutation of {writes[0].label} had run. ALTER returns when it is only recorded.",
+            "Set mutations_sync = 2 for the mutation, and retry it until it succeeds.",
+        )
+    remedy = (
+        f"Run {_SYNC.format(table)} before it, and again before every retry of it. ON CLUSTER can be omitted only "
+        "if both are sure to reach the same server."
+    )
+    if not all(map(_is_awaited, writes)):
+        remedy += " Set mutations_sync = 2 for mutations."
+    return Cause("stale-read", f"{read}, which had not yet replicated {writes[-1].label}.", remedy)
+
+
+def _stale_subquery(statement: Statement) -> Cause:
+    tables = list(statement.stale or sorted(statement.reads))
+    return Cause(
+        "stale-subquery",
+        f"Each replica evaluates the subquery of {statement.label} on its own copy, when it gets to it. "
+        f"One copy of {', '.join(tables)} had other rows than the program had left there.",
+        f"List the keys in the statement. Or run {_SYNC.format(tables[0] if len(tables) == 1 else 'TABLE')} first, "
+        "and wait for the mutation with mutations_sync = 2.",
+    )
+
+
+def _is_awaited(statement: Statement) -> bool:
+    return all(each.mutations_sync for each in statement.commands if isinstance(each, Mutate))
+
+
+def repeated_statement(seen: Observation, clean: Observation, *, is_changed: bool) -> Cause | None:
+    """Find a statement that is not idempotent and was executed twice. `is_changed` means rows with other values."""
+    pairs = _executed_twice(seen, clean, is_refilled=False)
+    return next(filter(None, (_repeated(*each, is_changed=is_changed) for each in pairs)), None)
+
+
+def started_over(seen: Observation, clean: Observation) -> Cause | None:
+    """Find a job that filled its staging table again after the rows had already reached their table."""
+    for first, again in _executed_twice(seen, clean, is_refilled=True):
+        if any(isinstance(each, RenameTable) for each in first.commands):
+            return Cause(
+                "swapped-out-table",
+                f"The program started over after {first.label} had been executed. Statement {again.number} therefore "
+                "swapped out the rows of the first attempt, not those from before the job.",
+                "Drop the swapped-out table after the swap. To keep the old rows, copy them once before the job.",
+            )
+        if cause := _repeated(first, again, is_changed=False):
+            return cause
+    return None
+
+
+def _executed_twice(
+    seen: Observation, clean: Observation, *, is_refilled: bool
+) -> Iterator[tuple[Statement, Statement]]:
+    """Yield statements with a repetition that only a fault caused. `is_refilled` means with inserts in between."""
+    executed = [each for each in seen.history.statements if each.commands and not each.refusal]
+    for first in executed:
+        again = next((each for each in executed if each.number > first.number and each.sql == first.sql), None)
+        usual = sum(each.shape == first.shape for each in clean.history.statements)
+        if again is None or sum(each.shape == first.shape for each in executed) <= usual:
+            continue
+        between = seen.history.statements[first.number : again.number - 1]
+        if any(attempt.stored() for each in between for attempt in each.attempts) == is_refilled:
+            yield first, again
+
+
+def was_emptied_between(seen: Observation, original: Attempt, retry: Attempt) -> bool:
+    """Return True if the original's rows and ids may have left the table, so that the retry was rightly stored."""
+    return any(
+        isinstance(command, DropPartition | MovePartition | DropTable | CreateTable)
+        and not (isinstance(command, CreateTable) and command.if_not_exists)
+        and f"{command.database}.{command.table}" == original.table
+        for each in seen.history.statements[original.statement : retry.statement - 1]
+        for command in each.commands
+    )
+
+
+def swapped_between(seen: Observation, original: Attempt, retry: Attempt) -> Cause | None:
+    """Find a swap after which the program filled the staging table again without emptying it."""
+    for each in reversed(seen.history.statements[original.statement : retry.statement - 1]):
+        if any(isinstance(one, DropPartition | DropTable | CreateTable) for one in each.commands):
+            return None
+        if any(isinstance(one, RenameTable) for one in each.commands):
+            why = f"Insert {retry.number} repeated insert {original.number} after {each.label}, so it was added to"
+            return Cause("repeated-exchange", f"{why} the rows of the table that had been swapped out.", _START_OVER)
+    return None
+
+
+def _repeated(first: Statement, again: Statement, *, is_changed: bool) -> Cause | None:
+    got = f"although the program got {first.error}" if first.error else "and acknowledged"
+    what = f"{_first(first)} was executed, {got}. Statement {again.number} repeated it"
+    for command in first.commands:
+        if isinstance(command, RenameTable):
+            return Cause(
+                "repeated-exchange",
+                f"{what}, which swapped the tables back.",
+                _START_OVER,
+            )
+        if isinstance(command, Mutate) and is_changed:
+            return Cause(
+                "repeated-mutation",
+                f"{what}, which changed the rows a second time.",
+                "Assign values that do not depend on the current ones, or add a condition that the first "
+                "execution makes false.",
+            )
+        if isinstance(command, MovePartition) or (isinstance(command, ReplacePartition) and not command.replace):
+            return Cause(
+                "repeated-statement",
+                f"{what}, which attached the parts a second time.",
+                "Use REPLACE PARTITION if the source has all rows of the partition, and otherwise INSERT … SELECT "
+                "with an insert_deduplication_token that is made from the input.",
+            )
+    return None
+
+
+def interrupted_create(seen: Observation) -> Cause | None:
+    """Find a CREATE that failed while it inserted rows, and left a table that kept its retry from inserting them."""
+    for hit in (candidate for candidate in seen.hits if candidate.attempt and not candidate.statement.is_insert):
+        retries = [later for later in seen.history.repetitions(hit.statement) if later.repeats(hit.statement)]
+        if not (hit.statement.error and retries) or any(retry.attempts for retry in retries):
+            continue
+        if not retries[-1].error:
+            effect = "left a table without all of its rows, so IF NOT EXISTS skipped the retry"
+        elif retries[-1].error == ReplicaAlreadyExists.name:
+            effect = (
+                "left a table _tmp_replace_… with the same ZooKeeper path, so the retry fails until it is dropped"
+            )
+        else:
+            continue
+        return Cause(
+            "interrupted-create",
+            f"{_first(hit.statement)} failed while it inserted rows. It {effect}.",
+            "Create the table empty, and fill it with a separate INSERT … SELECT that has ORDER BY ALL and an "
+            "insert_deduplication_token.",
+        )
+    return None
+
+
+def repeated_update(seen: Observation) -> Cause | None:
+    """Find a stored insert whose retry was computed from the table that already had it."""
+    for hit in seen.hits:
+        if not (hit.attempt and any(point is Point.AFTER_COMMIT for point, _ in hit.attempt.points)):
+            continue
+        retry = next((each for each in seen.history.repetitions(hit.statement) if not each.error), None)
+        between = seen.history.statements[hit.statement.number : retry.number] if retry else []
+        if retry and any(attempt.stored() for attempt in retry.attempts) and any(each.reads for each in between):
+            return Cause(
+                "repeated-update",
+                f"Insert {hit.attempt.number} was stored. The program then read its result and computed "
+                f"{retry.label} from it, so the update was applied twice.",
+                "Give the update an insert_deduplication_token that is made from its input, and keep it on retries.",
+            )
+    return None
+
+
+def deleted_before_retry(seen: Observation, tables: Set[str] | None = None) -> Cause | None:
+    """Find an insert into one of the tables that was deduplicated against rows that a statement had removed."""
+    history = seen.history
+    for attempt in history.attempts:
+        for table in dict.fromkeys(name for name, _ in attempt.deduplicated()):
+            if tables is not None and seen.tables.shown(table) not in tables:
+                continue
+            original = next(
+                (each for each in history.attempts[: attempt.number - 1] if _has_id_of(attempt, each)), None
+            )
+            for removal in history.statements[original.statement if original else 0 : attempt.statement - 1]:
+                if _removes_rows(removal, table):
+                    return Cause(
+                        "deleted-before-retry",
+                        f"Insert {attempt.number} was deduplicated after {removal.label} had removed its rows from "
+                        f"{seen.tables.shown(table)}. DELETE removes rows, but keeps their deduplication ids.",
+                        "Make a new insert_deduplication_token after every DELETE, and keep it only while the insert "
+                        "alone is retried; a token made of the input is deduplicated too. A failed insert can also "
+                        "be retried without deleting first.",
+                    )
+    return None
+
+
+def _has_id_of(attempt: Attempt, other: Attempt) -> bool:
+    return (other.table, other.token) == (attempt.table, attempt.token) and (
+        bool(attempt.token) or attempt.has_rows_of(other)
+    )
+
+
+def _removes_rows(statement: Statement, table: str) -> bool:
+    return any(isinstance(each, Mutate) and f"{each.database}.{each.table}" == table for each in statement.commands)
+
+
+def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
+    """Explain a statement that failed and was not repeated with the same effect."""
+    statement, retries = hit.statement, seen.history.repetitions(hit.statement)
+    if hit.attempt:
+        if hit.attempt.options.row_source is RowSource.DATA and retries and retries[0].outcome == "OK, no rows":
+            return Cause(
+                "empty-retry",
+                f"The retry of {hit.place} had no rows. The first attempt may have used up an iterator or a stream.",
+                "Keep the batch in memory, or rewind its source, so that every attempt sends the same rows.",
+            )
+        retries = [each for each in retries if any(map(hit.attempt.has_rows_of, each.attempts))]
+    elif not statement.is_read:
+        retries = [each for each in retries if each.sql == statement.sql]
+    if not statement.error or not all(each.error for each in retries):
+        return None
+    failed = sum(each.fault == statement.fault for each in seen.history.statements)
+    if hit.injection.fault.lasts and failed > 1:
+        return Cause(
+            "dropped-in-outage",
+            f"The program continued without {hit.place} during an outage, in which {failed} statements failed.",
+            f"Retry {RETRY_OR_EXIT} A limit on attempts must end the program, not skip the statement.",
+        )
+    if hit.attempt:
+        return None
+    why = f"The program got {statement.error} for {hit.place} and continued without its result."
+    return Cause("ignored-error", why, f"Retry the statement {RETRY_OR_EXIT}")
+
+
+def left_behind(seen: Observation) -> Cause | None:
+    """Find a server that lacked something other than the entries of a replication log."""
+    return _late_ddl(seen) or _local_table(seen) or _local_view(seen) or lost_session(seen, only_tables=True)
+
+
+def lost_session(seen: Observation, *, only_tables: bool = False) -> Cause | None:
+    """Find a SET, USE or temporary table that the program did not restore after its connection had closed."""
+    statements = seen.history.statements
+    for closed in (each for each in statements if each.error == NO_RESPONSE):
+        earlier, later = statements[: closed.number - 1], statements[closed.number :]
+        changes = (each for each in earlier if each.changes_session and not (only_tables and each.is_read))
+        for sql, count in Counter(each.sql for each in changes).items():
+            if sum(each.sql == sql for each in later) < count + (closed.sql == sql):
+                first = next(each for each in earlier if each.sql == sql)
+                return Cause(
+                    "lost-session",
+                    f"The effect of {first.label} belonged to a session that ended at statement {closed.number}, "
+                    "when the connection closed. The program continued without it.",
+                    "Send settings with each statement instead of SET. Create and fill a temporary table again "
+                    "after every error.",
+                )
+    return None
+
+
+def _local_view(seen: Observation) -> Cause | None:
+    statements = seen.history.statements
+    for each in statements:
+        is_local = not each.is_distributed_ddl and any(isinstance(one, CreateView) for one in each.commands)
+        for later in statements[each.number :] if is_local else ():
+            if later.attempts and later.replica != each.replica:
+                return Cause(
+                    "local-view",
+                    f"{_first(later)} ran on {later.replica}, but {each.label} had created the materialized view "
+                    f"only on {each.replica}. A view sees only the inserts that its own server receives.",
+                    "Create the view and its target with ON CLUSTER.",
+                )
+    return None
+
+
+def _late_ddl(seen: Observation) -> Cause | None:
+    for hit in (each for each in seen.hits if each.injection.fault.effect is Effect.DELAY_DDL):
+        following = seen.history.statements[hit.statement.number :]
+        for each in takewhile(lambda each: not each.is_distributed_ddl, following):
+            if each.replica != hit.statement.replica:
+                return Cause(
+                    "late-ddl",
+                    f"{_first(each)} ran on {each.replica} before that server had executed {hit.place}. After a "
+                    "timeout, ON CLUSTER continues in the background.",
+                    "After an error, begin with a statement that has ON CLUSTER, such as CREATE OR REPLACE of the "
+                    "staging table: each server executes these in order. Let it fail on a timeout.",
+                )
+    return None
+
+
+def _local_table(seen: Observation) -> Cause | None:
+    """Find rows in a non-replicated table that the program left behind on a server."""
+    statements = seen.history.statements
+    for attempt in seen.attempts:
+        is_local = attempt.stored() and not attempt.error and not attempt.paths
+        for later in statements[attempt.statement :] if is_local else ():
+            is_volatile = (Point.AFTER_COMMIT, "") not in attempt.points  # a Memory table
+            is_killed = any(
+                hit.statement is later and hit.injection.fault.effect is Effect.KILL_REPLICA for hit in seen.hits
+            )
+            if later.replica != attempt.replica or (is_volatile and is_killed):
+                what = (
+                    f"continued on {later.replica}"
+                    if later.replica != attempt.replica
+                    else "continued after its crash"
+                )
+                return Cause(
+                    "local-table",
+                    f"Only {attempt.replica} had the rows of insert {attempt.number} in {attempt.table}, which is "
+                    f"not replicated, and the program {what}.",
+                    f"Use a replicated engine, and run {_SYNC.format(attempt.table)} before reading the table. If "
+                    "the program never changes servers, verify it with --routing sticky, and avoid Memory tables.",
+                )
+    return None
+
+
+def missed_local_write(seen: Observation) -> Cause | None:
+    """Find a read of a dictionary or local table on a server that an earlier reload or insert did not reach."""
+    statements = seen.history.statements
+    for reader, table, server, engine in _local_reads(seen):
+        for writer in reversed(statements[: reader.number - 1]):
+            reached = {on for name, on in writer.reloads if name in (table, "") and engine == "Dictionary"}
+            reached |= {each.replica for each in writer.attempts if table in dict(each.parts())}
+            if server in reached and engine == "Dictionary":
+                break  # a reload replaces all rows
+            is_repeated = any(
+                each.replica == server and each.sql == writer.sql
+                for each in statements[writer.number : reader.number - 1]
+            )
+            if reached and server not in reached and not is_repeated:
+                why = (
+                    f"{_first(reader)} read {table} on {server}, but {writer.label} had reached only "
+                    f"{', '.join(sorted(reached))}. Each server has its own rows of a {_kind(engine)}."
+                )
+                return Cause("local-state", why, _local_remedy(table, engine))
+    return None
+
+
+def possible_local_state(seen: Observation) -> Cause | None:
+    """Name a read of server-local state, for wrong values whose cause is not established."""
+    for reader, table, server, engine in _local_reads(seen):
+        why = f"{_first(reader)} read the {_kind(engine)} {table} on {server}, whose rows may differ between servers"
+        return Cause("local-state", f"{why} and after a restart.", _local_remedy(table, engine))
+    return None
+
+
+def _local_reads(seen: Observation) -> Iterator[tuple[Statement, str, str, str]]:
+    """Yield the statement, table, server and engine of each read from the first fault to the last write."""
+    statements, hits = seen.history.statements, seen.hits
+    last = max((each.number for each in statements if not each.is_read), default=0)
+    for each in statements[hits[0].statement.number - 1 if hits else 0 : last]:
+        for (table, server), engine in each.local_reads.items():
+            yield each, table, server, engine
+
+
+def _kind(engine: str) -> str:
+    return "dictionary" if engine == "Dictionary" else f"{engine} table"
+
+
+def _local_remedy(table: str, engine: str) -> str:
+    if engine == "Dictionary":
+        return (
+            f"After writing to its source, run {_SYNC.format('SOURCE')}, and then SYSTEM RELOAD DICTIONARY "
+            f"ON CLUSTER '{{cluster}}' {table}."
+        )
+    return (
+        f"Keep the rows of {table} in a replicated table, and run {_SYNC.format('TABLE')} before reading it. If the "
+        "program never changes servers, verify it with --routing sticky, and avoid Memory tables."
+    )
+
+
+def _first(statement: Statement) -> str:
+    return "S" + statement.label[1:]

@@ -1,0 +1,142 @@
+"""An insert as a replica received it, and what became of it."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from itertools import filterfalse
+
+import pyarrow as pa
+
+from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
+from replica.api.fault_points import Point
+from replica.schema import readable
+
+_HEAD_ROWS = 3
+_EMPTY = re.compile(r"(?:1970-01-01)?[0 .:-]*|False|None|\[\]")
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    """A Distributed table that an insert entered with the `listed` columns.
+
+    `is_random` says whether an equal retry with some listed columns may reach other shards.
+    """
+
+    table: str
+    key: str
+    listed: tuple[str, ...]
+    is_random: Callable[[tuple[str, ...]], bool] = field(compare=False)
+
+
+@dataclass(eq=False)
+class Attempt:
+    """One block, numbered from 1 in order of arrival; a retry has a number of its own.
+
+    `outcome` is what the server did, if it finished; the program may not have learned it. `error` is what the program
+    got instead of success, and `flush_error` is why a queued block failed later. `points` holds each fault point that
+    it passed, with the ZooKeeper path of a replicated commit.
+
+    A block that a Distributed table sends to another server is not the program's. Its `origins` are the program's
+    inserts that have the rows, and if it came from a send queue, it is among their `delivered`.
+    """
+
+    number: int
+    replica: str
+    table: str
+    options: InsertOptions
+    block: pa.Table
+    statement: int = 0  # its number, or 0 if the block is not the program's
+    last_point: Point | None = None
+    points: set[tuple[Point, str]] = field(default_factory=set)
+    outcome: BlockOutcome | None = None
+    error: str = ""
+    flush_error: str = ""
+    is_unconfirmed: bool = False  # acknowledged before it was written
+    routes: Sequence[Route] = ()
+    origins: Sequence[Attempt] = ()
+    delivered: list[Attempt] = field(default_factory=list)
+    flushed_with: tuple[int, ...] = ()  # the numbers of all inserts in its asynchronous batch
+    is_queued: bool = False  # some rows entered a send queue
+    random_key: str = ""  # a Distributed table that chose among several shards by chance
+    changed_key: str = ""  # one whose sharding key has other values than in the insert that this one repeats
+
+    @property
+    def token(self) -> str:
+        return self.options.insert_deduplication_token
+
+    @property
+    def has_quorum(self) -> bool:
+        return self.options.insert_quorum not in ("0", "1")
+
+    @property
+    def paths(self) -> set[str]:
+        """The ZooKeeper paths of the replicated tables that it reached."""
+        return {path for _, path in self.points if path}
+
+    @cached_property
+    def values(self) -> dict[str, list[str]]:
+        """The values of each column in a comparable form."""
+        return {name: list(map(repr, _values(self.block[name]))) for name in self.block.column_names}
+
+    @cached_property
+    def heads(self) -> dict[str, str]:
+        """The first values of each column."""
+        return {name: repr(_values(self.block[name].slice(0, _HEAD_ROWS))) for name in self.block.column_names}
+
+    @cached_property
+    def rows(self) -> Counter[tuple[str, ...]]:
+        return Counter(zip(*(values for _, values in sorted(self.values.items())), strict=True))
+
+    def has_rows_of(self, other: Attempt) -> bool:
+        return self.block.equals(other.block) or self.rows == other.rows
+
+    @cached_property
+    def distinct(self) -> dict[str, set[str]]:
+        """The distinct values of each column as text, except for empty ones such as 0, NULL and 1970-01-01."""
+        return {name: set(filterfalse(_EMPTY.fullmatch, set(texts))) for name, texts in _texts(self.block).items()}
+
+    def sample(self, count: int) -> tuple[str, ...]:
+        return tuple(map("\t".join, zip(*_texts(self.block.slice(0, count)).values(), strict=True)))
+
+    def parts(self) -> list[tuple[str, PartOutcome]]:
+        """Return the parts in the table and in the targets of its views, each with its table's name."""
+        found = [] if self.outcome is None else [(self.table, part) for part in self.outcome.parts]
+        found += [(view.table, part) for view in (self.outcome.views if self.outcome else ()) for part in view.parts]
+        if not self.delivered:
+            return found
+        found = [(name, part) for name, part in found if not (part.shard and part.status is InsertStatus.QUEUED)]
+        return found + [part for each in self.delivered for part in each.parts()]
+
+    def stored(self) -> list[tuple[str, PartOutcome]]:
+        return [(name, part) for name, part in self.parts() if part.status is InsertStatus.STORED]
+
+    def deduplicated(self) -> list[tuple[str, PartOutcome]]:
+        """Return the parts that lost rows to deduplication."""
+        return [
+            (name, part) for name, part in self.parts() if part.removed_rows or part.status is InsertStatus.DUPLICATE
+        ]
+
+
+def _texts(block: pa.Table) -> dict[str, list[str]]:
+    shown = readable(block)
+    return {name: list(map(_text, _values(shown[name]))) for name in shown.column_names}
+
+
+def _text(value: object) -> str:
+    if isinstance(value, dict | list | tuple):
+        return f"[{', '.join(map(_text, value.values() if isinstance(value, dict) else value))}]"
+    return value.decode(errors="replace") if isinstance(value, bytes) else str(value)
+
+
+def _values(column: pa.ChunkedArray) -> list[object]:
+    try:
+        return list(column.to_pylist())
+    except (ValueError, OverflowError):  # nanoseconds and years that Python's datetime lacks
+        return [
+            column.slice(row, 1).to_string(window=2**30, container_window=2**30, skip_new_lines=True)
+            for row in range(len(column))
+        ]

@@ -1,0 +1,82 @@
+"""One finished run: how the program ended, what it sent, and the rows that it left."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence, Set
+from dataclasses import dataclass, field
+
+from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.statements import History, Hit
+from clickhouse_sim.verify.history.tables import Stated, Tables
+from replica.api.commands import RenameTable
+from replica.api.errors import ClickHouseError
+from replica.protocol.topology import Topology
+
+
+@dataclass(frozen=True, slots=True)
+class Exit:
+    """`status` is None after a timeout. `output` is the end of stdout and stderr.
+
+    `left_running` names the processes that outlived the first one until the timeout. `restarts` includes those after
+    a kill. A daemon got SIGTERM at the time.monotonic() `stopped_at`; with `never_reached`, because its time was up.
+    With `has_used_state`, the program has created or removed a file in CHSIM_STATE_DIR.
+    """
+
+    status: int | None
+    seconds: float = 0.0
+    output: str = ""
+    left_running: tuple[str, ...] = ()
+    restarts: int = 0
+    stopped_at: float = 0.0
+    never_reached: bool = False
+    has_used_state: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Observation:
+    """If the cluster did not recover, `problem` says why and `tables` is empty.
+
+    With `has_late_inserts`, a process that could not be followed was still inserting while the tables were read.
+    `unsent` describes a send queue that kept rows. No row was written after the time.time() `settled_at`.
+    `leftovers` are the scratch tables, which are not in `tables`.
+    """
+
+    conditions: Conditions
+    topology: Topology
+    history: History
+    exit: Exit
+    tables: Tables
+    stated: Stated = field(default_factory=Stated)
+    failed_inserts: tuple[ClickHouseError, ...] = ()
+    problem: str = ""
+    has_late_inserts: bool = False
+    has_abandoned_insert: bool = False
+    unsent: str = ""
+    settled_at: float = 0.0
+    refreshable_views: Sequence[str] = ()
+    sharding_keys: Set[int] = frozenset()
+    leftovers: Tables = field(default_factory=lambda: Tables({}, {}))
+
+    @property
+    def attempts(self) -> Sequence[Attempt]:
+        return self.history.attempts
+
+    @property
+    def hits(self) -> Sequence[Hit]:
+        return self.history.hits
+
+    def tables_written(self, attempts: Iterable[Attempt]) -> set[str]:
+        """Return the tables that the inserts name or reach through views."""
+        names = (name for attempt in attempts for name in (attempt.table, *(table for table, _ in attempt.parts())))
+        return set(map(self.tables.shown, names))
+
+    def staging_tables(self) -> set[str]:
+        """Return the tables whose rows a statement copied, or moved under another name."""
+        names = {name for statement in self.history.statements if not statement.is_read for name in statement.reads}
+        for command in self.history.commands():
+            rename = command if isinstance(command, RenameTable) else None
+            while rename:
+                names |= {f"{rename.database}.{rename.table}", f"{rename.to_database}.{rename.to_table}"}
+                rename = rename.then
+        return set(map(self.tables.shown, names))

@@ -1,0 +1,113 @@
+"""The faults and lag of one run, and how long a fault that persists outlasts the program's attempts."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Set
+from dataclasses import dataclass, field
+from enum import Enum, auto
+
+from clickhouse_sim.faults.catalog import Effect, Fault, Kind, fault_named
+from clickhouse_sim.verify.options import BadOptions
+from replica.api.errors import BadArguments
+
+Place = tuple[int, int]
+"""The number of a statement in the run without faults, and that of one of its inserts or 0."""
+
+_ENTRY = re.compile(r"([^@]+)(?:@(insert|statement):([1-9][0-9]{0,8}))?")
+
+
+@dataclass(frozen=True, slots=True)
+class Injection:
+    """A fault at an insert or a statement, by their numbers in the run without faults. Lag has neither.
+
+    The first fault of a run fires at the insert `position`, or else at the `occurrence`-th statement of the `shape`,
+    so that additional polls do not displace it. `Cursor` finds the places of later ones. Two injections at one place
+    hit a statement and its retry. With `is_by_chance`, the place does not exist in every run.
+    """
+
+    fault: Fault
+    position: int = 0
+    statement: int = 0
+    shape: str = ""
+    occurrence: int = 0
+    kind: Kind = Kind.INSERT
+    is_by_chance: bool = False
+
+    def __str__(self) -> str:
+        place = f"@insert:{self.position}" if self.position else f"@statement:{self.statement}"
+        return self.fault.name + place * bool(self.position or self.statement)
+
+    @property
+    def place(self) -> Place:
+        return self.statement, self.position
+
+    @property
+    def is_lag(self) -> bool:
+        return self.fault.effect is Effect.LAG
+
+
+Schedule = tuple[Injection, ...]
+
+
+class Staleness(Enum):
+    """What the other replicas lack when the first fault fires. Afterwards they lack every write, except with NONE."""
+
+    NONE = auto()
+    LAST_WRITE = auto()  # of each table
+    ALL_WRITES = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Conditions:
+    """With `next_second`, a fault waits for the clock to advance, so that a timestamp in a retry has changed.
+
+    Without `deduplicates`, every block is stored. A daemon gets at least `backoff` seconds for a retry.
+    With `flushes_at_once`, an asynchronous insert that the program waits for does not wait for others to join it.
+    The servers that the program does not begin on load the dictionaries of `preloaded` as soon as they exist.
+    See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
+    """
+
+    schedule: Schedule = ()
+    staleness: Staleness = Staleness.NONE
+    routing: str = "sticky"
+    next_second: bool = False
+    flushes_at_once: bool = False
+    deduplicates: bool = True
+    backoff: float = 0.0
+    vocabulary: Set[str] | None = None
+    only_created: Set[str] = frozenset()
+    usual_keys: Set[int] = frozenset()
+    preloaded: Set[str] = frozenset()
+
+
+def parse_schedule(text: str) -> Schedule:
+    """Return the injections with only the numbers that the text gives. Raises BadOptions."""
+    schedule = []
+    for entry in map(str.strip, text.split(",")):
+        try:
+            found = _ENTRY.fullmatch(entry)
+            fault = fault_named(found[1]) if found else None
+        except BadArguments as error:
+            raise BadOptions(f"--schedule: {error.message}") from None
+        if not (found and fault) or bool(found[2]) == (fault.effect is Effect.LAG):
+            raise BadOptions(f"--schedule: {entry!r} is not FAULT@insert:N, FAULT@statement:N or lag")
+        number = int(found[3] or 0)
+        schedule.append(Injection(fault, number, 0) if found[2] == "insert" else Injection(fault, 0, number))
+    return tuple(schedule)
+
+
+@dataclass(slots=True)
+class Outage:
+    """Lasts for `attempts` attempts or `seconds`, whichever ends first."""
+
+    attempts: int
+    seconds: float
+    failed: int = 0
+    started: float = field(default_factory=time.monotonic)
+
+    def fails_attempt(self) -> bool:
+        """Count an attempt, and return True if the outage still lasts."""
+        self.failed += 1
+        return self.failed <= self.attempts and time.monotonic() - self.started < self.seconds

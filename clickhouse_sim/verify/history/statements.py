@@ -1,0 +1,240 @@
+"""The statements of one run, in the order of their arrival."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections import Counter
+from collections.abc import Iterator, Set
+from dataclasses import dataclass, field
+from functools import cached_property
+
+from clickhouse_sim.access.redaction import redacted
+from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.sql.script import tokens
+from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.schedule import Injection, Place
+from clickhouse_sim.verify.report import StatementSummary, Step
+from clickhouse_sim.verify.reports.excerpt import one_line
+from replica.api.commands import Command, Definition, DropPart, DropPartition, DropTable, InsertStatus, RowSource
+from replica.api.errors import ClickHouseError
+from replica.api.fault_points import ConnectionDropped, ProxyError
+from replica.protocol.plurals import counted
+from replica.protocol.quoting import abbreviated
+
+NO_RESPONSE = "a closed connection"
+
+_SQL_LENGTH = 400
+_WORD = re.compile(r"[^\W_]+")
+_LITERALS = re.compile(r"\?(?: , \?)+")
+
+
+def error_name(error: ClickHouseError) -> str:
+    """Return what the program sees of an error."""
+    if isinstance(error, ProxyError):
+        return f"status {error.status} from a proxy"
+    return NO_RESPONSE if isinstance(error, ConnectionDropped) else error.name
+
+
+def is_detach(command: Command) -> bool:
+    """Each replica detaches the parts that it has by then, and cancels its other fetches (executeDropRange)."""
+    return isinstance(command, DropPartition | DropPart) and command.detach
+
+
+@dataclass(eq=False)
+class Statement:
+    """One request, numbered from 1; a retry has a number of its own.
+
+    `shape` is its text without what varies between runs and batches. `error` is what the program got instead of
+    success, and `refusal` its message if no fault caused it. `commands` are those that its own replica executed.
+    `reads` are the tables whose rows it read, and `stale` those among them that lacked the effects of earlier
+    statements. `ended` is None while it runs.
+    """
+
+    number: int
+    replica: str
+    sql: str
+    shape: str = ""
+    started: float = field(default_factory=time.monotonic)
+    ended: float | None = None
+    kind: Kind = Kind.NONE  # until it is parsed
+    is_http: bool = False
+    sends_status_early: bool = False  # it asked for progress in HTTP headers
+    is_streamed: bool = False  # HTTP status 200 was sent before its last row
+    uses_keeper: bool = False
+    error: str = ""
+    refusal: str = ""
+    fault: str = ""
+    servers: set[str] = field(default_factory=set)  # those that it sent requests to
+    is_distributed_ddl: bool = False
+    waits_for_all_hosts: bool = False  # its ON CLUSTER has no timeout
+    skips_shards: bool = False  # it, or a table that it reads, has skip_unavailable_shards
+    may_skip_shards: bool = False  # it is a query that does not turn that setting off
+    has_subquery: bool = False  # it is a mutation that reads other tables
+    changes_session: bool = False  # SET, USE or a write to a temporary table
+    inspects: set[str] = field(default_factory=set)  # the system tables about replication that it read
+    commands: list[Command] = field(default_factory=list)
+    last_command: Command | None = None  # on any server
+    attempts: list[Attempt] = field(default_factory=list)
+    reads: set[str] = field(default_factory=set)
+    stale: dict[str, list[Statement]] = field(default_factory=dict)
+    stale_on: dict[str, set[str]] = field(default_factory=dict)  # the servers of each stale read
+    unsent: dict[str, list[Statement]] = field(default_factory=dict)  # the part of `stale` that was in send queues
+    local_reads: dict[tuple[str, str], str] = field(default_factory=dict)  # engines, by table and server
+    reloads: set[tuple[str, str]] = field(default_factory=set)  # a dictionary, or "" for all, and a server
+
+    @property
+    def is_read(self) -> bool:
+        return self.kind in (Kind.READ, Kind.SESSION)
+
+    @property
+    def is_insert(self) -> bool:
+        return self.kind is Kind.INSERT
+
+    @cached_property
+    def without_literals(self) -> str:
+        return " ".join("?" if token[0][0] in "'0123456789" else token[0] for token in tokens(self.sql))
+
+    @property
+    def text(self) -> str:
+        return abbreviated(redacted(one_line(self.sql)[: 20 * _SQL_LENGTH]), _SQL_LENGTH)
+
+    @property
+    def label(self) -> str:
+        """Its number and first words, for a sentence."""
+        return f"statement {self.number} ({abbreviated(self.text, 60)})"
+
+    @property
+    def outcome(self) -> str:
+        if self.error or self.changes_session or not self.is_insert:
+            return self.error or "OK"
+        if not any(each.block.num_rows for each in self.attempts):
+            return "OK, no rows"
+        if any(each.deduplicated() for each in self.attempts):
+            is_whole = all(each.outcome and each.outcome.status is InsertStatus.DUPLICATE for each in self.attempts)
+            return "OK, deduplicated" if is_whole else "OK, partly deduplicated"
+        rows = counted(sum(each.block.num_rows for each in self.attempts), "row")
+        return f"OK, {rows}" + " queued" * any(each.is_unconfirmed for each in self.attempts)
+
+    def repeats(self, other: Statement) -> bool:
+        """Return True if this is certainly a retry of the other one. A retry with other rows is not recognized."""
+        if not (sent := [each for each in other.attempts if each.options.row_source is RowSource.DATA]):
+            return self.shape == other.shape if other.is_read else self.sql == other.sql
+        return all(
+            any(
+                each.table == one.table and ((each.token and each.token == one.token) or each.has_rows_of(one))
+                for each in self.attempts
+            )
+            for one in sent
+        )
+
+    def summary(self) -> StatementSummary:
+        inserts = tuple(each.number for each in self.attempts)
+        refusal = redacted(self.refusal)
+        return StatementSummary(
+            self.number, self.replica, self.text, self.outcome, refusal, self.fault, tuple(self.stale), inserts
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Hit:
+    """A fault that fired. `inserts` is the number of inserts until then, including its `attempt`.
+
+    `table` is the one that the attempt was writing to at that moment.
+    """
+
+    injection: Injection
+    statement: Statement
+    attempt: Attempt | None
+    inserts: int
+    table: str
+
+    @property
+    def place(self) -> str:
+        return f"insert {self.attempt.number}" if self.attempt else self.statement.label
+
+
+class History:
+    """`attempts` are the blocks of all inserts, and `steps` the messages for the diagram.
+
+    Words that are not in `vocabulary`, such as random table names, are left out of shapes.
+    """
+
+    def __init__(self, vocabulary: Set[str] | None = None) -> None:
+        self.statements: list[Statement] = []
+        self.attempts: list[Attempt] = []
+        self.steps: list[Step] = []
+        self.hits: list[Hit] = []
+        self.repeated: list[tuple[int, Place]] = []  # each write that was sent again, after so many hits
+        self.exits: list[int] = []  # the number of hits before each exit with an error
+        self.outwaited: list[Injection] = []  # the delays that the program waited for, or would have
+        self.no_failover = ""  # why the load balancer stayed on its replica after a fault
+        self.vocabulary = vocabulary
+
+    def add(self, replica: str, sql: str) -> Statement:
+        statement = Statement(len(self.statements) + 1, replica, sql)
+        statement.shape = self._shape(statement)
+        self.statements.append(statement)
+        return statement
+
+    def add_step(
+        self,
+        statement: Statement,
+        source: str,
+        target: str,
+        text: str,
+        kind: str = "request",
+        insert: Attempt | None = None,
+    ) -> None:
+        self.steps.append(Step(source, target, text, kind, insert.number if insert else 0, statement.number))
+
+    def keep_common_words(self, other: History) -> None:
+        """Compute the shapes of both runs again from the words that occur in both."""
+        ours, theirs = (
+            {word for each in run.statements for word in _WORD.findall(each.without_literals)}
+            for run in (self, other)
+        )
+        self.vocabulary = other.vocabulary = ours & theirs
+        for statement in (*self.statements, *other.statements):
+            statement.shape = self._shape(statement)
+
+    def commands(self) -> Iterator[Command]:
+        return (command for statement in self.statements for command in statement.commands)
+
+    def may_be_stale(self) -> bool:
+        """Return True if lag may have changed what a statement did, so that a run without lag can end differently."""
+        return any(statement.stale or statement.has_subquery or statement.refusal for statement in self.statements)
+
+    def occurrences(self) -> Iterator[tuple[Statement, int]]:
+        """Yield each statement with its number among those of its shape."""
+        counts: Counter[str] = Counter()
+        for each in self.statements:
+            counts[each.shape] += 1
+            yield each, counts[each.shape]
+
+    def only_created(self) -> set[str]:
+        """Return the tables and views that no statement needs by name, such as a materialized view and its target."""
+        names = {command.table for command in self.commands() if isinstance(command, Definition)}
+        for each in self.statements:
+            if (
+                each.attempts
+                or each.reads
+                or not all(isinstance(one, Definition | DropTable) for one in each.commands)
+            ):
+                names -= {token[0].strip('`"') for token in tokens(each.sql)}
+        return names
+
+    def statement_of(self, attempt: Attempt) -> Statement:
+        return self.statements[attempt.statement - 1]
+
+    def repetitions(self, statement: Statement) -> list[Statement]:
+        """Return the later statements of the same shape."""
+        return [each for each in self.statements[statement.number :] if each.shape == statement.shape]
+
+    def _shape(self, statement: Statement) -> str:
+        return _LITERALS.sub("?", _WORD.sub(self._kept, statement.without_literals))
+
+    def _kept(self, word: re.Match[str]) -> str:
+        """A word with a digit, such as the minute in a table's name, may change after the runs without faults."""
+        is_known = self.vocabulary is None or word[0] in self.vocabulary
+        return word[0] if is_known and word[0].isalpha() else "?"

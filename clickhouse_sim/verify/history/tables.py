@@ -1,0 +1,95 @@
+"""The rows that a run left, in a form that can be compared between runs."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from clickhouse_sim.verify.report import Difference
+
+Rows = Counter[tuple[str, ...]]
+
+
+@dataclass(frozen=True, slots=True)
+class Roles:
+    """With `sums`, a lost or duplicated row changes values instead of the number of rows.
+
+    A duplicate may change the `totals`, and does change the `counters` unless it has 0 there.
+    """
+
+    sums: bool = False
+    sign: str = ""
+    totals: tuple[str, ...] = ()
+    counters: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Contents:
+    """A table's rows on each replica. Those of a non-replicated table are added up, under an empty name.
+
+    A merging engine is read with FINAL, and `unmerged` has its rows without FINAL. In a sharded table, a replica
+    stands for the whole: its rows and those of the first replica of each other shard. `split` counts the rows that
+    only a merge across shards would replace. The last fields name a Distributed table that reads each row twice,
+    that reads only some, or whose sharding key has a column outside the table's ORDER BY.
+    """
+
+    columns: tuple[str, ...]
+    copies: dict[str, Rows]
+    roles: Roles
+    unmerged: Contents | None = None
+    split: int = 0
+    read_twice_by: str = ""
+    read_in_part_by: str = ""
+    scattered_by: str = ""
+
+    @property
+    def rows(self) -> Rows:
+        return next(iter(self.copies.values()))
+
+    def distinct(self, column: str) -> set[str]:
+        place = self.columns.index(column)
+        return {row[place] for row in self.rows}
+
+    def projected(self, columns: tuple[str, ...]) -> Contents:
+        """Keep the given columns, as far as the table has them."""
+        places = [self.columns.index(name) for name in columns if name in self.columns]
+        copies = {
+            replica: Counter(tuple(row[place] for place in places) for row in rows.elements())
+            for replica, rows in self.copies.items()
+        }
+        unmerged = self.unmerged.projected(columns) if self.unmerged else None
+        return Contents(tuple(self.columns[place] for place in places), copies, self.roles, unmerged)
+
+
+@dataclass(frozen=True, slots=True)
+class Tables:
+    """`contents` is by table name. An inner table has the name of its view, since its own differs between runs.
+
+    `distributed` names the Distributed tables, which `shown` maps to their local ones.
+    `partition_columns` are the columns in each table's partition key, with the expressions of their defaults.
+    `without_effect` describes what was declared but does nothing here, and `keeper_maps` are not compared.
+    """
+
+    contents: Mapping[str, Contents]
+    views: Mapping[str, str]
+    distributed: tuple[str, ...] = ()
+    partition_columns: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    without_effect: tuple[str, ...] = ()
+    keeper_maps: tuple[str, ...] = ()
+
+    def shown(self, table: str) -> str:
+        return self.views.get(table, table)
+
+
+@dataclass(frozen=True, slots=True)
+class Stated:
+    """`differences` compare files with tables, and `failed` has a sentence for each check that could not pass.
+
+    `tables` store the rows that the files and assertions describe. `files` are the parsed files, for later runs.
+    """
+
+    differences: tuple[Difference, ...] = ()
+    failed: tuple[str, ...] = ()
+    tables: frozenset[str] = frozenset()
+    files: Mapping[tuple[str, str], Contents] = field(default_factory=dict, repr=False, compare=False)

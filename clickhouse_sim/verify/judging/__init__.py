@@ -1,1 +1,0 @@
-"""Give a run its verdict, and find the cause and the remedy."""

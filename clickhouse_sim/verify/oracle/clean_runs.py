@@ -1,0 +1,167 @@
+"""Judge the runs without faults. Their rows are the expected ones only if nothing is wrong with them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
+
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.tables import Contents
+from clickhouse_sim.verify.oracle.comparison import Keys, differences, diverged, varying_columns
+from clickhouse_sim.verify.oracle.dropped_inserts import dropped_inserts, unconfirmed_loss
+from clickhouse_sim.verify.oracle.judgement import PASSED, Judgement, inconclusive, judge_stated, unfinished
+from clickhouse_sim.verify.oracle.shards import (
+    select_on_each_replica,
+    shared_path,
+    split_versions,
+    unreplicated_shard,
+)
+from clickhouse_sim.verify.report import Difference, Verdict
+from replica.api.commands import AlterTable, DropTable, Mutate, PartitionCommand, RenameTable
+from replica.api.errors import CannotReadAllData
+
+
+def judge_clean(seen: Observation) -> Judgement:
+    """Judge whether the program did its work."""
+    if found := unfinished(seen):
+        return found
+    errors = [f" An INSERT failed: {each.message} ({each.name})." for each in seen.failed_inserts[:1]]
+    if seen.exit.status:
+        errors = errors or [
+            f" The server refused {each.label}: {each.summary().error} ({each.error})."
+            for each in reversed(seen.history.statements)
+            if each.refusal
+        ]
+        why = f"The program exited with status {seen.exit.status} although there was no fault.{''.join(errors[:1])}"
+        return inconclusive("program-failed", why, "See its output. If it needs tables, pass them with --schema.")
+    if errors:
+        why = f"The program exited with status 0, but not all of its rows may be stored.{errors[0]}"
+        remedy = "Make every insert succeed when there is no fault."
+        if isinstance(seen.failed_inserts[0], CannotReadAllData):
+            remedy += " The data also ends early if the client disconnects after a timeout or an error of its own."
+        return inconclusive("failed-insert", why, remedy)
+    if cause := unconfirmed_loss(seen.attempts):
+        return Judgement(Verdict.LOST, cause)
+    if seen.has_abandoned_insert:
+        return inconclusive(
+            "client-timeout",
+            "The program stopped waiting for the response to an insert although there was no fault. "
+            "Its retries cannot be distinguished from the rows that it means to store.",
+            "Make it wait for each response: raise the client's timeout, or run on a less busy machine.",
+        )
+    if not (
+        seen.attempts
+        or any(isinstance(each, Mutate | PartitionCommand | RenameTable) for each in seen.history.commands())
+    ):
+        return inconclusive(
+            "no-inserts",
+            "The program inserted nothing.",
+            "Make it connect to $CLICKHOUSE_URL or $CLICKHOUSE_NATIVE_PORT, or use --port or --native-port, "
+            "and keep any record of its progress in $CHSIM_STATE_DIR. Use --setup if a run consumes its input.",
+        )
+    return PASSED
+
+
+def judge_rows(seen: Observation, *, is_limited: bool) -> Judgement:
+    """Judge the rows by themselves. The user's own statement of the result overrules what batches suggest.
+
+    With `is_limited`, the user has chosen the tables to compare.
+    """
+    dropped = [
+        each for each in dropped_inserts(seen, retries_expected=False) if _matters(each[1].table, seen, is_limited)
+    ]
+    if dropped:
+        tables = dict.fromkeys(each.table for _, each in dropped)
+        return Judgement(
+            Verdict.LOST, dropped[0][0], [_total(name, [each for _, each in dropped], seen) for name in tables]
+        )
+    if cause := unreplicated_shard(seen):
+        return Judgement(Verdict.LOST, cause)
+    if shared := shared_path(seen) or select_on_each_replica(seen):
+        return Judgement(Verdict.DUPLICATED, *shared)
+    if (stated := judge_stated(seen)) is not PASSED:
+        causes = (cause for cause, _ in dropped_inserts(seen, retries_expected=False))
+        return replace(stated, reason=next(causes, stated.reason)) if stated.verdict is Verdict.LOST else stated
+    if split := split_versions(seen):
+        return Judgement(Verdict.DUPLICATED, *split)
+    if seen.exit.never_reached:
+        why = "The query of --until was not true before the timeout, although there was no fault."
+        return inconclusive("until-not-reached", why, "Correct the query, or raise --timeout.")
+    if not (seen.stated.tables or any(each.rows for each in seen.tables.contents.values())):
+        return inconclusive(
+            "no-rows", "All compared tables are empty after the run.", "Do not drop or expire the inserted rows."
+        )
+    return PASSED
+
+
+def _matters(table: str, seen: Observation, is_limited: bool) -> bool:
+    """Rows that only pass through a table matter unless the user has described the result."""
+    contents = seen.tables.contents.get(table)
+    if contents and contents.rows:
+        return table not in seen.stated.tables
+    return not (seen.stated.tables or is_limited)
+
+
+def _total(table: str, dropped: Sequence[Difference], seen: Observation) -> Difference:
+    own = [each for each in dropped if each.table == table]
+    parts = (part for each in seen.attempts for name, part in each.parts() if seen.tables.shown(name) == table)
+    sent, lost = sum(part.rows for part in parts), sum(each.lost for each in own)
+    return Difference(table, (), own[0].columns, sent, sent - lost, lost, missing_sample=own[0].missing_sample)
+
+
+def has_removals(seen: Observation) -> bool:
+    """Return True if a block was deduplicated after a statement that may have removed rows."""
+    last = max((attempt.statement for attempt in seen.attempts if attempt.deduplicated()), default=0)
+    return any(
+        isinstance(command, Mutate | PartitionCommand | DropTable | RenameTable | AlterTable)
+        for statement in seen.history.statements[:last]
+        for command in statement.commands
+    )
+
+
+def judge_removals(seen: Observation, undeduplicated: Observation, keys: Keys) -> Judgement:
+    """Compare with a run that stored every block. A row of which no copy is left was lost to deduplication."""
+    contents, actual = {}, {}
+    for table, every in undeduplicated.tables.contents.items():
+        if (found := seen.tables.contents.get(table)) is None or table in seen.stated.tables:
+            continue
+        columns = keys.get(table, found.columns)
+        every, found = (_summands(each).projected(columns) for each in (every, found))
+        rows = Counter({row: found.rows[row] or 1 for row in every.rows})
+        if rows.keys() - found.rows.keys():
+            contents[table], actual[table] = replace(every, copies={"": rows}, unmerged=None), found
+    lost = list(differences(replace(seen.tables, contents=contents), replace(seen.tables, contents=actual), {}))
+    return Judgement(Verdict.LOST, None, lost) if lost else PASSED
+
+
+def _summands(contents: Contents) -> Contents:
+    """In totals, a block that was rightly deduplicated would look like a missing one."""
+    return contents.unmerged if contents.unmerged and contents.roles.sums else contents
+
+
+def judge_repetition(first: Observation, again: Observation, keys: Keys) -> Judgement:
+    """Judge another run without faults, which must store the same rows as the first."""
+    if (alone := judge_clean(again)) is not PASSED:
+        return alone
+    if not (found := list(differences(first.tables, again.tables, keys))):
+        return PASSED
+    if apart := list(diverged(first.tables, keys)):
+        return inconclusive(
+            "replicas-differ",
+            f"The replicas of {apart[0].table} have different rows although there was no fault.",
+            "Give them the same ZooKeeper path: it must not contain {replica}, and with {uuid} the table must be "
+            "created ON CLUSTER. Run RENAME and EXCHANGE with ON CLUSTER. Do not stop their queues.",
+            apart,
+        )
+    places = []
+    for table, columns in {each.table: each.columns for each in found}.items():
+        varying = [name for name in varying_columns(table, first.tables, again.tables) if name in columns]
+        places.append(table + f" ({', '.join(f'`{name}`' for name in varying)})" * bool(varying))
+    remedy = (
+        "Make the program read the same input in every run, and write a column that identifies each row. "
+        "Leave out a table that does not matter with --tables."
+    )
+    return inconclusive(
+        "not-repeatable", f"Two runs without faults left different rows in {', '.join(places)}.", remedy, found
+    )

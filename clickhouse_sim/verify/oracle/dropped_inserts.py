@@ -1,0 +1,80 @@
+"""Find inserts that were acknowledged but not stored. These need no comparison between runs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.oracle.comparison import SAMPLE_ROWS
+from clickhouse_sim.verify.report import Cause, Difference
+from replica.api.commands import InsertStatus
+
+OWN_TOKEN = (
+    "Give each batch its own insert_deduplication_token, such as its source and offsets, and keep it on retries."
+)
+TOKEN_FROM_INPUT = (
+    "Give each batch an insert_deduplication_token that a restart computes again, such as its source and offsets, "
+    "and cut the input into the same batches in every start."
+)
+
+
+def dropped_inserts(seen: Observation, *, retries_expected: bool) -> Iterator[tuple[Cause, Difference]]:
+    """Yield the inserts that were deduplicated although they were not retries.
+
+    An insert that repeats both the token and the rows of an earlier one is taken to be deliberate.
+    """
+    attempts = seen.attempts
+    for attempt in attempts:
+        parts = attempt.deduplicated()
+        if not parts or len({each.replica for each in seen.history.statement_of(attempt).attempts}) > 1:
+            continue  # with ON CLUSTER, each replica sends the same rows
+        others = [each for each in attempts if each is not attempt and each.token == attempt.token]
+        if attempt.token:
+            others = [each for each in others if each.number < attempt.number or not each.deduplicated()]
+        equal = [each for each in others if each.table == attempt.table and attempt.has_rows_of(each)]
+        if attempt.token and others and not equal:
+            why = f"it has the token {attempt.token!r} of insert {others[0].number}, but other rows"
+            kind = "reused-token"
+        elif equal and not attempt.token and not retries_expected and not equal[0].error:
+            why, kind = (
+                f"it has the same rows, and so the same block id, as insert {equal[0].number}",
+                "equal-batches",
+            )
+        elif not attempt.token and not retries_expected and not equal:
+            why, kind = "its rows in one partition equal those of an earlier insert", "equal-batches"
+        else:
+            continue
+        if attempt.outcome and not attempt.options.insert_deduplicate:
+            setting = attempt.outcome.deduplication.removeprefix("on: ")
+            why += f". Its insert_deduplicate = 0 is overridden by {setting}"
+        shown = seen.tables.shown
+        table = shown(parts[0][0])
+        lost = sum(part.removed_rows or part.rows for name, part in parts if shown(name) == table)
+        rows = sum(part.rows for name, part in attempt.parts() if shown(name) == table)
+        columns, sample = tuple(attempt.block.column_names), attempt.sample(SAMPLE_ROWS)
+        remedy = TOKEN_FROM_INPUT if seen.exit.restarts else OWN_TOKEN
+        remedy += " If one copy is intended, state the rows with --expect." * (kind == "equal-batches")
+        yield (
+            Cause(kind, f"Insert {attempt.number} was acknowledged but dropped: {why}.", remedy),
+            Difference(table, (), columns, rows, rows - lost, lost, missing_sample=sample),
+        )
+
+
+def unconfirmed_loss(attempts: Sequence[Attempt]) -> Cause | None:
+    for each in attempts:
+        if (
+            each.is_unconfirmed
+            and not each.error
+            and (
+                each.flush_error
+                or (each.outcome and each.outcome.status is InsertStatus.QUEUED and not each.outcome.shards)
+            )
+        ):
+            return Cause(
+                "unconfirmed-insert",
+                f"Insert {each.number} was acknowledged while it was only queued, and its flush ended with "
+                f"{each.flush_error or 'a crash of the replica'}.",
+                "Set wait_for_async_insert = 1, so that the program learns of failures.",
+            )
+    return None

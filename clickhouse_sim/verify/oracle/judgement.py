@@ -1,0 +1,198 @@
+"""Judge a run with faults: it is right only if a fault fired, the program finished and the tables match."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from clickhouse_sim.verify.coverage import Verdict
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.tables import Tables
+from clickhouse_sim.verify.oracle.comparison import Keys, differences, has_copies, unchecked_totals
+from clickhouse_sim.verify.oracle.retries import was_stored_by_retry
+from clickhouse_sim.verify.oracle.safer_model import reliance
+from clickhouse_sim.verify.oracle.side_tables import SideWrites, is_start_log, side_writes
+from clickhouse_sim.verify.report import Cause, Difference
+from replica.api.commands import Mutate, PartitionCommand, RenameTable
+
+
+@dataclass(frozen=True, slots=True)
+class Judgement:
+    """`reason` is set where the verdict does not come from a comparison of rows. `gap` is the name of a gap."""
+
+    verdict: Verdict
+    reason: Cause | None = None
+    differences: Sequence[Difference] = ()
+    gap: str = ""
+    error_logs: Sequence[str] = ()  # tables that were not compared
+    start_logs: Sequence[str] = ()  # tables that may have rows from each start
+    is_due_to_lag: bool = False  # the run ends better if replicas do not lag
+
+    @property
+    def passed(self) -> bool:
+        return self.verdict is Verdict.EXACTLY_ONCE
+
+
+PASSED = Judgement(Verdict.EXACTLY_ONCE)
+
+
+def inconclusive(kind: str, explanation: str, remedy: str, found: Sequence[Difference] = ()) -> Judgement:
+    return Judgement(Verdict.INCONCLUSIVE, Cause(kind, explanation, remedy), found, kind)
+
+
+NOT_FIRED = inconclusive(
+    "not-fired",
+    "The fault did not fire, because the program's statements differed from those without faults.",
+    "Make the program send the same batches in the same order in every run.",
+)
+
+
+def judge_stated(seen: Observation) -> Judgement:
+    """Judge the tables by `--expect` and `--assert` alone."""
+    found, failed = seen.stated.differences, seen.stated.failed
+    if not (found or failed):
+        return PASSED
+    if not found:
+        remedy = "Follow the statements of this run to the rows that the assertion rejects."
+        return Judgement(Verdict.WRONG, Cause("assertion-failed", " ".join(failed), remedy))
+    why = " ".join([f"{found[0].table} does not have the rows of its --expect file.", *failed])
+    cause = Cause("unexpected-rows", why, "Compare the sample rows with the program's input and with the file.")
+    if any(each.lost for each in found):
+        return Judgement(Verdict.LOST, cause, found)
+    return Judgement(Verdict.DUPLICATED if any(each.duplicated for each in found) else Verdict.WRONG, cause, found)
+
+
+def judge_fault(seen: Observation, clean: Observation, keys: Keys) -> Judgement:
+    if stuck := unfinished(seen):
+        return stuck
+    found = list(differences(clean.tables, seen.tables, keys))
+    start_logs = [difference.table for difference in found if is_start_log(difference, seen, clean, keys)]
+    found = [difference for difference in found if difference.table not in start_logs]
+    found += [stated for stated in seen.stated.differences if stated.table not in {other.table for other in found}]
+    left = list(differences(Tables({}, {}), seen.leftovers, {}))
+    side = side_writes(seen, clean, [*found, *left], keys)
+    own = [difference for difference in found if difference.table not in side.tables]
+    judgement = replace(_judge_tables(seen, clean, keys, own), start_logs=start_logs)
+    if side.is_error_log:
+        judgement = replace(judgement, error_logs=side.tables)
+    else:
+        added = [difference.as_added() for difference in (*found, *left) if difference.table in side.tables]
+        judgement = replace(_with_side_writes(judgement, side, seen, clean, added), differences=[*own, *added])
+    stated = judge_stated(seen)
+    if judgement.verdict in (Verdict.EXACTLY_ONCE, Verdict.INCONCLUSIVE) and not stated.passed:
+        return replace(stated, differences=stated.differences or judgement.differences)
+    return judgement
+
+
+def _judge_tables(seen: Observation, clean: Observation, keys: Keys, found: Sequence[Difference]) -> Judgement:
+    if seen.exit.status:  # rows may be missing or on their way, but none may be there twice
+        if any(d.duplicated and has_copies(d.table, clean.tables, seen.tables, keys) for d in found):
+            return Judgement(Verdict.DUPLICATED, None, found)
+        return Judgement(Verdict.GAVE_UP, None, found, "restart-failed" if seen.exit.restarts else "gave-up")
+    if any(difference.lost for difference in found):
+        return Judgement(Verdict.LOST, None, found)
+    if any(difference.duplicated for difference in found):
+        return Judgement(Verdict.DUPLICATED, None, found)
+    if found:
+        return Judgement(_verdict_of_changed_values(seen, clean), None, found)
+    if not (seen.hits or any(injection.is_lag for injection in seen.conditions.schedule)):
+        return NOT_FIRED
+    for table, column in unchecked_totals(clean.tables, seen.tables, keys):
+        why = (
+            f"{table} received other rows than without the fault. Its total `{column}` may be wrong, but cannot "
+            "be compared because it differs in every run."
+        )
+        return inconclusive(
+            "unchecked-total", why, "Add a column that counts the rows, or make the total repeatable."
+        )
+    relied = next(filter(None, (reliance(seen.history, hit) for hit in seen.hits)), None)
+    return Judgement(Verdict.INCONCLUSIVE, relied, gap=relied.kind) if relied else PASSED
+
+
+def _verdict_of_changed_values(seen: Observation, clean: Observation) -> Verdict:
+    """The rows are wrong. They are duplicated if more was applied, and lost if a write was missed or undone."""
+    ours, usual = _applied(seen), _applied(clean)
+    if ours["rows"] > usual["rows"] or ours["updates"] > usual["updates"]:
+        return Verdict.DUPLICATED
+    is_behind = any(statement.stale or statement.local_reads for statement in seen.history.statements)
+    return Verdict.LOST if is_behind or ours != usual else Verdict.WRONG
+
+
+def _applied(seen: Observation) -> Counter[str]:
+    applied = Counter(rows=sum(part.rows for attempt in seen.attempts for _, part in attempt.stored()))
+    for command in seen.history.commands():
+        if isinstance(command, Mutate) and command.commands.lstrip("( ").startswith("UPDATE"):
+            applied["others" if "_row_exists" in command.commands else "updates"] += 1
+        elif isinstance(command, Mutate | PartitionCommand | RenameTable):
+            applied["others"] += 1
+    return applied
+
+
+def _with_side_writes(
+    judgement: Judgement, side: SideWrites, seen: Observation, clean: Observation, added: Sequence[Difference]
+) -> Judgement:
+    """Revise the judgement of the other tables. Rows in a dead-letter table are not lost silently."""
+    tables = ", ".join(side.tables)
+    if dead := [batch for batch in side.batches if not was_stored_by_retry(batch, seen, clean)]:
+        kept = max(sum(batch.block.num_rows for batch in dead), *(difference.added for difference in added))
+        targets = {batch.table for batch in dead}
+        fed = clean.tables_written(attempt for attempt in clean.attempts if attempt.table in targets)
+        if all(d.table in fed and d.lost <= kept and not d.duplicated for d in judgement.differences):
+            why = (
+                f"After {dead[0].error or 'a late response'}, the program wrote insert {dead[0].number} to {tables}."
+            )
+            if judgement.passed:
+                why += " The insert had been stored, so its rows are now in both places."
+            remedy = (
+                "Retry the same insert first, and keep dead letters for rejected data. A failed insert may have been "
+                "stored, so replay it with its original insert_deduplication_token, within the deduplication window."
+            )
+            return Judgement(Verdict.GAVE_UP, Cause("dead-letter", why, remedy), gap="dead-letter")
+    if not judgement.passed:
+        return judgement
+    if side.batches and side.unused:
+        why = (
+            f"The retry of insert {side.batches[0].number} succeeded, but the program also left its rows in {tables}."
+        )
+        return inconclusive("dead-letter", why, "Write a dead letter only after the last attempt, or remove it.")
+    why = f"{tables} got more rows than without the fault, from inserts that do not repeat earlier ones."
+    return inconclusive("added-rows", why, "If they record failures, write them to a table of their own.")
+
+
+def unfinished(seen: Observation) -> Judgement | None:
+    """Return the judgement of a run whose tables cannot be compared."""
+    if views := seen.refreshable_views:
+        return inconclusive(
+            "refreshable-view",
+            f"The view {views[0]} refreshes by the clock and after each restart, so runs cannot be compared.",
+            "Leave it out of the schema and the program. To verify its query, run it as INSERT … SELECT.",
+        )
+    if seen.exit.status is None:
+        why = f"The program or a process that it started was still running after {seen.exit.seconds:.0f} s."
+        if seen.exit.left_running:
+            why += f" Left running: {', '.join(seen.exit.left_running)}."
+        remedy = (
+            "Make all its processes exit when the input ends, or raise --timeout. For a daemon, use --until-idle, or "
+            "--until if it never stops writing, and let it exit on SIGTERM."
+        )
+        return inconclusive("timeout", why, remedy)
+    if seen.has_late_inserts:
+        return inconclusive(
+            "late-insert",
+            "An insert arrived after the program and the processes that could be followed had exited.",
+            "Run the loader in the foreground, or make the command wait for it.",
+        )
+    if seen.unsent:
+        why = f"Acknowledged rows stay in the send queue of {seen.unsent.rstrip('.')}."
+        remedy = (
+            "Make the shard accept them, and start the sends. Set distributed_foreground_insert = 1, so that the "
+            "program gets the error."
+        )
+        return Judgement(Verdict.LOST, Cause("unsent-rows", why, remedy))
+    if seen.problem:
+        why = f"The tables could not be compared: {seen.problem}."
+        return inconclusive(
+            "not-settled", why, "Check that the program leaves no queue stopped and no mutation failing."
+        )
+    return None

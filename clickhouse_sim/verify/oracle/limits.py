@@ -1,0 +1,80 @@
+"""What the runs without faults show that no cell can cover. Each such thing is a gap or a stated assumption."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.tables import Tables
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.oracle.clock_values import Clock, clock_partitions
+from clickhouse_sim.verify.oracle.comparison import Keys
+from clickhouse_sim.verify.oracle.shards import scattered_versions, skipping_read, untested_key
+from clickhouse_sim.verify.report import Cause
+from replica.protocol.plurals import counted
+
+SAME_PERIOD = "a retry comes in the same minute, hour and day as its first attempt (see the note)"
+
+_NAMED = 3
+
+
+def gaps(clean: Observation, again: Tables, options: Options, clock: Clock) -> list[Cause]:
+    key = None if options.shards or options.clickhouse_config else untested_key(clean, again)
+    causes = [key, skipping_read(clean), *scattered_versions(clean), *clock_partitions(clean, clock)]
+    return [cause for cause in causes if cause]
+
+
+def warnings(clean: Observation, keys: Keys) -> Iterator[str]:
+    """Name the tables that have a row twice without any fault. A comparison between runs takes both for right."""
+    for table in sorted(clean.tables_written(clean.attempts) & clean.tables.contents.keys() - clean.stated.tables):
+        contents = clean.tables.contents[table]
+        rows = contents.projected(keys.get(table, contents.columns)).rows
+        if copies := rows.total() - len(rows):
+            yield (
+                f"Without any fault, {table} has {counted(copies, 'duplicate row')}. Duplicates therefore "
+                "count as right rows. If they are intended, state the result with --expect or --assert."
+            )
+
+
+def assumptions(clean: Observation, options: Options, version: str) -> Iterator[str]:
+    """Yield the deployment for which the verdict holds."""
+    tables, shards = clean.tables, clean.topology.shards
+    servers = counted(sum(len(shard.replicas) for shard in shards), "replica")
+    yield f"ClickHouse {version} defaults; {options.routing} routing; {servers} in {counted(len(shards), 'shard')}"
+    limit = f"{counted(options.outage_attempts, 'attempt')} or {options.outage_seconds:g} s"
+    yield f"one kind of fault at a time, and no outage or lag longer than {limit}"
+    if "lost-disk" not in options.faults:
+        queued = ", even while rows wait in a send queue" if any(each.is_queued for each in clean.attempts) else ""
+        yield f"no server loses its disk or power{queued}"
+    if options.restart is False:
+        yield "nothing starts the program again (--no-restart)"
+    elif not (options.restart or clean.exit.has_used_state):
+        yield "the program is started again after an error, but never killed (--restart kills it)"
+    if not is_sequential(clean):
+        yield "concurrent statements and flushes interleave as they did in these runs"
+    needed = {tables.shown(name) for statement in clean.history.statements for name in statement.reads}
+    passed_through = clean.tables_written(clean.attempts) - needed - clean.staging_tables()
+    emptied = [
+        name
+        for name, table in tables.contents.items()
+        if name in passed_through and not (table.unmerged or table).rows
+    ]
+    if uncompared := [*emptied, *tables.keeper_maps]:
+        yield f"the rows written to {listed(uncompared)} do not matter: an emptied or KeeperMap table is not compared"
+    if options.tables:
+        yield "the tables outside --tables do not matter"
+    if tables.without_effect:
+        yield f"these declarations have no effect: {listed(tables.without_effect)}"
+
+
+def is_sequential(clean: Observation) -> bool:
+    """Return True if the program waits for each statement and its rows, so that no two can share a flush."""
+    pairs = pairwise(clean.history.statements)
+    is_queued = any(attempt.is_unconfirmed or attempt.is_queued for attempt in clean.attempts)
+    return not is_queued and all(one.ended is not None and one.ended <= other.started for one, other in pairs)
+
+
+def listed(names: Sequence[str]) -> str:
+    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
+    return ", ".join(names[:_NAMED]) + more

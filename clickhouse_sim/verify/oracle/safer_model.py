@@ -1,0 +1,81 @@
+"""Detect a run that passed only where this model is safer than ClickHouse (docs/reference/differences.md).
+
+No fault cuts the power, so no run depends on the model's default of `fsync_after_insert = 1`.
+"""
+
+from __future__ import annotations
+
+from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.history.statements import History, Hit
+from clickhouse_sim.verify.report import Cause
+from replica.api.commands import (
+    Command,
+    CreateTable,
+    DropPartition,
+    DropTable,
+    InsertStatus,
+    MovePartition,
+    ReplacePartition,
+)
+from replica.api.fault_points import Point
+
+
+def reliance(history: History, hit: Hit) -> Cause | None:
+    target, fault = hit.attempt, hit.injection.fault
+    if target is None:
+        return None
+    later = [(each, *part) for each in history.attempts[target.number :] for part in each.parts()]
+    stored_again = {(table, part.block_id) for _, table, part in later if part.status is InsertStatus.STORED}
+    is_replicated = target.paths
+    was_repeated = any(part.block_id and (table, part.block_id) in stored_again for table, part in target.parts())
+    if fault.effect is Effect.LOSE_DISK and is_replicated and was_repeated:
+        return _cause(
+            "removes the deduplication ids of a lost part. ClickHouse keeps them and would drop the repeated insert",
+            "Use insert_quorum, or repeat lost rows with a new insert_deduplication_token.",
+        )
+    if any(part.status is InsertStatus.UNKNOWN and part.known_ids and not each.has_quorum for each, _, part in later):
+        return _cause(
+            "checks the quorum of the original part when it finds a duplicate. ClickHouse reports success",
+            "Retry with the same insert_quorum as the first attempt.",
+        )
+    if any(part.known_ids and each.has_quorum and not target.has_quorum for each, _, part in later):
+        return _cause(
+            "makes a duplicate wait for its own quorum. ClickHouse waits only for that of the original insert",
+            "Set insert_quorum on the first attempt too.",
+        )
+    if (fault.effect, fault.point) == (Effect.LOSE_SESSION, Point.BEFORE_COMMIT):
+        return _read_of_uncertain_part(history, hit)
+    return None
+
+
+def _read_of_uncertain_part(history: History, hit: Hit) -> Cause | None:
+    """ClickHouse keeps such a part active for five minutes, also beside its retry (ReplicatedMergeTreeSink.cpp)."""
+    is_retried = False
+    for each in history.statements[hit.statement.number :]:
+        if not each.error and any(_empties(command, hit.table) for command in each.commands):
+            break
+        if each.replica == hit.statement.replica and hit.table in each.reads:
+            if each.is_read and not is_retried:
+                return _cause(
+                    "hides a part whose commit is uncertain. ClickHouse would show its rows to the SELECT and "
+                    "remove them later",
+                    "After an unknown status, retry the insert instead of checking for its rows.",
+                )
+            if each.attempts or any(isinstance(one, ReplacePartition | MovePartition) for one in each.commands):
+                return _cause(
+                    f"hides a part whose commit is uncertain. ClickHouse would keep it beside its retry for five "
+                    f"minutes, and {each.label} would copy the rows twice",
+                    f"After an unknown status, empty {hit.table} and fill it again, or continue on another replica.",
+                )
+        is_retried |= bool(each.attempts)
+    return None
+
+
+def _empties(command: Command, table: str) -> bool:
+    if isinstance(command, DropPartition | DropTable) or (isinstance(command, CreateTable) and command.or_replace):
+        return f"{command.database}.{command.table}" == table
+    return False
+
+
+def _cause(difference: str, remedy: str) -> Cause:
+    return Cause("safer-model", f"The rows are right, but only this model {difference}.", remedy)

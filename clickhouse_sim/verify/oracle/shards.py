@@ -1,0 +1,129 @@
+"""Judge what the runs without faults show about shards and replicas."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.tables import Tables
+from clickhouse_sim.verify.oracle.comparison import varying_columns
+from clickhouse_sim.verify.report import Cause, Difference
+
+STABLE_KEY = (
+    "Shard by columns that the program sends and keeps on retries, such as cityHash64(id). For a Replacing or "
+    "Collapsing table, use only columns of its ORDER BY."
+)
+
+
+def untested_key(clean: Observation, again: Tables) -> Cause | None:
+    """Object to a random sharding key in a verification with one shard, where it has no effect."""
+    for route in dict.fromkeys(route for each in clean.attempts for route in each.routes):
+        # A parser also fills in defaults. A column that has one and differs between runs is taken to be omitted.
+        varying = varying_columns(clean.tables.shown(route.table), clean.tables, again)
+        if route.is_random(tuple(name for name in route.listed if name not in varying)):
+            return Cause(
+                "random-sharding-key",
+                f"{by_chance(clean, route.table)} With several shards, a retry duplicates or loses rows. This "
+                "verification had only one.",
+                f"{STABLE_KEY} Use --shards 2 to see the effect, or --shards 1 if production has one shard.",
+            )
+    return None
+
+
+def skipping_read(clean: Observation) -> Cause | None:
+    """Object to a read that omits a shard that is down, if an insert follows. No fault tries that."""
+    last = max((each.statement for each in clean.attempts), default=0)
+    for each in clean.history.statements[:last] if len(clean.topology.shards) > 1 else ():
+        if each.skips_shards and each.reads and len(each.servers) > 1:
+            why = f"With skip_unavailable_shards, {each.label} silently lacks the rows of a shard that is down."
+            return Cause("skipped-shard", why, "Set skip_unavailable_shards = 0, and retry the read if it fails.")
+    return None
+
+
+def scattered_versions(clean: Observation) -> Iterator[Cause]:
+    """Object to a sharding key that may separate the versions of a row, although this input has no such row."""
+    for table, contents in clean.tables.contents.items():
+        if contents.scattered_by and contents.rows:
+            why = (
+                f"The sharding key of {contents.scattered_by} has a column that is not in the ORDER BY of {table}. "
+                "Versions of a row that differ in it reach different shards, where they are never merged."
+            )
+            yield Cause("scattered-versions", why, f"{STABLE_KEY} If that column never changes, accept this gap.")
+
+
+def select_on_each_replica(clean: Observation) -> tuple[Cause, list[Difference]] | None:
+    """Find a statement with ON CLUSTER whose SELECT several replicas of one table have stored."""
+    for statement in clean.history.statements:
+        stored = [attempt for attempt in statement.attempts if statement.is_distributed_ddl and attempt.stored()]
+        copies = [
+            attempt
+            for attempt in stored
+            if any(first.replica < attempt.replica and first.paths & attempt.paths for first in stored)
+        ]
+        if copies:
+            why = (
+                f"Each replica ran the SELECT of {statement.label}, and replication then gave it the rows of the "
+                "others too."
+            )
+            remedy = "Create the table empty with ON CLUSTER, and fill it with one INSERT … SELECT."
+            found, extra = (sum(attempt.block.num_rows for attempt in group) for group in (stored, copies))
+            table, columns = clean.tables.shown(copies[0].table), tuple(copies[0].block.column_names)
+            return Cause("select-on-each-replica", why, remedy), [
+                Difference(table, (), columns, found - extra, found, 0, extra)
+            ]
+    return None
+
+
+def shared_path(clean: Observation) -> tuple[Cause, list[Difference]] | None:
+    """Find a table whose shards replicate each other. Its rows are stored once, but readers get them from each."""
+    for table, each in clean.tables.contents.items():
+        if each.read_twice_by and (rows := each.rows.total()):
+            why = (
+                f"Servers of different shards are replicas of one {table}, so {each.read_twice_by} returns each of "
+                "its rows once for every such shard."
+            )
+            remedy = (
+                f"Put {{shard}} into the ZooKeeper path of {table}. If every server needs all rows, read it directly."
+            )
+            return Cause("shared-path", why, remedy), [Difference(table, (), each.columns, rows, 2 * rows, 0, rows)]
+    return None
+
+
+def unreplicated_shard(clean: Observation) -> Cause | None:
+    """Find a table without replication in a shard of several servers. Readers get the rows of only one."""
+    for table, each in clean.tables.contents.items():
+        if each.read_in_part_by and each.rows:
+            why = (
+                f"{table} is not replicated, so each row is on one server of its shard. {each.read_in_part_by} reads "
+                "any one of them, and misses the rows of the others."
+            )
+            remedy = "Use a replicated engine. If production has one server in each shard, use --replicas 1."
+            return Cause("unreplicated-shard", why, remedy)
+    return None
+
+
+def split_versions(clean: Observation) -> tuple[Cause, list[Difference]] | None:
+    """Find a Replacing table that has one key on several shards, unless the user has stated its rows."""
+    for table, each in clean.tables.contents.items():
+        if each.split and table not in clean.stated.tables:
+            found = [
+                Difference(table, (), each.columns, each.rows.total() - each.split, each.rows.total(), 0, each.split)
+            ]
+            why = (
+                f"Rows of {table} with the same sorting key are on different shards, where FINAL cannot replace them."
+            )
+            remedy = f"{STABLE_KEY} If they are different rows, state the result with --expect or --assert."
+            for attempt in clean.attempts:
+                if attempt.random_key and table in clean.tables_written([attempt]):
+                    return Cause(
+                        "random-sharding-key", f"{by_chance(clean, attempt.random_key)} {why}", remedy
+                    ), found
+            return Cause("split-versions", why, remedy), found
+    return None
+
+
+def by_chance(seen: Observation, table: str) -> str:
+    key = next((route.key for each in seen.attempts for route in each.routes if route.table == table), "")
+    if not key:
+        return f"{table} chooses the shard of an insert at random."
+    return f"The sharding key of {table}, {key}, gives the same row another value in each attempt."

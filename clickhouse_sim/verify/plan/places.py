@@ -1,0 +1,89 @@
+"""Recognize the statements and inserts of the run without faults in a run that retries, skips and starts over."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import Counter, defaultdict
+from collections.abc import Hashable
+
+from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.schedule import Place
+from clickhouse_sim.verify.history.statements import History, Statement
+
+
+class Places:
+    """Identifies each place by what is equal in two runs without faults: its text, and an insert's first values.
+
+    Both histories must have the same vocabulary. `order` lists the places. A read that repeats the statement just
+    before it is a poll, and has the place of the first one.
+    """
+
+    def __init__(self, first: History, second: History) -> None:
+        ours, theirs = _features(first), _features(second)
+        self._stable = {key for key, values in ours.items() if values == theirs.get(key)}
+        self.order: list[Place] = []
+        self.indexes: dict[Hashable, list[int]] = defaultdict(list)
+        self.polls: set[int] = set()
+        previous = None
+        for statement in first.statements:
+            identity = self.identity(statement, None)
+            if statement.is_read and identity == previous:
+                self.polls.add(statement.number)
+            elif statement.kind not in (Kind.NONE, Kind.INSERT):
+                self._add(identity, (statement.number, 0))
+            for attempt in statement.attempts:
+                self._add(self.identity(statement, attempt), (statement.number, attempt.number))
+            previous = identity
+
+    def _add(self, identity: Hashable, place: Place) -> None:
+        self.indexes[identity].append(len(self.order))
+        self.order.append(place)
+
+    def identity(self, statement: Statement, attempt: Attempt | None) -> Hashable:
+        text = statement.sql if (statement.shape, "") in self._stable else statement.shape
+        if attempt is None:
+            return text
+        return text, *(values for name, values in attempt.heads.items() if (statement.shape, name) in self._stable)
+
+
+def _features(history: History) -> dict[tuple[str, str], Counter[Hashable]]:
+    """Count the texts of each shape, under an empty name, and the first values of each column."""
+    features: dict[tuple[str, str], Counter[Hashable]] = defaultdict(Counter)
+    for statement in history.statements:
+        features[statement.shape, ""][statement.sql] = 1
+        for attempt in statement.attempts:
+            for name, values in attempt.heads.items():
+                features[statement.shape, name][values] += 1
+    return features
+
+
+class Cursor:
+    """Follows one run through the places."""
+
+    def __init__(self, places: Places) -> None:
+        self._places = places
+        self._furthest = -1
+        self._latest: Statement | None = None  # the latest statement at the furthest place
+        self._visited: set[int] = set()
+
+    def move_to(self, place: Place, statement: Statement) -> None:
+        self._furthest, self._latest = bisect_right(self._places.order, place) - 1, statement
+
+    def follow(self, statement: Statement, attempt: Attempt | None) -> tuple[Place, bool] | None:
+        """Return the place and whether the run has been there before, or None if the run without faults lacks it.
+
+        Of several equal statements, this is the next one only if the place before it has been passed without a fault.
+        """
+        indexes = self._places.indexes.get(self._places.identity(statement, attempt))
+        if not indexes:
+            return None
+        later = bisect_right(indexes, self._furthest)
+        has_passed = self._latest is None or self._latest is statement or not self._latest.fault
+        is_next = has_passed and indexes[later : later + 1] == [self._furthest + 1]
+        index = indexes[later] if is_next or later == 0 else indexes[later - 1]
+        if index >= self._furthest:
+            self._furthest, self._latest = index, statement
+        is_repeated = index in self._visited
+        self._visited.add(index)
+        return self._places.order[index], is_repeated

@@ -1,0 +1,240 @@
+"""The cells of a verification: each fault at each place of the run without faults where it can fire."""
+
+from __future__ import annotations
+
+import random
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import TypeVar
+
+from clickhouse_sim.faults.catalog import FAULTS, Effect, Fault, Kind, can_fire
+from clickhouse_sim.verify.coverage import NOT_RUN, NOT_SELECTED, OTHER_PART, Cells, Verdict
+from clickhouse_sim.verify.history.attempts import Attempt
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.schedule import Injection, Schedule, parse_schedule
+from clickhouse_sim.verify.history.statements import Statement
+from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.plan.places import Places
+from replica.api.commands import FlushDistributed, Mutate, PartitionCommand, RenameTable
+from replica.api.errors import TimeoutExceeded
+from replica.api.fault_points import Point
+from replica.protocol.plurals import counted
+
+T = TypeVar("T")
+
+Ending = tuple[Verdict, str, bool]
+"""The verdict of a cell, the name of its gap, and whether it is only equivalent to a right cell."""
+
+_ALSO_ALONE = ("lost-request", "lost-response", "kill-after-commit", "kill-after-statement")
+_SHARD_DRAWS = 10  # a random choice of two shards stays the same so often once in 1,024 verifications
+_MOST_FAULTS = 4
+_DRAWS = 4  # for each random schedule, since some are equal
+_SHARE_WITH_LAG = _SHARE_AT_A_RETRY = 0.4
+
+
+class Plan:
+    """`selected` has the cells of each fault that the options ask for, and `own` those of this part of `--split`.
+
+    Raises BadOptions if the options name an insert or a statement that the run lacks.
+    """
+
+    def __init__(self, options: Options, clean: Observation, again: Observation, places: Places) -> None:
+        self._options = options
+        self._clean = clean.history
+        self._polls = places.polls
+        self._occurrences = dict(clean.history.occurrences())
+        self._usual_shapes = {statement.shape for statement in again.history.statements}
+        self._has_new_keys = clean.sharding_keys != again.sharding_keys
+        self._has_shards = len(clean.topology.shards) > 1
+        self._check("--position", options.positions, "--statement", options.statements)
+        kills = clean.exit.has_used_state if options.restart is None else options.restart
+        defaults = [f for f in FAULTS.values() if f.is_default or (kills and f.effect is Effect.KILL_PROGRAM)]
+        faults = [FAULTS[name] for name in options.faults] or defaults
+        self._cells = {fault: self._cells_of(fault) for fault in (*defaults, *faults)}
+        self.selected = {} if options.schedule else {fault: self._selection(fault) for fault in faults}
+        self.own = dict(self._share(list(self.selected.items())))
+
+    def open_table(self) -> dict[Injection, Ending]:
+        """Return every cell as a gap. Only the first part of `--split` has those that no part runs."""
+        left_out = NOT_SELECTED if (self._options.split or (1, 1))[0] == 1 else OTHER_PART
+        gaps = {cell: left_out for cells in self._cells.values() for cell in cells}
+        for fault, cells in self._cells.items():
+            if fault in self.selected:
+                gaps |= dict.fromkeys(cells, NOT_SELECTED if fault in self.own else OTHER_PART)
+        gaps |= {cell: NOT_RUN for cells in self.own.values() for cell in cells}
+        return {cell: (Verdict.INCONCLUSIVE, gap, False) for cell, gap in gaps.items()}
+
+    def groups(self, fault: Fault) -> Iterator[Schedule]:
+        """Yield the cells that run alone, and then the rest as one sweep."""
+        cells, options = self.own[fault], self._options
+        ends = _ends(cells)
+        alone = [c for c in cells if options.positions or options.statements or self._runs_alone(c, c in ends)]
+        yield from ((cell,) for cell in alone)
+        if rest := set(cells).difference(alone):
+            yield tuple(sorted(rest, key=lambda cell: cell.place))
+        # The program may choose the server of each attempt at random.
+        direct = [cell for cell in cells if cell.position and not self._clean.attempts[cell.position - 1].routes]
+        if direct and self._has_shards and fault.name == "lost-response":
+            yield from [(direct[0],)] * _SHARD_DRAWS
+
+    def _runs_alone(self, cell: Injection, is_at_an_end: bool) -> bool:
+        """Two swaps that are repeated or left out cancel out. So can other changes that a fault repeats."""
+        fault, statement = cell.fault, self._clean.statements[cell.statement - 1]
+        if cell.is_lag or any(isinstance(command, RenameTable) for command in statement.commands):
+            return True
+        if fault.effect is Effect.DELAY or not is_at_an_end:
+            return False
+        repeats_a_change = statement.kind is Kind.CHANGE and (fault.is_late or not fault.is_before)
+        return repeats_a_change or fault.name in (*_ALSO_ALONE, *self._options.faults)
+
+    def _share(self, items: Sequence[T]) -> Sequence[T]:
+        """Faults are divided as a whole, and not by place: a program's history may differ between machines."""
+        part, parts = self._options.split or (1, 1)
+        return items[part - 1 :: parts]
+
+    def _cells_of(self, fault: Fault) -> list[Injection]:
+        if fault.effect is Effect.LAG:
+            return [Injection(fault)] if self._has_queues() else []
+        cells = [self._at_insert(fault, attempt) for attempt in self._clean.attempts if self._reaches(attempt, fault)]
+        if fault.effect is Effect.KILL_PROGRAM and fault.statements and not self._options.faults:
+            cells = []  # another default fault kills the program at inserts
+        for statement in self._clean.statements:
+            # A read has no effect, so to lose its response is to lose the request.
+            is_redundant = statement.number in self._polls or (statement.is_read and not fault.is_before)
+            if _applies(fault, statement) and (statement.number in self._options.statements or not is_redundant):
+                cells.append(self._at_statement(fault, statement))
+        return cells
+
+    def _selection(self, fault: Fault) -> list[Injection]:
+        options, cells = self._options, self._cells[fault]
+        if (options.positions or options.statements) and not (fault.effect is Effect.LAG and options.faults):
+            return [
+                cell for cell in cells if cell.position in options.positions or cell.statement in options.statements
+            ]
+        if options.max_positions is None:
+            return cells
+        ends, sample = _ends(cells), list(cells)
+        random.Random(options.seed).shuffle(sample)
+        sample.sort(key=lambda cell: (cell not in ends, self._clean.statements[cell.statement - 1].is_read))
+        inserts, others = ([cell for cell in sample if bool(cell.position) == wanted] for wanted in (True, False))
+        chosen = {*inserts[: options.max_positions], *others[: options.max_positions]}
+        return [cell for cell in cells if cell in chosen]
+
+    # --- several faults in one run -------------------------------------------------------------------------------
+
+    def given(self) -> Schedule:
+        """Return the schedule of `--schedule`."""
+        schedule = []
+        for entry in parse_schedule(self._options.schedule):
+            fault = entry.fault
+            self._check("--schedule: insert", [entry.position], "--schedule: statement", [entry.statement])
+            if entry.position:
+                entry = self._at_insert(fault, self._clean.attempts[entry.position - 1])
+            elif entry.statement:
+                statement = self._clean.statements[entry.statement - 1]
+                attempts = [attempt for attempt in statement.attempts if self._reaches(attempt, fault)]
+                if _applies(fault, statement) or not statement.attempts:
+                    entry = self._at_statement(fault, statement)
+                else:
+                    entry = self._at_insert(fault, (attempts or statement.attempts)[0])
+            schedule.append(entry)
+        return tuple(schedule)
+
+    def combinations(self) -> list[Schedule]:
+        """Return the schedules of `--explore`, and failovers at SYSTEM FLUSH DISTRIBUTED while rows are queued."""
+        lag, flushes = self.selected.get(FAULTS["lag"]), []
+        if lag and any(attempt.is_queued for attempt in self._clean.attempts):
+            for cell in self.own.get(FAULTS["lost-request"], ()):
+                commands = self._clean.statements[cell.statement - 1].commands
+                if any(isinstance(command, FlushDistributed) for command in commands):
+                    flushes.append(cell)
+        drawn = list(dict.fromkeys(self._drawn_schedules()))[: self._options.explore]
+        return [*((*(lag or ()), cell) for cell in flushes if cell in _ends(flushes)), *self._share(drawn)]
+
+    def _drawn_schedules(self) -> Iterator[Schedule]:
+        """A delay is included only on request."""
+        chance = random.Random(f"explore {self._options.seed}")
+        skipped = (Effect.LAG,) if self._options.faults else (Effect.LAG, Effect.DELAY)
+        rows = [cells for fault, cells in self.selected.items() if cells and fault.effect not in skipped]
+        lag = self.selected.get(FAULTS["lag"], [])
+        for _ in range(_DRAWS * self._options.explore if rows else 0):
+            chosen = [chance.choice(chance.choice(rows))]
+            for _ in range(chance.randrange(1, _MOST_FAULTS)):
+                at_retry = [cell for cells in rows for cell in cells if cell.statement == chosen[-1].statement]
+                chosen.append(chance.choice(at_retry if chance.random() < _SHARE_AT_A_RETRY else chance.choice(rows)))
+            chosen.sort(key=lambda cell: cell.place)
+            yield (*(lag if chance.random() < _SHARE_WITH_LAG else ()), *chosen)
+
+    # --- places --------------------------------------------------------------------------------------------------
+
+    def _reaches(self, attempt: Attempt, fault: Fault) -> bool:
+        if fault.needs_replication and not attempt.paths:
+            return False
+        if fault.is_late and fault.error is TimeoutExceeded and (Point.BEFORE_ASYNC_FLUSH, "") not in attempt.points:
+            return False
+        is_reached = any(can_fire(fault, *point) for point in attempt.points)
+        return is_reached and _can_observe(self._clean.statement_of(attempt), fault)
+
+    def _at_insert(self, fault: Fault, attempt: Attempt) -> Injection:
+        shape = self._clean.statement_of(attempt).shape
+        by_chance = fault.needs_shards and (self._has_new_keys or bool(attempt.random_key))
+        return Injection(fault, attempt.number, attempt.statement, shape, is_by_chance=by_chance)
+
+    def _at_statement(self, fault: Fault, statement: Statement) -> Injection:
+        occurrence = self._occurrences[statement]
+        is_poll = statement.is_read and (occurrence > 1 or statement.shape not in self._usual_shapes)
+        return Injection(
+            fault, 0, statement.number, statement.shape, occurrence, statement.kind, is_by_chance=is_poll
+        )
+
+    def _has_queues(self) -> bool:
+        if any(attempt.is_queued or attempt.paths for attempt in self._clean.attempts):
+            return True
+        return any(isinstance(command, Mutate | PartitionCommand) for command in self._clean.commands())
+
+    def _check(self, insert: str, positions: Sequence[int], statement: str, statements: Sequence[int]) -> None:
+        for option, numbers, count, noun in (
+            (insert, positions, len(self._clean.attempts), "insert"),
+            (statement, statements, len(self._clean.statements), "statement"),
+        ):
+            if beyond := [number for number in numbers if number > count]:
+                raise BadOptions(f"{option} {beyond[0]}: the program makes {counted(count, noun)}")
+
+
+def tabulated(table: Mapping[Injection, Ending]) -> list[Cells]:
+    groups: dict[tuple[str, Ending], list[Injection]] = defaultdict(list)
+    for cell, ending in table.items():
+        groups[cell.fault.name, ending].append(cell)
+    rows = []
+    for (fault, (verdict, gap, is_equivalent)), cells in groups.items():
+        inserts = tuple(cell.position for cell in cells if cell.position)
+        statements = tuple(cell.statement for cell in cells if cell.statement and not cell.position)
+        rows.append(Cells(fault, verdict, gap, inserts, statements, is_equivalent))
+    return rows
+
+
+def _ends(cells: Sequence[Injection]) -> set[Injection]:
+    """Return the first and the last cell of each shape."""
+    orders: list[Iterable[Injection]] = [cells, reversed(cells)]
+    return {cell for order in orders for cell in {(c.shape, bool(c.position)): c for c in order}.values()}
+
+
+def _can_observe(statement: Statement, fault: Fault) -> bool:
+    if fault.needs_sent_status:
+        return statement.sends_status_early or statement.is_streamed
+    return statement.is_http or not fault.needs_http
+
+
+def _applies(fault: Fault, statement: Statement) -> bool:
+    """The faults of an INSERT with rows fire at its blocks."""
+    if fault.effect is Effect.DELAY_DDL:
+        return statement.is_distributed_ddl and not statement.waits_for_all_hosts
+    if statement.refusal and (fault.is_held or not (fault.is_before and statement.servers)):
+        return False  # it ended before that point
+    if statement.is_insert and statement.attempts:
+        return False
+    if fault.needs_replication and not statement.uses_keeper:
+        return False
+    if fault.is_late and statement.is_distributed_ddl:
+        return False  # partial-on-cluster is its late form
+    return bool(statement.kind & fault.statements) and _can_observe(statement, fault)

@@ -1,0 +1,96 @@
+"""The runs without faults, which give the expected rows and the places of the faults."""
+
+from __future__ import annotations
+
+import threading
+from dataclasses import replace
+
+from clickhouse_sim.verify.backends import Backend
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.tables import Tables
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.oracle.clean_runs import has_removals, judge_removals, judge_repetition, judge_rows
+from clickhouse_sim.verify.oracle.comparison import differences, resolved_keys
+from clickhouse_sim.verify.oracle.judgement import Judgement, judge_stated
+from clickhouse_sim.verify.oracle.keys import automatic_keys, with_repeatable_columns
+from clickhouse_sim.verify.oracle.limits import is_sequential
+from clickhouse_sim.verify.oracle.table_choice import selected, without_scratch
+from clickhouse_sim.verify.plan.places import Places
+from clickhouse_sim.verify.run.experiment import Experiment, Patience
+from clickhouse_sim.verify.run.observe import observe
+
+_BACKOFF_SHARE = 2 / 3  # of the timeout, which the daemon's other work must fit into as well
+
+
+class Baseline:
+    """`clean` and `again` are two finished runs, with only the tables to compare. Raises BadOptions."""
+
+    def __init__(self, options: Options, first: Observation, second: Observation) -> None:
+        self._options = options
+        self._raw = (first.tables, second.tables)
+        first.history.keep_common_words(second.history)
+        self.places = Places(first.history, second.history)
+        self.clean, self.again = self._compared(first, strict=True), self._compared(second)
+        tables = (self.clean.tables, self.again.tables)
+        given = resolved_keys(options.keys, without_scratch(first.tables, *self._raw)[0])
+        self._given = {table: key for table, key in given.items() if table in self.clean.tables.contents}
+        automatic, self.notes = automatic_keys(self._given, *tables)
+        self.keys = {**automatic, **with_repeatable_columns(self._given, *tables)}
+        self._conditions = Conditions(
+            routing=options.routing,
+            next_second=_depends_on_time(self.clean, self.again),
+            flushes_at_once=not (options.until or options.until_idle) and all(map(is_sequential, (first, second))),
+            vocabulary=first.history.vocabulary,
+            only_created=first.history.only_created(),
+            usual_keys=first.sharding_keys & second.sharding_keys,
+            preloaded=_reloaded_on_one_server(first),
+        )
+
+    def judgements(self, backend: Backend) -> tuple[Judgement, Judgement]:
+        """Judge both runs. This may take a third, in which every block is stored."""
+        repetition = judge_repetition(self.clean, self.again, self.keys)
+        judgement = judge_rows(self.clean, is_limited=bool(self._options.tables))
+        if repetition.passed and has_removals(self.clean):
+            removals = judge_removals(self.clean, self.observe(backend, Conditions(deduplicates=False)), self.keys)
+            judgement = judgement if removals.passed else removals
+        return judgement, judge_stated(self.again) if repetition.passed else repetition
+
+    def observe(
+        self, backend: Backend, conditions: Conditions, cancelled: threading.Event | None = None
+    ) -> Observation:
+        return self._compared(observe(backend, self._options, conditions, self.clean.stated, self.places, cancelled))
+
+    def experiment(self, backend: Backend, cancelled: threading.Event, patience: Patience) -> Experiment:
+        def run(conditions: Conditions) -> Observation:
+            return self.observe(backend, conditions, cancelled)
+
+        backoff = self._options.timeout * _BACKOFF_SHARE
+        return Experiment(run, self._conditions, self.clean, self._given, self.keys, backoff, patience)
+
+    def _compared(self, seen: Observation, *, strict: bool = False) -> Observation:
+        """Keep the tables that exist after both runs without faults and that `--tables` names."""
+        names = self._options.tables
+        tables, scratch = without_scratch(seen.tables, *self._raw)
+        leftovers = Tables({name: seen.tables.contents[name] for name in scratch if not names}, {})
+        return replace(seen, tables=selected(tables, names, strict=strict), leftovers=leftovers)
+
+
+def _depends_on_time(clean: Observation, again: Observation) -> bool:
+    """Return True if a retry may differ a second later, in what the program sends or in what the server computes."""
+    return any(differences(clean.tables, again.tables, {})) or any(
+        one.token != other.token or not (one.token or one.has_rows_of(other))
+        for one, other in zip(clean.attempts, again.attempts, strict=False)
+    )
+
+
+def _reloaded_on_one_server(clean: Observation) -> set[str]:
+    """Return the dictionaries that the program reloads without ON CLUSTER before it first reads them."""
+    reloaded: set[str] = set()
+    first_reads: dict[str, bool] = {}
+    for statement in clean.history.statements:
+        if not statement.is_distributed_ddl:
+            reloaded.update(name for name, _ in statement.reloads)
+        for (name, _), engine in statement.local_reads.items():
+            first_reads.setdefault(name, engine == "Dictionary" and not reloaded.isdisjoint((name, "")))
+    return {name for name, was_reloaded in first_reads.items() if was_reloaded}

@@ -1,0 +1,164 @@
+"""Decide the cells of one task, and reduce its runs to entries of the report."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from itertools import combinations
+
+from clickhouse_sim.access.redaction import redacted
+from clickhouse_sim.verify.coverage import NO_RESTART, Verdict
+from clickhouse_sim.verify.explain.findings import cause_of
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.schedule import Injection, Schedule
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.oracle.judgement import NOT_FIRED, Judgement
+from clickhouse_sim.verify.plan.sweeps import Decision, Tried, cover, unmasked
+from clickhouse_sim.verify.report import SEVERAL, Cause, Run
+from clickhouse_sim.verify.run.experiment import Experiment, Patience
+
+_UNFINISHED = ("gave-up", "restart-failed", "timeout", "not-fired")
+
+
+@dataclass(frozen=True, slots=True)
+class Task:
+    """Cells of one fault, or with `is_combination` a schedule that is one cell. It can run on any backend.
+
+    `known` are the causes to which a combination has already been reduced.
+    """
+
+    number: int
+    cells: Schedule
+    is_combination: bool = False
+    patience: Patience = field(default_factory=Patience)
+    known: frozenset[str] = frozenset()
+
+
+@dataclass(slots=True)
+class Result:
+    """`scratch` are tables that a run left behind. See `Experiment` for `no_failover` and `patience`.
+
+    With `may_share_state`, the program was restarted and kept any checkpoint outside its own folder.
+    """
+
+    decisions: list[Decision] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+    scratch: list[str] = field(default_factory=list)
+    may_share_state: bool = False
+    has_outwaited: bool = False
+    no_failover: str = ""
+    patience: Patience = field(default_factory=Patience)
+
+    @property
+    def findings(self) -> frozenset[str]:
+        """The kinds of causes. One of them may lose rows in one run and duplicate them in the next."""
+        return frozenset(d.run.cause.kind for d in self.decisions if d.run and d.run.cause)
+
+
+class Worker:
+    """Runs one task."""
+
+    def __init__(self, options: Options, experiment: Experiment) -> None:
+        self._options = options
+        self._experiment = experiment
+        self._is_exact = bool(options.schedule or (options.faults and options.statements))
+        self._result = Result()
+
+    def run(self, task: Task) -> Result:
+        self._is_combination = task.is_combination
+        result, experiment = self._result, self._experiment
+        result.decisions += self._combination(task) if task.is_combination else cover(task.cells, self._attempt)
+        result.notes += experiment.notes
+        return replace(result, no_failover=experiment.no_failover, patience=experiment.patience)
+
+    def _combination(self, task: Task) -> Iterator[Decision]:
+        """Reduce the first random schedule with each cause of wrong rows to the fewest faults that still fail."""
+        tried = self._attempt(task.cells)
+        cells = task.cells if self._options.schedule else tried.fired or task.cells
+        verdict, gap = (Verdict.GAVE_UP, "gave-up") if tried.gave_up else (tried.verdict, tried.gap)
+        if verdict is Verdict.EXACTLY_ONCE and len(tried.fired) < len(cells) and self._options.schedule:
+            verdict, gap = NOT_FIRED.verdict, NOT_FIRED.gap
+        run = tried.entry(cells, verdict, gap)
+        if verdict.exit_code == 1 and run.cause and run.cause.kind not in task.known and not self._options.schedule:
+            for part in dict.fromkeys(part for size in range(1, len(cells)) for part in combinations(cells, size)):
+                if (smaller := self._attempt(part)).verdict.exit_code == 1:
+                    run = smaller.entry(part, smaller.verdict, "")
+                    break
+        yield Decision((), run.verdict, run.gap, run)
+
+    def _attempt(self, cells: Schedule) -> Tried:
+        seen, judgement = self._experiment.outcome(cells)
+        self._note(seen, judgement)
+        hit = tuple(hit.injection for hit in seen.hits)
+        lag = tuple(cell for cell in cells if cell.is_lag)
+        fired = (*lag, *hit)
+
+        def entry(chosen: Schedule, verdict: Verdict, gap: str) -> Run:
+            reason = NOT_FIRED.reason if gap == NOT_FIRED.gap else judgement.reason
+            found = replace(judgement, verdict=verdict, gap=gap, reason=reason)
+            cause = cause_of(seen, self._experiment.clean, found)
+            return run_entry(self._options, chosen, found, cause, seen, is_combination=self._is_combination)
+
+        if judgement is NOT_FIRED and all(cell.is_by_chance for cell in cells) and not self._is_exact:
+            return Tried(cells, (), Verdict.EXACTLY_ONCE, "", entry, equivalent=cells)
+        if judgement.passed:
+            exits = [fired[len(lag) + hits - 1] for hits in seen.history.exits if self._options.restart is None]
+            gave_up = tuple(cell for cell in dict.fromkeys(exits) if self._must_finish(cell, judgement))
+            shown = (*lag, *unmasked(hit, seen.history.repeated))
+            outwaited = tuple(cell for cell in seen.history.outwaited if cell not in hit)
+            return Tried(cells, fired, judgement.verdict, "", entry, shown, outwaited, gave_up)
+        gap, is_finished = judgement.gap, judgement.gap not in _UNFINISHED
+        if not (
+            is_finished or self._options.restart is not False or self._must_finish((fired or cells)[-1], judgement)
+        ):
+            gap = NO_RESTART
+        return Tried(cells, fired, judgement.verdict, gap, entry, is_finished=is_finished)
+
+    def _must_finish(self, cell: Injection, judgement: Judgement) -> bool:
+        """Return True if an exit at this cell is a gap unless the user has said that the program is restarted."""
+        if self._is_exact:
+            return True
+        if self._is_combination or (judgement.is_due_to_lag and not cell.is_lag):
+            return False
+        return bool(cell.position) if cell.fault.needs_retry else cell.fault.name in self._options.faults
+
+    def _note(self, seen: Observation, judgement: Judgement) -> None:
+        result = self._result
+        for table in judgement.error_logs:
+            result.notes.append(f"{table} gets rows only after a fault, as an error log does, and was not compared.")
+        for table in judgement.start_logs:
+            result.notes.append(
+                f"{table} gets rows in each start, as a job log does, so those of a restart were not counted as "
+                "duplicates. If it holds data, check it with --assert."
+            )
+        kept = {*judgement.error_logs, *(difference.table for difference in judgement.differences)}
+        result.scratch += [name for name in seen.leftovers.contents if name not in kept]
+        result.may_share_state |= bool(seen.exit.restarts) and not seen.exit.has_used_state
+        result.has_outwaited |= bool(seen.history.outwaited)
+
+
+def run_entry(
+    options: Options,
+    cells: Schedule,
+    judgement: Judgement,
+    cause: Cause | None,
+    seen: Observation | None = None,
+    *,
+    is_combination: bool = False,
+) -> Run:
+    """Describe a run as that of these cells. Wrong rows that need several cells are repeated with `--schedule`."""
+    fault, position, statement = (cells[0].fault.name, cells[0].position, cells[0].statement) if cells else ("", 0, 0)
+    schedule = ",".join(map(str, cells)) if is_combination or (cells[1:] and judgement.verdict.exit_code == 1) else ""
+    if len(cells) > 1:
+        fault, position, statement = SEVERAL if is_combination else fault, 0, 0
+    repeat = options.repeat_command(fault, position, statement, schedule)
+    run = Run(fault, position, judgement.verdict, repeat, cause, tuple(judgement.differences), statement=statement)
+    run = replace(run, schedule=schedule, places=len(cells), gap=judgement.gap)
+    if seen is None:
+        return run
+    exit, history = seen.exit, seen.history
+    run = replace(run, exit_status=exit.status, program_seconds=round(exit.seconds, 3), restarts=exit.restarts)
+    if judgement.passed:
+        return run
+    statements = tuple(statement.summary() for statement in history.statements)
+    return replace(run, output=redacted(exit.output), steps=tuple(history.steps), statements=statements)
