@@ -60,3 +60,19 @@ def test_the_project_does_not_use_old_module_names():
     assert [
         (name, target) for name, path in sources for target in source(path).imports if f"{target}.".startswith(old)
     ] == []
+
+
+def test_only_the_backend_of_verify_imports_the_model():
+    """The others use its vocabulary: commands, errors, the names of faults, and rules that need no server."""
+    shared = "replica.api replica.protocol replica.dedup replica.schema clickhouse_sim.faults.catalog "
+    shared += "clickhouse_sim.sql.script clickhouse_sim.sql.table_name clickhouse_sim.access.redaction "
+    shared += "clickhouse_sim.terminal clickhouse_sim.timeline clickhouse_sim.cluster.processes clickhouse_sim._"
+    backend = "clickhouse_sim.verify.backends.model"
+    imports = [
+        (name, target)
+        for name, path in modules("clickhouse_sim/verify")
+        for target in source(path).imports
+        if "." in target and target.partition(".")[0] in PACKAGES and not name.startswith(backend)
+    ]
+    assert [pair for pair in imports if not pair[1].startswith((*shared.split(), "clickhouse_sim.verify"))] == []
+    assert {name for name, target in imports if target.startswith(backend)} == {"clickhouse_sim.verify.verification"}

@@ -63,6 +63,8 @@ def test_verify_examples_match_the_output(options: str) -> None:
         assert done.returncode == status, done.stderr
         # Counts can vary: on a busy machine, the loader's own timeout adds retries.
         printed = re.sub(r"\d+", "N", done.stdout)
+        if options:  # fewer faults give other totals
+            shown = [*shown[:-1], shown[-1].partition(", ")[0]]
         assert [line for line in shown if line != "…" and re.sub(r"\d+", "N", line) not in printed] == []
 
 

@@ -117,7 +117,9 @@ def _gave_up(seen: Observation) -> Cause:
         if seen.exit.status
         else "The program exited with an error"
     )
-    failed = [statement for statement in seen.history.statements if statement.error and seen.exit.status]
+    failed = [statement for statement in seen.history.statements if statement.error]
+    if not (seen.exit.status or (failed and failed[-1].stale)):
+        failed = []  # a later start has finished, despite that error
     if failed and failed[-1].refusal:
         why += f" after the server refused {failed[-1].label}: {failed[-1].summary().error} ({failed[-1].error})"
     elif hits := seen.hits[: min(seen.history.exits, default=0)]:

@@ -68,15 +68,21 @@ class Clock:
 
 
 def clock_partitions(clean: Observation, clock: Clock) -> Iterator[Cause]:
-    written = clean.tables_written(clean.attempts)
     for (table, column), values in _partition_values(clean).items():
         default = clean.tables.partition_columns[table][column]
-        if _CLOCK_FUNCTION.search(default) and clock.is_current(values) and table in written:
+        if not (_CLOCK_FUNCTION.search(default) and clock.is_current(values)):
+            continue
+        inserts = (
+            clean.history.statement_of(each) for each in clean.attempts if table in clean.tables_written([each])
+        )
+        if any(column not in re.findall(r"\w+", insert.sql) for insert in inserts):
             why = (
                 f"The server computes `{column}` of {table} as {default}, and the partition from it. A retry in the "
                 "next partition's period is stored again, even with a token. No run can wait for that moment."
             )
-            remedy = f"{_ONCE} in the program and remove the default, or partition by a column of the input."
+            remedy = (
+                f"{_ONCE} in the program and list the column in the INSERT, or partition by a column of the input."
+            )
             yield Cause("clock-partition", why, remedy)
 
 

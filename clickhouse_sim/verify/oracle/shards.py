@@ -43,7 +43,8 @@ def skipping_read(clean: Observation) -> Cause | None:
 def scattered_versions(clean: Observation) -> Iterator[Cause]:
     """Object to a sharding key that may separate the versions of a row, although this input has no such row."""
     for table, contents in clean.tables.contents.items():
-        if contents.scattered_by and contents.rows:
+        is_intended = contents.split and table in clean.stated.tables
+        if contents.scattered_by and contents.rows and not is_intended:
             why = (
                 f"The sharding key of {contents.scattered_by} has a column that is not in the ORDER BY of {table}. "
                 "Versions of a row that differ in it reach different shards, where they are never merged."

@@ -69,13 +69,17 @@ def tally(report: Report, table: Sequence[Cells]) -> str:
 
 def remarks(report: Report) -> Iterator[str]:
     yield from refusals(report)
-    yield from (f"Note: {note}" for note in report.notes)
+    yield from (f"Note: {_flat(note)}" for note in report.notes)
     if report.hint:
         yield f"Hint: {report.hint}"
     if report.passed and report.assumed:
         yield "Assumed:"
-        yield from (f"  - {phrase}" for phrase in report.assumed)
-    yield from (f"Warning: {warning}" for warning in report.warnings)
+        yield from (f"  - {_flat(phrase)}" for phrase in report.assumed)
+    yield from (f"Warning: {_flat(warning)}" for warning in report.warnings)
+
+
+def _flat(text: str) -> str:
+    return " ".join(text.split())
 
 
 def conclusion(report: Report) -> str:
@@ -83,7 +87,9 @@ def conclusion(report: Report) -> str:
     gaps = report.waived
     counted_cells = [cells for cells in report.coverage if cells.gap not in gaps]
     accepted = [
-        f"{n:,} {_LEFT_OUT.get(gap, f'with the gap {gap}')}" for gap, n in report.gaps().items() if gap in gaps
+        f"{counted(n, 'cell')} {_LEFT_OUT.get(gap, f'with the gap {gap}')}"
+        for gap, n in report.gaps().items()
+        if gap in gaps
     ]
     also = f" Accepted without a check: {', '.join(accepted)}." if accepted else ""
     if not report.passed:

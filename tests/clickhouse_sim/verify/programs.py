@@ -53,7 +53,7 @@ def finding(result):
     """Return the verdict and the kind of its cause, after checking the exit code."""
     report = json.loads(result.stdout)
     verdict = report["verdict"]
-    assert result.exit_code == {"exactly once": 0, "lost": 1, "duplicated": 1}.get(verdict, 3)
+    assert result.exit_code == {"exactly once": 0, "lost": 1, "duplicated": 1, "wrong rows": 1}.get(verdict, 3)
     (kind,) = {run["cause"] and run["cause"]["kind"] for run in report["runs"] if run["verdict"] == verdict}
     return verdict, kind
 

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta, timezone
 import pytest
 
 from clickhouse_sim.verify.oracle.clock_values import Clock
-from tests.clickhouse_sim.verify.programs import PASSED, events, finding
+from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, events, finding
 
 COARSE = {
     "date": lambda now: f"{now:%Y-%m-%d}",
@@ -61,7 +61,6 @@ CASES = {
     "column with a token": (DAY, f"retry(ROWS, {TOKEN}='a')", "current", []),
     "token": (DAY, f"retry(EVENTS, {TOKEN}=today + ':1')", "current", [f"The {TOKEN} for default.events"]),
     "partition": (DAY + " PARTITION BY day", f"retry(ROWS, {TOKEN}='a')", "current", ["`day`", "another partition"]),
-    "partition by a default": (NOW, f"retry(EVENTS, {TOKEN}='a')", "current", ["`at`", "another partition"]),
     "hashed default": (DEFAULT, "retry(EVENTS)", "24.8", ["`day`", "another block id"]),
     "default that is not hashed": (DEFAULT, "retry(EVENTS)", "current", []),
 }
@@ -76,3 +75,13 @@ def test_a_value_from_the_clock_is_noted_and_passes(verify, schema, program, ver
     notes = json.loads(result.stdout)["notes"]
     assert len(notes) == bool(words)
     assert all(each in notes[0] for each in words)
+    assert any("same minute" in phrase for phrase in json.loads(result.stdout)["assumed"]) == bool(words)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("rest", "expected"), [(") VALUES (1)", ("inconclusive", "clock-partition")), (", at) VALUES (1, {at})", PASSED)]
+)
+def test_a_partition_that_the_server_computes_from_the_clock_is_a_gap(verify, rest, expected):
+    program = f"{PIPELINE}at = int(time.time()); run(f'INSERT INTO events (id{rest}', {TOKEN}='a')"
+    assert finding(verify("--key events=id --faults lost-request", program, NOW)) == expected

@@ -9,16 +9,16 @@ from tests.clickhouse_sim.verify.programs import TABLE, finding
 pytestmark = pytest.mark.slow
 
 
-def test_notes_name_what_has_no_effect_or_is_not_compared(verify):
+def test_assumptions_name_what_has_no_effect_or_is_not_compared(verify):
     schema = (
         f"{TABLE}; CREATE ROLE r; CREATE TABLE radio (k UInt8) ENGINE = Kafka; CREATE TABLE s (k UInt8) ENGINE = Set;"
         "INSERT INTO s VALUES (1); CREATE TABLE locks (k UInt8) ENGINE = KeeperMap('/locks') PRIMARY KEY k"
     )
     report = json.loads(verify("--faults lost-request --position 1", "retry(EVENTS)", schema).stdout)
     assert report["rows"] == {"default.events": 6, "default.s": 1}
-    declared, keeper_map = report["notes"]
-    assert declared.startswith("Declared, but without effect: Kafka table default.radio, role r.")
-    assert keeper_map.startswith("default.locks is a KeeperMap table, and its rows were not compared.")
+    keeper_map, declared = report["assumed"][-2:]
+    assert declared == "these declarations have no effect: Kafka table default.radio, role r"
+    assert keeper_map.startswith("the rows written to default.locks do not matter")
 
 
 def test_a_retry_duplicates_the_rows_of_a_join_table(verify):

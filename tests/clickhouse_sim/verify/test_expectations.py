@@ -8,7 +8,8 @@ import pytest
 
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends.model.contents import read_tables
-from clickhouse_sim.verify.backends.model.expectations import Stated, check_options, check_stated
+from clickhouse_sim.verify.backends.model.expectations import check_options, check_stated
+from clickhouse_sim.verify.history.tables import Stated
 from clickhouse_sim.verify.options import BadOptions, Options
 
 SCHEMA = """

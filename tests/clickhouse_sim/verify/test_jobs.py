@@ -9,6 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
+from clickhouse_sim.faults import catalog
 from clickhouse_sim.verify import verification
 from clickhouse_sim.verify.backends.model import contents
 from clickhouse_sim.verify.options import Options
@@ -19,6 +20,7 @@ from tests.clickhouse_sim.verify.programs import PASSED, PRELUDE, TABLE, finding
 pytestmark = pytest.mark.usefixtures("no_clock_tick")
 
 FAULTS = "--key events=id --faults lost-request,lost-response,read-only"
+DEFAULTS = [name for name, fault in catalog.FAULTS.items() if fault.is_default]
 SAFE = "for batch in BATCHES[:2]: retry(batch)"
 NEW_TOKENS = "for batch in BATCHES[:2]:\n  while insert(batch, insert_deduplication_token=uuid.uuid4().hex): pass"
 THREE_ATTEMPTS = "for _ in range(3):\n  if not insert(EVENTS): break\nelse: sys.exit(1)"
@@ -62,7 +64,10 @@ def test_jobs_and_parts_give_the_report_of_one_job(verify, tmp_path):
 
 @pytest.mark.slow
 def test_unfinished_runs_count_in_a_part_but_not_in_a_whole_that_survived_a_fault(verify, tmp_path):
-    parts = [verify(f"--split {part}/22", THREE_ATTEMPTS) for part in (2, 21)]  # lost-request; outage
+    parts = [
+        verify(f"--no-restart --split {DEFAULTS.index(name) + 1}/99", THREE_ATTEMPTS)
+        for name in ("lost-request", "outage")
+    ]
     assert [each.exit_code for each in parts] == [0, 3]
     records = [json.loads(each.stdout) for each in parts]
     for number, record in enumerate(records, start=1):

@@ -49,7 +49,7 @@ def test_a_restarted_server_has_its_dictionaries_loaded(verify):
     # Without the fault, the dictionary stays empty. After the restart, it has the first row and keeps it.
     assert finding(verify("--routing sticky --faults kill-before-commit --position 2", loader, SCHEMA)) == PASSED
     result = verify("--routing sticky --faults kill-before-commit --position 3", loader, SCHEMA)
-    assert finding(result) == ("inconclusive", "changed-rows")
+    assert finding(result) == ("lost", "changed-rows")
     assert "read the dictionary default.names on r1" in cause(result)
     assert "--key" not in cause(result)
 

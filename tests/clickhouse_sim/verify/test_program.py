@@ -27,17 +27,14 @@ def shell(script, timeout=60, **options):
     return Program(["sh", "-c", script], {"GIVEN": "given"}, timeout, **options)
 
 
-@pytest.mark.parametrize(
-    ("options", "status", "restarts"),
-    [({}, 1, 0), ({"restart": True}, 0, 11), ({"restart": True, "max_restarts": 2}, 1, 2)],
-)
-def test_a_failed_program_restarts_with_its_state(options, status, restarts):
-    exit = shell(COUNT + "[ $n -gt 11 ]", **options).run()
+@pytest.mark.parametrize(("allowed", "status", "restarts"), [(0, 1, 0), (15, 0, 11), (2, 1, 2)])
+def test_a_failed_program_restarts_with_its_state(allowed, status, restarts):
+    exit = shell(COUNT + "[ $n -gt 11 ]", should_restart=iter([*[True] * allowed, False]).__next__).run()
     assert (exit.status, exit.restarts, exit.output.splitlines()[-1]) == (status, restarts, f"start {restarts + 1}")
 
 
 def test_a_program_that_hangs_is_not_restarted():
-    exit = shell("sleep 60", 0.1, restart=True).run()
+    exit = shell("sleep 60", 0.1, should_restart=lambda: True).run()
     assert (exit.status, exit.restarts) == (None, 0)
 
 
@@ -59,7 +56,7 @@ def test_the_setup_runs_once_before_the_recording_and_shares_the_state(tmp_path)
     setup = 'echo noise; echo $GIVEN >> "$CHSIM_STATE_DIR/source"; touch set-up'
     script = COUNT + 'touch started; cat "$CHSIM_STATE_DIR/source"; [ $n = 2 ]'
     seen = []
-    program = shell(script, restart=True, setup=setup, folder=tmp_path)
+    program = shell(script, should_restart=lambda: True, setup=setup, folder=tmp_path)
     exit = program.run(lambda: seen.append([each.name for each in tmp_path.iterdir()]))
     assert (seen, exit.output) == ([["set-up"]], "start 1\ngiven\nstart 2\ngiven")
 

@@ -468,6 +468,22 @@ CASES = [
         "done = 0\nwhile done < 4:" + NEXT_BATCH,
     ),
     Case(
+        "select-on-each-replica",
+        "--faults lag",
+        f'run("{EVENTS.format("ON CLUSTER default")} AS {NUMBERED.removesuffix(" ORDER BY ALL")}")',
+        "one INSERT … SELECT",
+        f'run("{EVENTS.format("ON CLUSTER default (id UInt64, name String)")}")\n'
+        f'run("INSERT INTO events {NUMBERED}")',
+        schema=STAGING.replace("events", "other"),
+    ),
+    Case(
+        "changed-rows",
+        "--faults lost-request",
+        f"names = iter('nm'); attempts(lambda: once({ALL}.replace(\"'n\", \"'\" + next(names))))",
+        "Retry with the same values",
+        f"run({ALL})",
+    ),
+    Case(
         "error-under-200",
         "--faults error-under-200",
         f"run({ALL}, send_progress_in_http_headers=1)",

@@ -7,6 +7,7 @@ from xml.etree import ElementTree
 import pytest
 
 from clickhouse_sim.cli.actions.verify import report_text
+from clickhouse_sim.verify.coverage import Cells
 from clickhouse_sim.verify.report import Cause, Report, Run, StatementSummary, Step, Verdict
 from clickhouse_sim.verify.reports.html_report import html_page
 from clickhouse_sim.verify.reports.junit_report import junit_xml
@@ -35,11 +36,16 @@ def failure(*statements, verdict=Verdict.LOST, **fields):
         )
     ]
     cause = Cause("kind", "Why.", "Fix.")
+    fields["gap"] = "gave-up" if verdict is Verdict.GAVE_UP else ""
     return Run("outage", 0, verdict, "again", cause, steps=tuple(steps), statements=numbered, **fields)
 
 
-def report(*runs, **fields):
-    return Report("load", "26.11", 0, runs=[PASS, *runs], **fields)
+def report(*runs, coverage=(), **fields):
+    runs = [PASS, *runs]
+    cells = [Cells(run.fault, run.verdict, run.gap, statements=(run.statement or 1,)) for run in runs[1:]]
+    made = Report("load", "26.11", 0, coverage=[Cells("", PASS.verdict), *cells, *coverage], **fields)
+    made.set_runs(runs)
+    return made
 
 
 def listed(run):
@@ -114,37 +120,64 @@ def test_the_users_text_is_escaped_everywhere():
     text = "<img>\x1b[2J\nPASSED <img>"
     bad = statement(f"SELECT '{text}'", "BAD", error=text, stale=("<img>",))
     run = failure(bad, verdict=Verdict.GAVE_UP, output=text, schedule="<img>")
-    whole = report(run, refused=[bad])
+    whole = report(run, refused=[bad], sent=[replace(bad, number=1)], warnings=[text])
     assert not re.search("\x1b|^PASSED", report_text(whole), re.MULTILINE)
     assert not re.search("\x1b|<img>", html_page(whole))
     assert "SELECT '<img>" in ElementTree.fromstring(junit_xml(whole)).find(".//error").text
 
 
-def test_a_pass_names_refusals_unjudged_runs_and_its_limits():
+def test_a_pass_names_refusals_assumptions_and_accepted_gaps():
     refused = replace(statement("SYSTEM X", "SYNTAX_ERROR", error="Bad"), number=2)
     whole = report(
         replace(PASS, fault="lost-request", statement=3),
-        replace(PASS, fault="several faults", schedule="outage@insert:2,lag"),
+        failure(verdict=Verdict.GAVE_UP, statement=4),
+        coverage=[Cells("lost-request", Verdict.INCONCLUSIVE, "not-selected", statements=(1, 2))],
+        accepted=["gave-up", "not-selected"],
         refused=[refused, replace(refused, number=5)],
-        unjudged=[failure(verdict=Verdict.GAVE_UP, statement=4)],
-        assumed=["failover routing", "no restart"],
-        untested=["shards"],
+        assumed=["failover routing", "one shard"],
+        warnings=["Twice."],
     )
-    assert report_text(whole).splitlines()[-5:] == [
-        "  outage                       1 not judged",
+    assert report_text(whole).splitlines()[2:] == [
+        "  no fault                      1 right",
+        "  lost-request                  1 right",
+        "  outage                        1 accepted (gave-up)",
         "",
         "Refused without a fault: statement 2, SYSTEM X -> Bad (SYNTAX_ERROR)",
-        "Assumed: failover routing; no restart. Not tested: shards.",
-        "PASSED: every row was stored exactly once in all 3 runs.",
+        "Assumed:",
+        "  - failover routing",
+        "  - one shard",
+        "Warning: Twice.",
+        "PASSED: the same rows as without faults in 2 cells (2 runs). "
+        "Accepted without a check: 1 cell with the gap gave-up, 2 cells that the options leave out.",
     ]
-    assert re.findall('class="badge.*?>(.*?)<', html_page(whole))[1:] == [
-        "statement 3: exactly once",
-        "outage at insert 2, lag: exactly once",
-        "statement 4: not judged",
+    rows = re.findall("<tr><th title.*?</tr>", html_page(whole))
+    assert [re.sub("(<.*?>| )+", " ", row).strip() for row in rows] == [
+        "Statement 1 and 1 more ·",
+        "Statement 3 ✓",
+        "Statement 4 ·",
     ]
     suite = ElementTree.fromstring(junit_xml(whole))[0]
-    assert [suite.get(name) for name in ("tests", "errors", "skipped")] == ["4", "0", "1"]
+    assert [suite.get(name) for name in ("tests", "errors", "skipped")] == ["4", "0", "2"]
     assert suite.find("testcase[skipped]").get("name") == "outage at statement 4"
+
+
+def test_a_cell_without_a_run_fails_every_report():
+    whole = report(coverage=[Cells("outage", Verdict.INCONCLUSIVE, "not-run", inserts=(1, 2))])
+    assert report_text(whole).splitlines()[-1].startswith("NOT VERIFIED")
+    assert ElementTree.fromstring(junit_xml(whole)).get("errors") == "1"
+    assert 'class="exit-3" title="outage: open (not-run)"' in html_page(whole)
+
+
+@pytest.mark.parametrize(
+    ("stated", "shown"),
+    [
+        ([], "the same rows as without faults in"),
+        (["--assert"], "the same rows as without faults, and every --assert held, in"),
+        (["--expect"], "every row of --expect was stored exactly once in"),
+    ],
+)
+def test_a_pass_says_what_was_shown(stated, shown):
+    assert report_text(report(stated=stated)).splitlines()[-1] == f"PASSED: {shown} 1 cell (1 run)."
 
 
 PYTHON = """Traceback (most recent call last):

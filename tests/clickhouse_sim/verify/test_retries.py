@@ -121,15 +121,13 @@ def test_a_retry_after_a_client_timeout_without_a_fault_is_inconclusive(verify, 
     assert finding(verify("--faults read-only", program)) == ("inconclusive", "client-timeout")
 
 
-@pytest.mark.parametrize(
-    ("second", "token", "is_noted"), [("EVENTS", 2, True), ("EVENTS", 1, False), ("BATCHES[0]", 2, False)]
-)
-def test_a_batch_that_is_stored_twice_without_a_fault_is_noted(verify, second, token, is_noted):
+@pytest.mark.parametrize(("second", "token", "copies"), [("EVENTS", 2, 6), ("EVENTS", 1, 0), ("BATCHES[0]", 2, 2)])
+def test_rows_that_are_stored_twice_without_a_fault_get_a_warning(verify, second, token, copies):
     program = f"retry(EVENTS, insert_deduplication_token=1); retry({second}, insert_deduplication_token={token})"
     result = verify("--faults read-only --position 1", program)
     assert finding(result) == PASSED
-    notes = [each.partition(",")[0] for each in json.loads(result.stdout)["notes"]]
-    assert notes == ["Inserts 1 and 2 stored the same rows in default.events"] * is_noted
+    warnings = [each.partition(". ")[0] for each in json.loads(result.stdout)["warnings"]]
+    assert warnings == ([f"Without any fault, default.events has {copies} duplicate rows"] if copies else [])
 
 
 def test_a_retry_in_smaller_native_blocks_is_named(verify):

@@ -204,7 +204,9 @@ def test_a_program_that_only_changes_existing_rows_is_verified(verify):
 
 def test_a_program_that_survives_no_failure_does_not_pass(verify):
     program = PIPELINE + "once('ALTER TABLE events DELETE WHERE id = 1')"
-    result = verify("--faults lag,lost-request", program, STAGING + "INSERT INTO events VALUES (1, 'a'), (2, 'b')")
+    result = verify(
+        "--faults lag,lost-request --no-restart", program, STAGING + "INSERT INTO events VALUES (1, 'a'), (2, 'b')"
+    )
     assert finding(result) == ("gave up", "gave-up")
 
 
@@ -291,14 +293,12 @@ attempts(load)
     assert [note.split()[0] for note in report(result)["notes"]] == ["Scratch"]
 
 
-def test_an_error_under_a_new_default_fault_is_a_note_unless_the_user_asks_for_that_run(verify):
-    program = PIPELINE + "once('SELECT 1'); attempts(lambda: once(values('events', [1])), 3)"
-    result = verify("--delay 0", program, STAGING)
+def test_no_restart_accepts_an_exit_unless_the_user_asks_for_that_run(verify):
+    program = PIPELINE + "once('SELECT 1'); put('events', 1)"
+    result = verify("--faults lost-request --no-restart", program, STAGING)
     unjudged = [(run["fault"], run["statement"]) for run in report(result)["unjudged"]]
-    assert finding(result) == PASSED
-    assert unjudged == [("lost-request", 1), ("outage", 2), ("outage", 1), ("read-only-outage", 2)]
-    assert any("--restart" in note for note in report(result)["notes"])
-    assert any("4 runs" in phrase for phrase in report(result)["untested"])
+    assert (finding(result), unjudged) == (PASSED, [("lost-request", 1)])
+    assert "1 cell (no-restart)" in report(result)["untested"]
     again = CliRunner().invoke(main, shlex.split(report(result)["unjudged"][0]["repeat"])[1:])
     assert (again.exit_code, "--restart" in again.stdout) == (3, True)
 

@@ -70,7 +70,7 @@ def test_the_faults_of_a_send_queue_run_by_default_and_lose_nothing(verify):
     assert finding(result) == PASSED
     report = json.loads(result.stdout)
     assert faults <= {run["fault"] for run in report["runs"]}
-    assert any("had rows in a send queue" in note for note in report["notes"])
+    assert any("rows wait in a send queue" in phrase for phrase in report["assumed"])
 
 
 def test_power_loss_takes_queued_rows_unless_they_are_synced(verify):
@@ -165,7 +165,6 @@ def test_totals_are_added_across_shards(verify):
     tables = schema("n", REPLICATED.replace("Merge", "SummingMerge"), columns="n UInt64")
     program = "retry([{'id': 1, 'n': 1}, {'id': 1, 'n': 2}]); sql('OPTIMIZE TABLE local ON CLUSTER default')"
     result = verify(f"{SHARDS} --faults lag", program, tables)
-    assert "ON CLUSTER run on the program's server" in json.loads(result.stdout)["assumed"][-1]
     assert (finding(result), json.loads(result.stdout)["rows"]) == (PASSED, {"default.local": 1})
 
 
@@ -218,13 +217,25 @@ def test_a_path_without_the_shard_duplicates_rows_for_readers(verify):
     assert finding(verify(f"{SHARDS} --faults lost-request", FOREGROUND, schema())) == PASSED
 
 
-def test_a_pass_names_what_the_input_or_chance_may_have_hidden(verify):
-    options = f"{SHARDS} --faults lost-response --routing failover-in-shard"
-    result = verify(options, LOCAL, schema("length(name)", REPLACING))
-    notes = " ".join(json.loads(result.stdout)["notes"])
-    assert finding(result) == PASSED
-    assert "not in the ORDER BY" in notes
-    assert "only by chance" in notes
+def test_a_key_that_may_separate_versions_is_a_gap(verify):
+    options = f"{SHARDS} --faults lost-request"
+    assert finding(verify(options, QUEUED, schema("length(name)", REPLACING))) == (
+        "inconclusive",
+        "scattered-versions",
+    )
+    assert finding(verify(options, QUEUED, schema("id", REPLACING))) == PASSED
+
+
+def test_a_program_that_chooses_a_shard_for_each_attempt_does_not_pass_by_luck(verify, tmp_path):
+    """Only every sixth run chooses another shard for the retry."""
+    program = """
+urls, runs = os.environ["CLICKHOUSE_URLS"].split(","), open(sys.argv[1], "a")
+runs.write("x")
+os.environ["CLICKHOUSE_URL"] = urls[0]
+while insert(EVENTS, "local"): os.environ["CLICKHOUSE_URL"] = urls[runs.tell() % 6 == 0]
+"""
+    program = program.replace("sys.argv[1]", repr(str(tmp_path / "runs")))
+    assert finding(verify(f"{SHARDS} --faults lost-response", program, schema())) == ("duplicated", "other-shard")
 
 
 @pytest.mark.parametrize(("source", "expected"), [("events", ("duplicated", "other-shard")), ("local", PASSED)])

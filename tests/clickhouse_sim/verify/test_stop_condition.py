@@ -1,6 +1,7 @@
 """When `--until-idle` and `--until` stop a daemon, on a virtual clock."""
 
 import time
+from contextlib import closing
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -8,7 +9,7 @@ import pyarrow as pa
 import pytest
 
 from clickhouse_sim.faults.catalog import Kind
-from clickhouse_sim.testing import ThrowawayCluster
+from clickhouse_sim.verify.backends.model.backend import ModelBackend
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.options import BadOptions, Options
@@ -39,17 +40,15 @@ def failed(at, **fields):
 def stops_at(monkeypatch):
     """Return the first whole second at which the daemon is stopped, and the times of the catch-ups."""
 
-    def stops_at(history, *, true_from=None, restart=None, cluster=None, **options):
+    def stops_at(history, *, true_from=None, restart=None, **options):
         clock, statements, catch_ups = SimpleNamespace(now=0), [], []
         monkeypatch.setattr(daemon, "time", SimpleNamespace(monotonic=lambda: clock.now))
+        backend = SimpleNamespace(
+            holds=lambda _: clock.now >= true_from, catch_up=lambda: catch_ups.append(clock.now)
+        )
         if true_from is not None:
             options["until"] = "SELECT 1"
-            cluster = SimpleNamespace(
-                replicas=SimpleNamespace(running=["r1", "r2"]),
-                sql=lambda text, replica: [(replica == "r2" and clock.now >= true_from,)],
-            )
-        options = Options(("daemon",), **options)
-        should_stop = daemon.stop_condition(options, cluster, statements, lambda: catch_ups.append(clock.now))
+        should_stop = daemon.stop_condition(Options(("daemon",), **options), backend, statements)
         for clock.now in range(60):
             statements[:] = [
                 each if each.ended <= clock.now else replace(each, ended=None, error="")
@@ -89,7 +88,7 @@ def test_idle(stops_at, history, expected):
 
 
 UNTIL = {
-    "true on one replica": ([write(1)], 1, (1, [])),
+    "true at once": ([write(1)], 1, (1, [])),
     "a lost response is retried first": ([failed(1), write(6)], 1, (7, [])),
     "a queued retry is awaited": ([failed(1), write(2, rows=(2,)), write(6)], 1, (7, [])),
     "a slow response is awaited": ([write(1, 6)], 1, (6, [])),
@@ -117,38 +116,40 @@ def test_a_restarted_daemon_gets_time_to_start(stops_at, options, expected):
 def test_a_write_that_fails_during_the_query_is_retried_first():
     statements = [write(time.monotonic())]
 
-    def sql(text, replica):
+    def holds(sql):
         statements.append(failed(time.monotonic()))
-        return [(1,)]
+        return True
 
-    cluster = SimpleNamespace(replicas=SimpleNamespace(running=["r1"]), sql=sql)
-    should_stop = daemon.stop_condition(Options(("daemon",), until="SELECT 1"), cluster, statements, pytest.fail)
+    should_stop = daemon.stop_condition(
+        Options(("daemon",), until="SELECT 1"), SimpleNamespace(holds=holds), statements
+    )
     assert (should_stop(0), len(statements)) == (False, 2)
 
 
 def test_an_ordinary_program_has_no_condition():
-    assert daemon.stop_condition(Options(("load",)), None, [], pytest.fail) is None
+    assert daemon.stop_condition(Options(("load",)), None, []) is None
 
 
-@pytest.fixture(scope="module")
-def cluster():
-    with ThrowawayCluster(2) as cluster:
-        cluster.sql("CREATE TABLE t (id UInt8) ENGINE = MergeTree ORDER BY id; INSERT INTO t VALUES (1)", "r2")
-        yield cluster
+def holds(query):
+    with closing(ModelBackend(Options(("daemon",), replicas=2, until=query), "")) as backend:
+        backend._cluster.sql(
+            "CREATE TABLE t (id UInt8) ENGINE = MergeTree ORDER BY id; INSERT INTO t VALUES (1)", "r2"
+        )
+        return backend.holds(query)
 
 
 @pytest.mark.parametrize(
     ("query", "expected"),
     [
-        ("SELECT count() = 1 FROM t", 58),
-        ("SELECT count() = 2 FROM t", None),
-        ("SELECT 1 FROM t WHERE id = 2", None),
-        ("SELECT NULL", None),
-        ("SELECT 1 FROM later.t", None),
+        ("SELECT count() = 1 FROM t", True),
+        ("SELECT count() = 2 FROM t", False),
+        ("SELECT 1 FROM t WHERE id = 2", False),
+        ("SELECT NULL", False),
+        ("SELECT 1 FROM later.t", False),
     ],
 )
-def test_queries(stops_at, cluster, query, expected):
-    assert stops_at([write(58)], cluster=cluster, until=query)[0] == expected
+def test_a_query_holds_if_it_is_true_on_any_replica(query, expected):
+    assert holds(query) is expected
 
 
 @pytest.mark.parametrize(
@@ -160,6 +161,6 @@ def test_queries(stops_at, cluster, query, expected):
         ("SELECT 'false'", "must return a condition"),
     ],
 )
-def test_an_invalid_query_is_a_usage_error(stops_at, cluster, query, message):
+def test_an_invalid_query_is_a_usage_error(query, message):
     with pytest.raises(BadOptions, match=message):
-        stops_at([write(1)], cluster=cluster, until=query)
+        holds(query)

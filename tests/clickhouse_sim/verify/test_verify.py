@@ -86,7 +86,7 @@ def test_every_default_fault_fires_and_a_plain_retry_survives_it(verify, client)
     program = "retry(EVENTS, insert_quorum=2); common.sql('SYSTEM SYNC REPLICA ON CLUSTER default events')"
     result = verify("--delay 0.05", client + program, schema)
     assert finding(result) == PASSED
-    assert len({run["fault"] for run in json.loads(result.stdout)["runs"]} - {""}) == 18
+    assert len({run["fault"] for run in json.loads(result.stdout)["runs"]} - {""}) == (40 if client else 46)
 
 
 @pytest.mark.parametrize(
@@ -158,7 +158,7 @@ DOUBLED = ("duplicated", "changed-token")
 MERGING_CASES = {
     "lost update": (REPLACING, "lost-request", UPDATES, ("lost", "ignored-error")),
     "lost update, optimized": (REPLACING, "lost-request", UPDATES + OPTIMIZES, ("lost", "ignored-error")),
-    "reordered update": (REPLACING, "lost-request", REORDERS + OPTIMIZES, ("inconclusive", "changed-rows")),
+    "reordered update": (REPLACING, "lost-request", REORDERS + OPTIMIZES, ("lost", "changed-rows")),
     "absorbed attempt": (REPLACING, "lost-request,lost-response", COUNTS_ATTEMPTS, PASSED),
     "doubled sign": (COLLAPSING, "lost-response", NEW_TOKENS, DOUBLED),
     "doubled versioned sign": (VERSIONED, "lost-response", NEW_TOKENS, DOUBLED),
@@ -258,12 +258,12 @@ def test_columns_that_differ_in_every_run_are_left_out_in_every_table(verify):
     assert "`random` of default.copy, default.events" in note
 
 
-def test_a_note_says_that_shards_were_not_tested(verify):
+def test_one_shard_is_an_assumption(verify):
     schema = PLAIN.replace("events", "local") + "; CREATE TABLE events AS local "
     schema += "ENGINE = Distributed(default, default, local, rand())"
     report = json.loads(verify("--faults lost-response", "retry(EVENTS)", schema).stdout)
     assert report["rows"] == {"default.local": 6}
-    assert [note.partition(",")[0] for note in report["notes"]] == ["default.events is a Distributed table"]
+    assert report["assumed"][0].endswith("3 replicas in 1 shard")
 
 
 def test_a_retry_is_not_blamed_for_rows_in_another_table(verify):

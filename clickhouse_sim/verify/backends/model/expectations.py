@@ -59,6 +59,8 @@ def check_stated(cluster: ThrowawayCluster, options: Options, tables: Tables, fi
         return Stated()
     read: set[str] = set()
     sources = {replica: _Settled(cluster, replica, read) for replica in cluster.urls}
+    if first is None:
+        check_options(options)
     files = (
         {TableName(*name): rows for name, rows in first.files.items()}
         if first

@@ -1,0 +1,161 @@
+"""Loaders whose mistake shows only at one place, after one kind of error, or after a restart."""
+
+import json
+
+import pytest
+
+from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, STAGING, failures, finding
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
+
+CLIENT = (
+    PIPELINE
+    + """
+import re
+from urllib.error import HTTPError
+def code_of(error):
+    found = isinstance(error, HTTPError) and re.search(r"Code: (\\d+)", error.read().decode())
+    return found and int(found[1])
+def ignoring(text, is_ignored=lambda error: True):
+    def attempt():
+        try: once(text)
+        except OSError as error:
+            if not is_ignored(error): raise
+    attempts(attempt)
+def state(name): return os.path.join(os.environ["CHSIM_STATE_DIR"], name)
+"""
+)
+IGNORED = ("lost", "ignored-error")
+SEVENTH = "for n in range(1, 15): (ignoring if n == 7 else {})(values('events', [n]))"
+JOB_LOG = STAGING + "CREATE TABLE log (run String, step String) ENGINE = ReplicatedMergeTree ORDER BY run"
+LOGS = "job = uuid.uuid4().hex\ndef log(step): once(f\"INSERT INTO log VALUES ('{job}', '{step}')\")\n"
+SPLITS = """
+def store(ids):
+    def attempt():
+        try: once(values("events", ids))
+        except OSError as error:
+            if code_of(error) != 241: raise
+            store(ids[:2]); store(ids[2:])
+    attempts(attempt)
+store([1, 2, 3, 4])
+"""
+
+
+def report(result):
+    return json.loads(result.stdout)
+
+
+def default(verify, program, schema=STAGING, options=""):
+    return verify(f"--delay 0.01 --replicas 2 {options}", CLIENT + program, schema)
+
+
+@pytest.mark.sample(1)
+@pytest.mark.parametrize(
+    ("program", "schema", "expected"),
+    [
+        ("ignoring(values('events', [1]), lambda error: code_of(error) == 202)", STAGING, IGNORED),
+        (SPLITS, STAGING.replace("ORDER", "PARTITION BY id % 2 ORDER"), ("duplicated", "rebuilt-batch")),
+        (
+            "put('stage', 1, insert_quorum=2)\n"
+            "ignoring('ALTER TABLE events REPLACE PARTITION tuple() FROM stage', code_of)",
+            STAGING,
+            IGNORED,
+        ),
+        (
+            "if not os.path.exists(state('done')): os.mkdir(state('done')); put('events', 1)",
+            STAGING,
+            ("lost", "early-checkpoint"),
+        ),
+    ],
+    ids=["unlisted code", "split after 241", "ignored REPLACE", "offset first"],
+)
+def test_the_default_plan_finds(verify, program, schema, expected):
+    assert finding(default(verify, program, schema)) == expected
+
+
+@pytest.mark.parametrize("others", ["run", "once"], ids=["retried", "restarted"])
+def test_a_sweep_finds_the_seventh_batch_even_if_a_later_restart_repairs_it(verify, others):
+    result = default(verify, SEVENTH.format(others), options="--faults memory-limit --restart")
+    assert [(run["verdict"], run["position"]) for run in failures(result)] == [("lost", 7)]
+
+
+def test_every_cell_is_covered_in_as_many_runs_for_any_length(verify):
+    program = (
+        "for n in range({}): attempts(lambda: (once('SYSTEM SYNC REPLICA events'), once(values('events', [n]))))"
+    )
+    short, long = (report(default(verify, program.format(n), options="--faults lost-response")) for n in (4, 30))
+    (cells,) = (cells for cells in long["coverage"] if cells["fault"] == "lost-response")
+    assert (cells["verdict"], len(cells["inserts"]), len(cells["statements"])) == ("exactly once", 30, 30)
+    assert len(short["runs"]) == len(long["runs"])
+
+
+def test_the_tables_after_a_restart_are_judged(verify):
+    schema = STAGING + "INSERT INTO stage VALUES (1, 'a')"
+    program = "put('events', 1); once(\"ALTER TABLE stage UPDATE name = name || 'x' WHERE 1\", mutations_sync=2)"
+    options = "--faults lost-response"
+    assert finding(default(verify, program, schema, options)) == ("duplicated", "repeated-mutation")
+    unchecked = default(verify, program, schema, f"{options} --no-restart")
+    assert (finding(unchecked), [run["gap"] for run in report(unchecked)["unjudged"]]) == (PASSED, ["no-restart"])
+
+
+@pytest.mark.parametrize(
+    ("options", "exit_code", "gaps"),
+    [("", 3, ["gave-up"]), ("--accept timeout", 3, ["gave-up"]), ("--accept gave-up", 0, []), ("--restart", 0, [])],
+)
+def test_giving_up_at_an_insert_is_a_gap_that_says_what_a_restart_leaves(verify, options, exit_code, gaps):
+    result = default(verify, "once(values('events', [1]))", options=f"--faults lost-response {options}")
+    assert (result.exit_code, [run["gap"] for run in failures(result)]) == (exit_code, gaps)
+    assert all("A restart left the right rows" in run["cause"]["explanation"] for run in failures(result))
+
+
+def test_a_program_that_no_restart_can_finish_does_not_pass(verify):
+    program = "os.mkdir(state('lock')); once('SELECT 1'); put('events', 1)"
+    result = default(verify, program, options="--faults lost-request")
+    assert (result.exit_code, [run["gap"] for run in failures(result)]) == (3, ["restart-failed"])
+
+
+def test_a_gap_of_the_runs_without_faults_cannot_be_accepted(verify):
+    result = default(verify, "time.sleep(600)", options="--timeout 0.2 --accept timeout")
+    assert (result.exit_code, failures(result)[0]["gap"]) == (3, "no-baseline")
+    assert default(verify, "", options="--accept no-baseline").exit_code == 2
+
+
+@pytest.mark.parametrize(
+    ("program", "verdict"),
+    [
+        ("log('started'); once(values('events', [1])); log('finished')", "exactly once"),
+        ("log('n1'); once(values('events', [1]))", "duplicated"),
+        ("once(values('events', [1])); log('total')", "duplicated"),
+    ],
+    ids=["job log", "parent row", "summary"],
+)
+def test_only_a_job_log_may_have_rows_from_each_start(verify, program, verdict):
+    result = default(verify, LOGS + program, JOB_LOG, "--faults lost-response --restart")
+    assert report(result)["verdict"] == verdict
+    assert any("job log" in note for note in report(result)["notes"]) == (verdict == "exactly once")
+
+
+def test_a_row_that_is_stored_twice_in_every_run_gets_a_warning(verify):
+    schema = STAGING + "CREATE MATERIALIZED VIEW v TO stage AS SELECT * FROM events"
+    result = default(verify, "put('events', 1); put('stage', 1)", schema, "--faults lag --format pretty")
+    warning, verdict = result.stdout.splitlines()[-2:]
+    assert warning.startswith("Warning: Without any fault, default.stage has 1 duplicate row")
+    assert (verdict.startswith("PASSED"), "exactly once" in result.stdout) == (True, False)
+
+
+def test_a_lagging_replica_may_execute_an_alter_on_cluster(verify):
+    program = "put('stage', 1, insert_quorum=2); put('stage', 2); run('SYSTEM SYNC REPLICA {} stage')\n"
+    program += "run('ALTER TABLE events ON CLUSTER default REPLACE PARTITION tuple() FROM stage')"
+    assert finding(default(verify, program.format(""), options="--faults lag")) == ("lost", "stale-read")
+    assert finding(default(verify, program.format("ON CLUSTER default"), options="--faults lag")) == PASSED
+
+
+@pytest.mark.parametrize(("clause", "expected"), [("", ("lost", "local-state")), ("ON CLUSTER default", PASSED)])
+def test_a_dictionary_that_the_program_creates_must_be_reloaded_everywhere(verify, clause, expected):
+    program = f"""
+run("CREATE DICTIONARY IF NOT EXISTS d ON CLUSTER default (id UInt64, name String) PRIMARY KEY id "
+    "SOURCE(CLICKHOUSE(TABLE 'stage')) LAYOUT(HASHED()) LIFETIME(0)")
+put("stage", 1, insert_quorum=2); run("SYSTEM RELOAD DICTIONARY {clause} d")
+run("INSERT INTO events SELECT 1, dictGet(d, 'name', 1) ORDER BY ALL")
+"""
+    assert finding(default(verify, program, options="--faults lost-request --position 2")) == expected
