@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import threading
 import time
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -42,6 +42,7 @@ NO_SHARING = "the copies of the program share nothing outside the working direct
 
 _CLOCK_TICK_SECONDS = 1.0
 _LONG_SECONDS = 10.0
+_FAILING_SECONDS = 300.0  # after this, a verification that has found wrong rows starts no further task
 _NOT_RUN = Cells(SEVERAL, Verdict.INCONCLUSIVE, NOT_RUN)
 
 
@@ -149,33 +150,36 @@ class _Verification:
             gap = inconclusive("not-fired", why, "Omit it from --faults, or use input and settings that reach it.")
             self.fixed.append(run_entry(options, (Injection(fault),), gap, gap.reason))
         started, cpu, files = time.monotonic(), time.process_time(), SharedFiles(options.workdir)
-        results: list[Result] = []
+        results: dict[int, Result] = {}  # by the number of the task
         if event := (yield from self._run_tasks(baseline, plan, tasks, results, options.jobs, files)):
             report.notes.append(
                 f"With other jobs running, {event}. All faults were therefore run again, one at a time. Copies of "
                 "the program may share a file, a port or a source, or it has a race that shows under load. Keep its "
                 "files in CHSIM_STATE_DIR, or omit --jobs."
             )
-            results = []
+            results = {}
             yield from self._run_tasks(baseline, plan, tasks, results, 1, files)
         elif options.jobs > 1:
             report.assumed.append(NO_SHARING)
         hint = jobs_hint(options, len(tasks), time.monotonic() - started, time.process_time() - cpu)
         report.hint = hint if hint and not files.changed() else ""
         self._tabulate(plan, tasks, results)
-        self._add_notes(results)
+        self._add_notes([results[number] for number in sorted(results)])
         if any(run.differences for run in report.runs):  # a value such as the date may have changed since the start
             last = baseline.observe(self.backend, Conditions())
             if not (judgement := judge_repetition(baseline.clean, last, baseline.keys)).passed:
                 self._add_clean(last, judgement)
 
-    def _tabulate(self, plan: Plan, tasks: Sequence[Task], results: Sequence[Result]) -> None:
+    def _tabulate(self, plan: Plan, tasks: Sequence[Task], results: Mapping[int, Result]) -> None:
         """Where runs disagree about a cell, the worst one counts."""
-        table, decisions = plan.open_table(), [decision for result in results for decision in result.decisions]
+        table, decisions = (
+            plan.open_table(),
+            [decision for number in sorted(results) for decision in results[number].decisions],
+        )
         for decision in sorted(decisions, key=lambda decision: decision.verdict.severity):
             table |= dict.fromkeys(decision.cells, (decision.verdict, decision.gap, decision.is_equivalent))
         whole_runs = [*self.fixed, *(decision.run for decision in decisions if decision.run and not decision.cells)]
-        waiting = [_NOT_RUN for task in tasks[len(results) :] if task.is_combination]
+        waiting = [_NOT_RUN for task in tasks if task.is_combination and task.number not in results]
         self.report.coverage = [*map(_cell_of, whole_runs), *tabulated(table), *waiting]
         self.report.set_runs([*self.fixed, *(decision.run for decision in decisions if decision.run)])
 
@@ -197,11 +201,11 @@ class _Verification:
         baseline: Baseline,
         plan: Plan,
         tasks: Sequence[Task],
-        results: list[Result],
+        results: dict[int, Result],
         jobs: int,
         files: SharedFiles,
     ) -> Generator[Report, None, str]:
-        """Add the results in the order of the tasks, whichever job ends first.
+        """Add the results in the same order, whichever job ends first.
 
         If the jobs may have disturbed each other, stop and say how that showed. To notice it, watch the shared
         files, and repeat alone the first task with each cause, and any that may have shared a checkpoint.
@@ -210,7 +214,8 @@ class _Verification:
         def work(backend: Backend, cancelled: threading.Event, task: Task) -> Result:
             return Worker(self.options, baseline.experiment(backend, cancelled, task.patience)).run(task)
 
-        waiting, patience, expected = list(tasks), Patience(), None
+        waiting = sorted(tasks, key=lambda task: task.is_combination or not plan.is_risky(task.cells))
+        patience, expected, deadline = Patience(), None, time.monotonic() + _FAILING_SECONDS
         confirmed: set[str] = set()
         hanging: dict[str, Decision] = {}  # by fault; each of its other tasks would also wait for the timeout
         with closing(Jobs(jobs, self.backend, self.new_backend, work)) as pool:
@@ -222,9 +227,9 @@ class _Verification:
                     pool.expect(sorted(waiting, key=lambda task: task.cells[0].fault.effect is not Effect.DELAY))
                 task = waiting.pop(0)
                 first = run_entry(self.options, task.cells, PASSED, None, is_combination=task.is_combination)
-                self.progress(first.name, task.number, len(tasks))
+                self.progress(first.name, len(results), len(tasks))
                 if first.fault in hanging and not task.is_combination:
-                    results.append(Result([replace(hanging[first.fault], cells=task.cells, run=None)]))
+                    results[task.number] = Result([replace(hanging[first.fault], cells=task.cells, run=None)])
                     continue
                 try:
                     result = pool.result(task)
@@ -239,13 +244,15 @@ class _Verification:
                     if result.findings != crowded.findings:
                         return f"{first.name} had another result than alone"
                     confirmed |= result.findings
-                results.append(result)
+                results[task.number] = result
                 patience = result.patience
                 for decision in result.decisions:
                     if decision.gap == "timeout" and decision.gap not in self.options.accept:
                         hanging[first.fault] = decision
                 self._tabulate(plan, tasks, results)
                 yield self.report
+                if self.report.verdict.exit_code == 1 and time.monotonic() > deadline:
+                    break
         path = files.changed() if jobs > 1 else ""
         return path and f"{os.path.abspath(path)} changed"
 

@@ -20,7 +20,7 @@ class Exit:
 
     `left_running` names the processes that outlived the first one until the timeout. `restarts` includes those after
     a kill. A daemon got SIGTERM at the time.monotonic() `stopped_at`; with `never_reached`, because its time was up.
-    With `has_used_state`, the program has created or removed a file in CHSIM_STATE_DIR.
+    With `has_used_state`, the program has created, changed or removed a file in CHSIM_STATE_DIR.
     """
 
     status: int | None

@@ -15,7 +15,7 @@ from replica.api.errors import BadArguments
 Place = tuple[int, int]
 """The number of a statement in the run without faults, and that of one of its inserts or 0."""
 
-_ENTRY = re.compile(r"([^@]+)(?:@(insert|statement):([1-9][0-9]{0,8}))?")
+_ENTRY = re.compile(r"([^@]+)(?:@(insert(?=:)|statement(?=:)|recovery$)(?::([1-9][0-9]{0,8}))?)?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,8 +34,11 @@ class Injection:
     occurrence: int = 0
     kind: Kind = Kind.INSERT
     is_by_chance: bool = False
+    is_recovery: bool = False  # it fires after another fault, at the first statement that only this run has
 
     def __str__(self) -> str:
+        if self.is_recovery:
+            return f"{self.fault.name}@recovery"
         place = f"@insert:{self.position}" if self.position else f"@statement:{self.statement}"
         return self.fault.name + place * bool(self.position or self.statement)
 
@@ -92,9 +95,10 @@ def parse_schedule(text: str) -> Schedule:
         except BadArguments as error:
             raise BadOptions(f"--schedule: {error.message}") from None
         if not (found and fault) or bool(found[2]) == (fault.effect is Effect.LAG):
-            raise BadOptions(f"--schedule: {entry!r} is not FAULT@insert:N, FAULT@statement:N or lag")
+            raise BadOptions(f"--schedule: {entry!r} is not FAULT@insert:N, FAULT@statement:N, FAULT@recovery or lag")
         number = int(found[3] or 0)
-        schedule.append(Injection(fault, number, 0) if found[2] == "insert" else Injection(fault, 0, number))
+        position, statement = (number, 0) if found[2] == "insert" else (0, number)
+        schedule.append(Injection(fault, position, statement, is_recovery=found[2] == "recovery"))
     return tuple(schedule)
 
 

@@ -29,7 +29,7 @@ _ALSO_ALONE = ("lost-request", "lost-response", "kill-after-commit", "kill-after
 _SHARD_DRAWS = 10  # a random choice of two shards stays the same so often once in 1,024 verifications
 _MOST_FAULTS = 4
 _DRAWS = 4  # for each random schedule, since some are equal
-_SHARE_WITH_LAG = _SHARE_AT_A_RETRY = 0.4
+_SHARE_WITH_LAG = _SHARE_AT_A_RETRY = _SHARE_IN_RECOVERY = 0.4
 
 
 class Plan:
@@ -77,10 +77,15 @@ class Plan:
         if direct and self._has_shards and fault.name == "lost-response":
             yield from [(direct[0],)] * _SHARD_DRAWS
 
+    def is_risky(self, cells: Schedule) -> bool:
+        """Return True for a single cell at a swap or another change of rows. These are most often wrong."""
+        statements = [self._clean.statements[cell.statement - 1] for cell in cells if not cell.is_lag]
+        return len(statements) == 1 and (statements[0].kind is Kind.CHANGE or _is_swap(statements[0]))
+
     def _runs_alone(self, cell: Injection, is_at_an_end: bool) -> bool:
         """Two swaps that are repeated or left out cancel out. So can other changes that a fault repeats."""
         fault, statement = cell.fault, self._clean.statements[cell.statement - 1]
-        if cell.is_lag or any(isinstance(command, RenameTable) for command in statement.commands):
+        if cell.is_lag or _is_swap(statement):
             return True
         if fault.effect is Effect.DELAY or not is_at_an_end:
             return False
@@ -153,16 +158,19 @@ class Plan:
 
     def _drawn_schedules(self) -> Iterator[Schedule]:
         """A delay is included only on request."""
-        chance = random.Random(f"explore {self._options.seed}")
+        chance, later = (random.Random(f"{name} {self._options.seed}") for name in ("explore", "recovery"))
         skipped = (Effect.LAG,) if self._options.faults else (Effect.LAG, Effect.DELAY)
         rows = [cells for fault, cells in self.selected.items() if cells and fault.effect not in skipped]
         lag = self.selected.get(FAULTS["lag"], [])
+        messages = [cells[0].fault for cells in rows if cells[0].fault.statements is Kind.ANY]
         for _ in range(_DRAWS * self._options.explore if rows else 0):
             chosen = [chance.choice(chance.choice(rows))]
             for _ in range(chance.randrange(1, _MOST_FAULTS)):
                 at_retry = [cell for cells in rows for cell in cells if cell.statement == chosen[-1].statement]
                 chosen.append(chance.choice(at_retry if chance.random() < _SHARE_AT_A_RETRY else chance.choice(rows)))
             chosen.sort(key=lambda cell: cell.place)
+            if messages and later.random() < _SHARE_IN_RECOVERY:
+                chosen.insert(1, Injection(later.choice(messages), is_recovery=True))
             yield (*(lag if chance.random() < _SHARE_WITH_LAG else ()), *chosen)
 
     # --- places --------------------------------------------------------------------------------------------------
@@ -217,6 +225,10 @@ def _ends(cells: Sequence[Injection]) -> set[Injection]:
     """Return the first and the last cell of each shape."""
     orders: list[Iterable[Injection]] = [cells, reversed(cells)]
     return {cell for order in orders for cell in {(c.shape, bool(c.position)): c for c in order}.values()}
+
+
+def _is_swap(statement: Statement) -> bool:
+    return any(isinstance(command, RenameTable) for command in statement.commands)
 
 
 def _can_observe(statement: Statement, fault: Fault) -> bool:

@@ -50,7 +50,7 @@ def coverage_lines(report: Report) -> Iterator[str]:
 
 def ending(report: Report, cells: Cells) -> str:
     """Return how cells ended, in a word or two."""
-    if cells.gap == BEHIND_FINDING:
+    if cells.gap == BEHIND_FINDING or (cells.gap == NOT_RUN and report.verdict.exit_code == 1):
         return "not run after a finding"
     if cells.gap:
         return f"{'accepted' if cells.gap in report.waived else 'open'} ({cells.gap})"

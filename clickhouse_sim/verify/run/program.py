@@ -21,6 +21,7 @@ from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.verify.history.observation import Exit
 from clickhouse_sim.verify.options import BadOptions
 from clickhouse_sim.verify.run.processes import STATE_VARIABLE, ProcessFinder
+from clickhouse_sim.verify.run.shared_files import SharedFiles
 from clickhouse_sim.verify.run.watchdog import Watchdog, watchdog
 
 _OUTPUT_BYTES = 16_000  # a Java exception's message precedes a long stack trace
@@ -83,14 +84,14 @@ class Program:
             on_start()
             with suppress(OSError):  # the setup may have removed it
                 os.utime(watcher.state, (0, 0))
-            started, restarts = time.monotonic(), 0
+            started, restarts, state = time.monotonic(), 0, SharedFiles(watcher.state)
             while True:
                 with self._started(self._command, watcher, finder, output) as start:
                     exit = start.wait() if self._should_stop is None else start.stop_when(self._should_stop)
                 if not (self._was_killed or (exit.status and self._should_restart())):
                     break
                 restarts += 1
-            exit = replace(exit, has_used_state=not watcher.state.exists() or watcher.state.stat().st_mtime != 0)
+            exit = replace(exit, has_used_state=not watcher.state.exists() or bool(state.changed()))
             return replace(exit, seconds=time.monotonic() - started, output=_tail(output), restarts=restarts)
 
     def extend(self) -> None:

@@ -99,7 +99,7 @@ class Worker:
             cause = cause_of(seen, self._experiment.clean, found)
             return run_entry(self._options, chosen, found, cause, seen, is_combination=self._is_combination)
 
-        if judgement is NOT_FIRED and all(cell.is_by_chance for cell in cells) and not self._is_exact:
+        if judgement.gap == NOT_FIRED.gap and all(cell.is_by_chance for cell in cells) and not self._is_exact:
             return Tried(cells, (), Verdict.EXACTLY_ONCE, "", entry, equivalent=cells)
         if judgement.passed:
             exits = [fired[len(lag) + hits - 1] for hits in seen.history.exits if self._options.restart is None]

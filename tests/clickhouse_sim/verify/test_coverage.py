@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from clickhouse_sim.verify import verification
 from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, STAGING, failures, finding
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
@@ -159,3 +160,45 @@ put("stage", 1, insert_quorum=2); run("SYSTEM RELOAD DICTIONARY {clause} d")
 run("INSERT INTO events SELECT 1, dictGet(d, 'name', 1) ORDER BY ALL")
 """
     assert finding(default(verify, program, options="--faults lost-request --position 2")) == expected
+
+
+def test_a_fault_can_hit_a_statement_that_only_a_recovery_sends(verify):
+    program = """
+try: once(values("events", [1]), deduplicate_insert="disable")
+except OSError:
+    ignoring("TRUNCATE events"); put("events", 1, deduplicate_insert="disable")
+"""
+    assert finding(default(verify, program, options="--schedule lost-response@insert:1")) == PASSED
+    result = default(verify, program, options="--schedule lost-response@insert:1,lost-request@recovery")
+    assert finding(result)[0] == "duplicated"
+
+
+def test_a_schedule_whose_second_fault_does_not_fire_is_a_gap(verify):
+    result = default(verify, "put('events', 1)", options="--schedule lost-response@insert:1,lost-request@recovery")
+    assert finding(result) == ("inconclusive", "not-fired")
+
+
+def test_a_read_that_only_the_runs_without_faults_repeat_is_no_gap(verify, tmp_path):
+    program = f"runs = open({str(tmp_path / 'runs')!r}, 'a'); runs.write('x')\n"
+    program += "run('SELECT 1'); put('events', 1)\nif runs.tell() < 3: run('SELECT 1')"
+    result = default(verify, program, options="--faults lost-request")
+    assert finding(result) == PASSED
+    assert [cells["statements"] for cells in report(result)["coverage"] if cells["equivalent"]] == [[3]]
+
+
+def test_a_checkpoint_that_the_setup_created_counts_as_state(verify):
+    program = "if not open(state('done')).read():\n  with open(state('done'), 'w') as file: file.write('1')\n"
+    program += "  put('events', 1)"
+    result = default(verify, program, options="--position 1 --setup >$CHSIM_STATE_DIR/done")
+    assert finding(result) == ("lost", "early-checkpoint")
+
+
+def test_a_long_verification_ends_early_only_after_wrong_rows(verify, monkeypatch):
+    monkeypatch.setattr(verification, "_FAILING_SECONDS", 0)
+    options, swap = (
+        "--faults lost-request,lost-response",
+        "run('EXCHANGE TABLES stage AND events ON CLUSTER default')",
+    )
+    failed = report(default(verify, f"put('stage', 1); {swap}", options=options))
+    assert [(run["statement"], run["verdict"]) for run in failed["runs"][2:]] == [(2, "exactly once"), (2, "lost")]
+    assert finding(default(verify, "put('events', 1)", options=options)) == PASSED

@@ -161,14 +161,14 @@ class Faults:
     def _arm_by_count(self, target: Statement | Attempt, is_due: Callable[[Injection], bool]) -> None:
         """Counting finds the first fault and one at its retry, even if the rows have changed."""
         for due in filter(is_due, self._pending):
-            if not self.hits or self.hits[-1].injection.place == due.place:
+            if not due.is_recovery and (not self.hits or self.hits[-1].injection.place == due.place):
                 self._armed.setdefault(target, due)
 
     def _follow(self, statement: Statement, attempt: Attempt | None) -> None:
         found = self._cursor.follow(statement, attempt) if self._cursor else None
-        if not (found and self.hits):
+        if not self.hits:
             return
-        place, is_repeated = found
+        place, is_repeated = found or ((0, 0), False)  # that of the faults in a recovery
         if is_repeated and not statement.is_read:
             self._history.repeated.append((len(self.hits), place))
         if due := next((injection for injection in self._pending if injection.place == place), None):
