@@ -288,7 +288,12 @@ def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
     if hit.attempt:
         return None
     why = f"The program got {statement.error} for {hit.place} and continued without its result."
-    return Cause("ignored-error", why, f"Retry the statement {RETRY_OR_EXIT}")
+    if statement.text.split(maxsplit=1)[0].upper() in ("EXCHANGE", "RENAME"):
+        return Cause("ignored-error", why, f"Do not retry a swap by itself: it may have been executed. {_START_OVER}")
+    repeatable = (
+        "" if statement.is_read else " A failed statement may have been executed, so it must be safe to repeat."
+    )
+    return Cause("ignored-error", why, f"Retry the statement {RETRY_OR_EXIT}{repeatable}")
 
 
 def left_behind(seen: Observation) -> Cause | None:

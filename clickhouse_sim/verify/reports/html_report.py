@@ -20,7 +20,7 @@ _DIAGRAM_STATEMENTS = 40
 _LISTED_STATEMENTS = 600
 _STEP_WIDTH = 300
 _LABEL_WIDTH = 40
-_LEGEND = "✓ right, = equivalent to a right cell, ✗ wrong, ? open gap, · accepted gap. A blank cell cannot occur."
+_LEGEND = "✓ right, = equivalent to a right cell, ✗ wrong, ? open gap, · accepted gap. A blank needs no run."
 
 
 def html_page(report: Report) -> str:

@@ -35,17 +35,21 @@ def report_lines(report: Report) -> Iterator[str]:
 
 
 def coverage_lines(report: Report) -> Iterator[str]:
-    """Yield a line for each fault that ran. If there are many, those with only right cells share one."""
+    """Yield a line for each fault that ran. If there are many, those without a finding share one."""
     rows: dict[str, list[Cells]] = defaultdict(list)
     for cells in report.coverage:
         if cells.gap not in (NOT_SELECTED, OTHER_PART) and (cells.gap != NOT_RUN or cells.fault != SEVERAL):
             rows[cells.fault or "no fault"].append(cells)
-    right = [fault for fault, row in rows.items() if fault != "no fault" and not any(c.verdict.severity for c in row)]
+    right = [fault for fault, row in rows.items() if fault != "no fault" and all(map(_is_plain, row))]
     if len(right) > _LISTED_FAULTS:
         label = f"{len(right)} faults" if len(right) == len(rows) - 1 else f"{len(right)} other faults"
         rows[label] = [cells for fault in right for cells in rows.pop(fault)]
     for fault, row in rows.items():
         yield f"  {fault:<29} {tally(report, row)}"
+
+
+def _is_plain(cells: Cells) -> bool:
+    return cells.verdict is Verdict.EXACTLY_ONCE or cells.gap in (NOT_RUN, BEHIND_FINDING)
 
 
 def ending(report: Report, cells: Cells) -> str:
@@ -94,9 +98,7 @@ def conclusion(report: Report) -> str:
     also = f" Accepted without a check: {', '.join(accepted)}." if accepted else ""
     if not report.passed:
         word = "FAILED" if report.verdict.exit_code == 1 else "NOT VERIFIED"
-        return (
-            f"{word}{part}: {tally(report, [c for c in counted_cells if c.gap != NOT_RUN] or counted_cells)}.{also}"
-        )
+        return f"{word}{part}: {tally(report, [c for c in counted_cells if (c.fault, c.gap) != (SEVERAL, NOT_RUN)])}.{also}"
     shown = "the same rows as without faults"
     if "--expect" in report.stated:
         shown = "every row of --expect was stored exactly once"

@@ -298,6 +298,14 @@ CASES = [
         "put('events', 5); run('TRUNCATE events'); put('events', 1, 2, 3, 4)",
     ),
     Case(
+        "ignored-error",
+        "--faults memory-limit --statement 2",
+        f"put('stage', 1, 2, 3, 4)\ntry: once('{SWAP}')\nexcept OSError: pass",
+        "Do not retry a swap by itself",
+        STARTS_OVER.format(DROP),
+        fixed_options="--faults memory-limit,lost-response --statement 3",
+    ),
+    Case(
         "local-state",
         "--faults lost-request --position 2",
         LOOKS_UP.format(""),
