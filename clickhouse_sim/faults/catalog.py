@@ -70,6 +70,7 @@ class Fault:
     lasts: bool = False
     is_late: bool = False
     waits_for_exit: bool = False
+    is_in_result: bool = False  # it fires after the first rows of a read
     needs_retry: bool = False
     is_default: bool = True
 
@@ -157,6 +158,14 @@ def _fail(
     when = {_AFTER: "after the statement", _MIDWAY: "after a part of an insert"}.get(point, "before the statement")
     description = f"{what} {when}"
     return Fault(name, point, Effect.FAIL, description, statements, error, needs_retry=needs_retry)
+
+
+def _outage(name: str, point: Point, error: type[ClickHouseError], statements: Kind, what: str) -> Fault:
+    return Fault(name, point, Effect.FAIL, f"{what}, for several attempts", statements, error, lasts=True)
+
+
+def _in_result(name: str, error: type[ClickHouseError], what: str) -> Fault:
+    return Fault(name, None, Effect.FAIL, f"{what} after a part of a result", Kind.READ, error, is_in_result=True)
 
 
 def _late(
@@ -251,22 +260,38 @@ FAULTS = {
             "ON CLUSTER times out, and the other servers execute it later",
             Kind.ANY,
         ),
-        Fault(
-            "outage",
-            _BEFORE,
-            Effect.FAIL,
-            "The connection closes before each statement, for several attempts",
-            Kind.ANY,
-            lasts=True,
-        ),
-        Fault(
+        _outage("outage", _BEFORE, ConnectionDropped, Kind.ANY, "The connection closes before each statement"),
+        _outage(
             "read-only-outage",
             Point.BEFORE_WRITE,
-            Effect.FAIL,
-            "Inserts into the table fail with TABLE_IS_READ_ONLY, for several attempts",
-            error=errors.TableIsReadOnly,
-            lasts=True,
+            errors.TableIsReadOnly,
+            Kind.NONE,
+            "Inserts into the table fail with TABLE_IS_READ_ONLY",
         ),
+        _outage(
+            "too-many-parts-outage",
+            Point.BEFORE_WRITE,
+            errors.TooManyParts,
+            Kind.NONE,
+            "Inserts into the table fail with TOO_MANY_PARTS",
+        ),
+        _outage(
+            "memory-limit-outage",
+            _BEFORE,
+            errors.MemoryLimitExceeded,
+            Kind.ANY,
+            "MEMORY_LIMIT_EXCEEDED before each statement",
+        ),
+        _outage("proxy-503-outage", _BEFORE, ServiceUnavailable, Kind.ANY, "A proxy returns status 503"),
+        _outage(
+            "outage-after-statement",
+            _AFTER,
+            ConnectionDropped,
+            Kind.WRITE,
+            "The connection closes after the statement and then before each",
+        ),
+        _in_result("lost-result", ConnectionDropped, "The connection closes"),
+        _in_result("memory-limit-in-result", errors.MemoryLimitExceeded, "MEMORY_LIMIT_EXCEEDED"),
         _fail("too-many-queries", _BEFORE, errors.TooManySimultaneousQueries, Kind.ANY),
         _fail("memory-limit", _BEFORE, errors.MemoryLimitExceeded, Kind.ANY),
         _fail("timeout-exceeded", _BEFORE, errors.TimeoutExceeded, Kind.LONG),

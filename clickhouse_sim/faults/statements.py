@@ -80,7 +80,12 @@ class _Observer(StatementObserver):
                 if first.statement.sql == self.statement.sql:
                     first.is_retried = True
                     first.has_ended.wait(_LATE_STATEMENT_SECONDS)
-        self._reach(lambda fault, command: not fault.is_before and self._is_named(fault, command))
+        self._reach(
+            lambda fault, command: not (fault.is_before or fault.is_in_result) and self._is_named(fault, command)
+        )
+
+    def sending_result(self) -> None:
+        self._reach(lambda fault, command: fault.is_in_result and self._is_named(fault, command))
 
     def streaming(self) -> None:
         self._reach(lambda fault, command: fault.needs_sent_status and self._is_named(fault, command, is_sent=True))

@@ -70,6 +70,9 @@ class StatementObserver:
     def executed(self) -> None:
         """The rows of a query have not been computed yet."""
 
+    def sending_result(self) -> None:
+        """A read is about to send its rows. If this raises, the endpoint sends a part of them before the error."""
+
     def streaming(self) -> None:
         """HTTP status 200 and the first rows of a large result have been sent."""
 
@@ -148,6 +151,16 @@ def _run(request: Request, sql: str, dispatcher: Dispatcher) -> Response:
     name = (parsed.format or settings.get("default_format") or request.default_format) if rows else ""
     timezone = settings.get("session_timezone") or SERVER_ZONE.name
     return Response(name, _chunks(rows, name, summary), summary, timezone, is_read_only(parsed), rows)
+
+
+def result_failure(response: Response, observer: StatementObserver) -> ClickHouseError | None:
+    """Return the error with which the result of a read must break off."""
+    try:
+        if response.is_read_only and response.rows is not None:
+            observer.sending_result()
+    except ClickHouseError as error:
+        return error
+    return None
 
 
 def _read_statement(source: BinaryIO, settings: Mapping[str, str]) -> tuple[str, BinaryIO]:

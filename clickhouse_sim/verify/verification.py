@@ -190,7 +190,7 @@ class _Verification:
             names = limits.listed(scratch)
             report.notes.append(f"Scratch tables were left behind and not compared: {names}.")
         if reason := next((result.no_failover for result in results if result.no_failover), ""):
-            report.assumed.append(f"the program stays on one server after a fault, because {reason}")
+            report.assumed.append(f"CLICKHOUSE_URL stays on one server after a fault, because {reason}")
         if any(result.has_outwaited for result in results):
             report.assumed.append(
                 f"no request takes over {self.options.delay:g} s: the program waited that long (--delay)"

@@ -21,6 +21,9 @@ class Sees(StrEnum):
     DEATH = "its own death"
 
 
+_PERSISTENT = ((Sees.CLOSED, 0), (Sees.ERROR, 241), (Sees.ERROR, 242), (Sees.ERROR, 252), (Sees.PROXY, 503))
+
+
 class Effect(StrEnum):
     NONE = "no effect"
     PART = "part of the effect"
@@ -31,7 +34,7 @@ class Effect(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """`code` is ClickHouse's error code or the proxy's status. `attempts` statements fail in a row."""
+    """`code` is an error code or the proxy's status. `attempts` statements fail, all but one without effect."""
 
     sees: Sees
     effect: Effect
@@ -103,7 +106,10 @@ def faults_of(statement: Statement, is_partitioned: bool, can_be_killed: bool) -
         for effect in effects:
             fault = Fault(sees, effect, code)
             yield fault
-            if effect is Effect.NONE and (sees, code) in ((Sees.CLOSED, 0), (Sees.ERROR, 242), (Sees.PROXY, 503)):
+            if (effect is Effect.NONE and (sees, code) in _PERSISTENT) or (effect, sees) == (
+                Effect.FULL,
+                Sees.CLOSED,
+            ):
                 yield replace(fault, attempts=OUTAGE_ATTEMPTS)
 
 

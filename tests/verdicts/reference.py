@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from tests.verdicts.case import Case
@@ -95,7 +95,8 @@ class Run:
             problem = Program(self._case.parts, self).run()
         except Killed:
             return False
-        self._release()
+        if problem is None or self._case.parts["restart"] == "no":  # a supervisor does not wait for the request
+            self._release()
         self.gave_up_at_insert |= problem is not None and self.statements[-1].is_insert
         return problem is None
 
@@ -105,7 +106,7 @@ class Run:
         if self._lag == 0:
             self.tables.catch_up()
         is_due = fault and len(self.statements) > self._place and self._failures < fault.attempts
-        if is_due and (statement.is_write or fault.code != 242):  # a read-only replica still reads
+        if is_due and {242: statement.is_write, 252: statement.is_insert}.get(fault.code, True):
             return self._fail(statement, fault)
         try:
             body = self.tables.execute(sql, settings, self._replica)
@@ -121,6 +122,8 @@ class Run:
         return 200, body
 
     def _fail(self, statement: Statement, fault: Fault) -> tuple[int, str]:
+        if self._failures:
+            fault = replace(fault, effect=Effect.NONE)
         if fault.effect in (Effect.PART, Effect.FULL):
             partly = fault.effect is Effect.PART
             self.tables.execute(statement.sql, statement.settings, self._replica, partly, waits=False)

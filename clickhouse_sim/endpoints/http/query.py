@@ -36,7 +36,7 @@ from clickhouse_sim.formats.native.revisions import LAST_COMPATIBLE_REVISION, OL
 from clickhouse_sim.sql.progress import HTTP, Progress, Summary
 from clickhouse_sim.sql.query.native_blocks import native_blocks
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.request import Request, Response, StatementObserver, run_request
+from clickhouse_sim.sql.request import Request, Response, StatementObserver, result_failure, run_request
 from clickhouse_sim.sql.session import ContextChange, Session
 from clickhouse_sim.sql.temporary.external import external_tables
 from replica.api.errors import ClickHouseError, InvalidSessionTimeout, LimitExceeded, NotImplementedInModel
@@ -156,10 +156,16 @@ class HttpQuery:
             headers = self._result_headers(result)
             is_streamed = size > output.buffer_bytes
             body: Iterable[bytes] = chain(chunks_of(buffer), self._rest(result.chunks, observer, is_streamed))
+            failure = result_failure(result, observer)
+            if failure:  # at the end of a line, so that the rows look complete
+                body = [buffer.read(max(0, size // 2 - 1)) + buffer.readline()]
             body = compress_blocks(body) if output.in_blocks else body
             if output.encoding and size:
                 headers["Content-Encoding"] = output.encoding
                 body = encoded(body, output.encoding)
+            if failure:
+                self._client.send(headers, body)
+                raise failure
             if self._client.request.method == "HEAD":
                 self.is_complete = True
                 return web.Response(headers=headers)

@@ -22,7 +22,7 @@ from clickhouse_sim.sql.cancellation import Cancellation
 from clickhouse_sim.sql.insert import ClientBlocks
 from clickhouse_sim.sql.progress import NATIVE, Progress, Summary
 from clickhouse_sim.sql.query.result import QueryResult
-from clickhouse_sim.sql.request import Client, Request, StatementObserver, run_request
+from clickhouse_sim.sql.request import Client, Request, StatementObserver, result_failure, run_request
 from clickhouse_sim.sql.script import next_statement
 from clickhouse_sim.sql.session import Session
 from clickhouse_sim.sql.temporary.external import ExternalTable, external_tables
@@ -112,6 +112,9 @@ class NativeQuery(Client):
             )
             self._is_read_only = response.is_read_only
             if response.rows is not None:
+                if failure := result_failure(response, observer):
+                    self._send_first_row(response.rows)
+                    raise failure
                 return self._send_rows(response.rows, response.summary)
             if response.summary.written_rows and self._channel.peek() in (b"", _CANCEL):
                 self._service.on_abandoned_insert()
@@ -197,6 +200,14 @@ class NativeQuery(Client):
                     blocks += 1
                     size += sum(len(column.data) for column in block.columns)
         return server_packets.profile_info(summary.result_rows, blocks, size) + self._data(Block())
+
+    def _send_first_row(self, result: QueryResult) -> None:
+        context = replace(result.context, settings={**result.context.settings, "max_block_size": "1"})
+        with closing(result_blocks(replace(result, context=context), self._check_result)) as items:
+            for kind, block in (item for item in items if not isinstance(item, Summary)):
+                self._channel.send(self._data(block, kind))
+                if block.rows:
+                    return
 
     def _check_result(self, header: Block) -> None:
         if self._query.is_forwarded:

@@ -34,6 +34,9 @@ class Backend(Protocol):
     def catch_up(self) -> None:
         """Let all replicas execute what they lack."""
 
+    def release_requests(self) -> None:
+        """Execute the requests that wait for their retry, before the program's next statement."""
+
     def holds(self, sql: str) -> bool:
         """Return True if the query of `--until` is true on any replica. It is not recorded."""
 

@@ -46,7 +46,7 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
     if not (judgement.reason or seen.conditions.schedule):
         cause = deleted_before_retry(seen, {difference.table for difference in found}) or deleted_before_retry(seen)
         return cause or next((cause for cause, _ in dropped_inserts(seen, retries_expected=True)), _REMOVED_ROWS)
-    cause = judgement.reason or _still_running(seen) or _of_wrong_rows(seen, clean, found)
+    cause = judgement.reason or _still_running(seen) or _partial_result(seen) or _of_wrong_rows(seen, clean, found)
     has_data = any(hit.attempt and hit.attempt.options.row_source is RowSource.DATA for hit in seen.hits)
     if has_data and cause.kind in _CHANGED_RETRY:
         return cause  # a retry that is deduplicated needs no fresh read
@@ -162,7 +162,19 @@ def _still_running(seen: Observation) -> Cause | None:
                 f"The program got {first.error} for {hit.place}, but the server executed it only after "
                 f"{decisive[0].label}.",
                 "After an error, the request may still be running. Retry an insert unchanged with deduplication on, "
-                "without checking for its rows. Give any other write a query_id, and end it with KILL QUERY … SYNC "
-                "before you check its effect or continue.",
+                "without checking for its rows; a table that is not replicated first needs "
+                "non_replicated_deduplication_window. Give any other write a query_id, and end it with "
+                "KILL QUERY … SYNC before you check its effect or continue.",
+            )
+    return None
+
+
+def _partial_result(seen: Observation) -> Cause | None:
+    for hit in seen.hits:
+        if hit.injection.fault.is_in_result:
+            return Cause(
+                "partial-result",
+                f"The program got some rows of {hit.place} and then {hit.statement.error}.",
+                "Use the rows of a result only after all have arrived. After an error, discard them and read again.",
             )
     return None

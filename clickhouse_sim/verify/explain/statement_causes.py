@@ -97,7 +97,7 @@ def _stale_subquery(statement: Statement) -> Cause:
         f"Each replica evaluates the subquery of {statement.label} on its own copy, when it gets to it. "
         f"One copy of {', '.join(tables)} had other rows than the program had left there.",
         f"List the keys in the statement. Or run {_SYNC.format(tables[0] if len(tables) == 1 else 'TABLE')} first, "
-        "and wait for the mutation with mutations_sync = 2.",
+        "and wait for the mutation with mutations_sync = 2, or lightweight_deletes_sync = 2 for DELETE FROM.",
     )
 
 
@@ -279,7 +279,7 @@ def abandoned_statement(seen: Observation, hit: Hit) -> Cause | None:
     if not statement.error or not all(each.error for each in retries):
         return None
     failed = sum(each.fault == statement.fault for each in seen.history.statements)
-    if hit.injection.fault.lasts and failed > 1:
+    if failed > 1 and (hit.injection.fault.lasts or retries):
         return Cause(
             "dropped-in-outage",
             f"The program continued without {hit.place} during an outage, in which {failed} statements failed.",

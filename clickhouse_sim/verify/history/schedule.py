@@ -78,6 +78,7 @@ class Conditions:
     next_second: bool = False
     flushes_at_once: bool = False
     deduplicates: bool = True
+    is_concurrent: bool = False  # statements overlap
     backoff: float = 0.0
     vocabulary: Set[str] | None = None
     only_created: Set[str] = frozenset()

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterator, Set
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import pairwise
 
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.faults.catalog import Kind
@@ -60,6 +61,7 @@ class Statement:
     kind: Kind = Kind.NONE  # until it is parsed
     is_http: bool = False
     sends_status_early: bool = False  # it asked for progress in HTTP headers
+    has_result: bool = False
     is_streamed: bool = False  # HTTP status 200 was sent before its last row
     uses_keeper: bool = False
     error: str = ""
@@ -200,6 +202,9 @@ class History:
 
     def commands(self) -> Iterator[Command]:
         return (command for statement in self.statements for command in statement.commands)
+
+    def is_concurrent(self) -> bool:
+        return any(one.ended is None or one.ended > other.started for one, other in pairwise(self.statements))
 
     def may_be_stale(self) -> bool:
         """Return True if lag may have changed what a statement did, so that a run without lag can end differently."""

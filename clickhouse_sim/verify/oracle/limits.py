@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
 
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.tables import Tables
@@ -43,7 +42,7 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
     servers = counted(sum(len(shard.replicas) for shard in shards), "replica")
     yield f"ClickHouse {version} defaults; {options.routing} routing; {servers} in {counted(len(shards), 'shard')}"
     limit = f"{counted(options.outage_attempts, 'attempt')} or {options.outage_seconds:g} s"
-    yield f"one kind of fault at a time, and no outage or lag longer than {limit}"
+    yield f"a statement fails once, or throughout an outage; no outage or lag is longer than {limit}"
     if "lost-disk" not in options.faults:
         queued = ", even while rows wait in a send queue" if any(each.is_queued for each in clean.attempts) else ""
         yield f"no server loses its disk or power{queued}"
@@ -51,6 +50,8 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
         yield "nothing starts the program again (--no-restart)"
     elif not (options.restart or clean.exit.has_used_state):
         yield "the program is started again after an error, but never killed (--restart kills it)"
+    else:
+        yield "the program is killed only while it waits for a statement, not while it writes its own files"
     if not is_sequential(clean):
         yield "concurrent statements and flushes interleave as they did in these runs"
     needed = {tables.shown(name) for statement in clean.history.statements for name in statement.reads}
@@ -70,9 +71,8 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
 
 def is_sequential(clean: Observation) -> bool:
     """Return True if the program waits for each statement and its rows, so that no two can share a flush."""
-    pairs = pairwise(clean.history.statements)
     is_queued = any(attempt.is_unconfirmed or attempt.is_queued for attempt in clean.attempts)
-    return not is_queued and all(one.ended is not None and one.ended <= other.started for one, other in pairs)
+    return not (is_queued or clean.history.is_concurrent())
 
 
 def listed(names: Sequence[str]) -> str:

@@ -35,6 +35,7 @@ class Places:
             for attempt in statement.attempts:
                 self._add(self.identity(statement, attempt), (statement.number, attempt.number))
             previous = identity
+        self.unique = {self.order[indexes[0]] for indexes in self.indexes.values() if len(indexes) == 1}
 
     def _add(self, identity: Hashable, place: Place) -> None:
         self.indexes[identity].append(len(self.order))

@@ -17,7 +17,7 @@ from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.plan.places import Places
 from replica.api.commands import FlushDistributed, Mutate, PartitionCommand, RenameTable
 from replica.api.errors import TimeoutExceeded
-from replica.api.fault_points import Point
+from replica.api.fault_points import ConnectionDropped, Point
 from replica.protocol.plurals import counted
 
 T = TypeVar("T")
@@ -25,7 +25,13 @@ T = TypeVar("T")
 Ending = tuple[Verdict, str, bool]
 """The verdict of a cell, the name of its gap, and whether it is only equivalent to a right cell."""
 
-_ALSO_ALONE = ("lost-request", "lost-response", "kill-after-commit", "kill-after-statement")
+_ALSO_ALONE = (
+    "lost-request",
+    "lost-response",
+    "kill-after-commit",
+    "kill-after-statement",
+    "kill-program-before-insert",
+)
 _SHARD_DRAWS = 10  # a random choice of two shards stays the same so often once in 1,024 verifications
 _MOST_FAULTS = 4
 _DRAWS = 4  # for each random schedule, since some are equal
@@ -105,7 +111,9 @@ class Plan:
             cells = []  # another default fault kills the program at inserts
         for statement in self._clean.statements:
             # A read has no effect, so to lose its response is to lose the request.
-            is_redundant = statement.number in self._polls or (statement.is_read and not fault.is_before)
+            is_redundant = statement.number in self._polls or (
+                statement.is_read and fault.point is Point.BEFORE_RESPONSE
+            )
             if _applies(fault, statement) and (statement.number in self._options.statements or not is_redundant):
                 cells.append(self._at_statement(fault, statement))
         return cells
@@ -232,6 +240,8 @@ def _is_swap(statement: Statement) -> bool:
 
 
 def _can_observe(statement: Statement, fault: Fault) -> bool:
+    if fault.is_in_result:  # over HTTP, an error in a result is error-under-200
+        return statement.has_result and (fault.error is ConnectionDropped or not statement.is_http)
     if fault.needs_sent_status:
         return statement.sends_status_early or statement.is_streamed
     return statement.is_http or not fault.needs_http

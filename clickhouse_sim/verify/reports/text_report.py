@@ -98,7 +98,8 @@ def conclusion(report: Report) -> str:
     also = f" Accepted without a check: {', '.join(accepted)}." if accepted else ""
     if not report.passed:
         word = "FAILED" if report.verdict.exit_code == 1 else "NOT VERIFIED"
-        return f"{word}{part}: {tally(report, [c for c in counted_cells if (c.fault, c.gap) != (SEVERAL, NOT_RUN)])}.{also}"
+        planned = [cells for cells in counted_cells if (cells.fault, cells.gap) != (SEVERAL, NOT_RUN)]
+        return f"{word}{part}: {tally(report, planned)}.{also}"
     shown = "the same rows as without faults"
     if "--expect" in report.stated:
         shown = "every row of --expect was stored exactly once"

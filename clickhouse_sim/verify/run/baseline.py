@@ -41,6 +41,7 @@ class Baseline:
             routing=options.routing,
             next_second=_depends_on_time(self.clean, self.again),
             flushes_at_once=not (options.until or options.until_idle) and all(map(is_sequential, (first, second))),
+            is_concurrent=first.history.is_concurrent() or second.history.is_concurrent(),
             vocabulary=first.history.vocabulary,
             only_created=first.history.only_created(),
             usual_keys=first.sharding_keys & second.sharding_keys,

@@ -39,6 +39,8 @@ def observe(
         history.exits.append(len(history.hits))
         before, faulted = faulted, sum(bool(statement.fault) for statement in history.statements)
         futile = 0 if faulted > before else futile + 1
+        if not options.restart:  # a person starts the program later than a supervisor would
+            backend.release_requests()
         if futile == _FUTILE_STARTS - 1:
             backend.catch_up()
         return bool(conditions.schedule) and options.restart is not False and futile < _FUTILE_STARTS

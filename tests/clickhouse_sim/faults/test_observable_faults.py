@@ -1,7 +1,7 @@
 """What an HTTP or native client gets from each fault, and what its statement has done by then."""
 
 import socket
-from http.client import HTTPConnection, RemoteDisconnected
+from http.client import HTTPConnection, IncompleteRead, RemoteDisconnected
 from urllib.parse import urlencode
 
 import pytest
@@ -231,6 +231,28 @@ def test_a_stalled_request_is_executed_if_its_client_waits(cluster):
 def test_a_fault_that_cannot_fire_is_refused(cluster, fault, where, advice):
     with pytest.raises(BadArguments, match=advice):
         cluster.inject(fault, **where)
+
+
+NUMBERS = "SELECT number FROM numbers(6)"
+
+
+def test_a_result_over_http_breaks_off_after_whole_rows(cluster):
+    cluster.inject("lost-result", statement="numbers")
+    with pytest.raises(IncompleteRead) as failure:
+        post(cluster, NUMBERS)
+    assert failure.value.partial == b"0\n1\n2\n"
+
+
+@pytest.mark.parametrize(
+    ("fault", "error"), [("lost-result", (EOFError, OSError)), ("memory-limit-in-result", errors.ServerException)]
+)
+def test_a_native_result_breaks_off_after_its_first_row(cluster, fault, error):
+    cluster.inject(fault, statement="numbers")
+    with Client(cluster.host, cluster.native_port) as client:
+        result = client.execute_iter(NUMBERS)
+        assert next(result) == (0,)
+        with pytest.raises(error):
+            next(result)
 
 
 def test_the_docs_name_every_fault():

@@ -202,3 +202,14 @@ def test_a_long_verification_ends_early_only_after_wrong_rows(verify, monkeypatc
     failed = report(default(verify, f"put('stage', 1); {swap}", options=options))
     assert [(run["statement"], run["verdict"]) for run in failed["runs"][2:]] == [(2, "exactly once"), (2, "lost")]
     assert finding(default(verify, "put('events', 1)", options=options)) == PASSED
+
+
+def test_other_threads_overtake_the_insert_at_which_the_program_is_killed(verify):
+    program = """
+from concurrent.futures import ThreadPoolExecutor
+def load(n): put("events", n, async_insert=1); open(state(str(n)), "w")
+done = max(map(int, os.listdir(state(""))), default=0)
+list(ThreadPoolExecutor(2).map(load, range(done + 1, 3)))
+"""
+    result = default(verify, program, options="--faults kill-program-before-insert")
+    assert report(result)["verdict"] == "lost"

@@ -57,6 +57,13 @@ def append():
     except OSError: {}; raise
 attempts(append)
 """
+STREAMS = """
+ids = []
+while True:
+    try: ids.extend(n for (n,) in client.execute_iter("SELECT number + 1 FROM numbers(4)")); break
+    except (errors.Error, EOFError, OSError): client.disconnect(); {}
+put("events", *ids)
+"""
 DETACH, ATTACH = (f"ALTER TABLE events {verb} PARTITION tuple()" for verb in ("DETACH", "ATTACH"))
 RECORDS = "[dict(id=n, name=f'n{n}') for n in (1, 2, 3, 4)]"
 REFILLS = "once('TRUNCATE stage'); once(values('stage', (1, 2, 3, 4)))\n"
@@ -474,6 +481,27 @@ CASES = [
         "done = 0\nfor _ in 'ab':" + NEXT_BATCH,
         "by acknowledged batches",
         "done = 0\nwhile done < 4:" + NEXT_BATCH,
+    ),
+    Case(
+        "partial-result",
+        "--faults lost-result",
+        NATIVE + STREAMS.format(""),
+        "discard them and read again",
+        NATIVE + STREAMS.format("ids.clear()"),
+    ),
+    Case(
+        "dropped-in-outage",
+        "--faults too-many-parts-outage,memory-limit-outage,proxy-503-outage",
+        f"try: attempts(lambda: once({ALL}), 3)\nexcept OSError: pass",
+        "A limit on attempts must end the program",
+        f"run({ALL})",
+    ),
+    Case(
+        "rebuilt-batch",
+        "--faults outage-after-statement",
+        f"try: attempts(lambda: once({ALL}), 2)\nexcept OSError: put('events', 1, 2); put('events', 3, 4)",
+        "Never split a batch",
+        f"run({ALL})",
     ),
     Case(
         "select-on-each-replica",

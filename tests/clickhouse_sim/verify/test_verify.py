@@ -86,7 +86,7 @@ def test_every_default_fault_fires_and_a_plain_retry_survives_it(verify, client)
     program = "retry(EVENTS, insert_quorum=2); common.sql('SYSTEM SYNC REPLICA ON CLUSTER default events')"
     result = verify("--delay 0.05", client + program, schema)
     assert finding(result) == PASSED
-    assert len({run["fault"] for run in json.loads(result.stdout)["runs"]} - {""}) == (40 if client else 46)
+    assert len({run["fault"] for run in json.loads(result.stdout)["runs"]} - {""}) == (46 if client else 50)
 
 
 @pytest.mark.parametrize(

@@ -113,6 +113,9 @@ class ModelBackend:
     def catch_up(self) -> None:
         self._cluster.call(self._trial.lag.catch_up())
 
+    def release_requests(self) -> None:
+        self._cluster.call(self._trial.release_requests())
+
     def holds(self, sql: str) -> bool:
         return any(_holds_on(self._cluster, replica, sql) for replica in list(self._cluster.replicas.running))
 

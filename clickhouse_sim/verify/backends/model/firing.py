@@ -7,6 +7,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import Effect, Fault, can_fire
 from clickhouse_sim.sql.context import Context
@@ -24,6 +25,7 @@ from clickhouse_sim.verify.plan.places import Cursor, Places
 from replica.api.errors import TimeoutExceeded
 from replica.api.fault_points import Point
 
+_QUIET_SECONDS = 0.3
 _KILLS = (Effect.KILL_REPLICA, Effect.LOSE_POWER)
 
 
@@ -47,6 +49,8 @@ class Faults:
         self._lag = lag
         self._on_fault = on_fault
         self._cursor = Cursor(places) if places else None
+        # Threads may send their statements in another order in each run, so counting would miss some.
+        self._uncountable = places.unique if places and conditions.is_concurrent else set()
         self.hits = history.hits
         self.clients: dict[Statement, Client] = {}  # of the running statements
         self.late: set[Statement] = set()  # those that the other servers execute later
@@ -139,6 +143,10 @@ class Faults:
             )
         await self._statement_point(statement, is_before=False)
 
+    async def sending_result(self, statement: Statement) -> None:
+        if (armed := self._armed.get(statement)) and armed.fault.is_in_result:
+            await self._hit(armed, statement, None, "")
+
     async def streaming(self, statement: Statement) -> None:
         if (armed := self._armed.get(statement)) and armed.fault.needs_sent_status:
             await self._hit(armed, statement, None, "")
@@ -161,14 +169,15 @@ class Faults:
     def _arm_by_count(self, target: Statement | Attempt, is_due: Callable[[Injection], bool]) -> None:
         """Counting finds the first fault and one at its retry, even if the rows have changed."""
         for due in filter(is_due, self._pending):
-            if not due.is_recovery and (not self.hits or self.hits[-1].injection.place == due.place):
+            is_first = not (self.hits or due.place in self._uncountable)
+            if not due.is_recovery and (is_first or (self.hits and self.hits[-1].injection.place == due.place)):
                 self._armed.setdefault(target, due)
 
     def _follow(self, statement: Statement, attempt: Attempt | None) -> None:
         found = self._cursor.follow(statement, attempt) if self._cursor else None
-        if not self.hits:
-            return
         place, is_repeated = found or ((0, 0), False)  # that of the faults in a recovery
+        if not (self.hits or place in self._uncountable):
+            return
         if is_repeated and not statement.is_read:
             self._history.repeated.append((len(self.hits), place))
         if due := next((injection for injection in self._pending if injection.place == place), None):
@@ -176,7 +185,7 @@ class Faults:
 
     async def _statement_point(self, statement: Statement, *, is_before: bool) -> None:
         armed = self._armed.get(statement)
-        if not armed or armed.fault.is_held or armed.fault.effect is Effect.DELAY_DDL:
+        if not armed or armed.fault.is_held or armed.fault.is_in_result or armed.fault.effect is Effect.DELAY_DDL:
             return
         if armed.fault.is_before == is_before and (statement.sends_status_early or not armed.fault.needs_sent_status):
             await self._hit(armed, statement, None, "")
@@ -208,13 +217,16 @@ class Faults:
             await self._await_next_second(injection)
         if is_error and not (fault.is_held or fault.effect is Effect.DELAY):
             await self._fail_over(statement)
+        if fault.effect is Effect.KILL_PROGRAM and self._conditions.is_concurrent and len(self.hits) == 1:
+            await self._let_others_overtake()
         self._on_fault(fault)
         if fault.is_held or fault.effect is Effect.DELAY:
             if await (self._hold(statement, fault) if fault.is_held else self._delay(statement)):
                 self._skip_outwaited(injection)
             return None
         if fault.lasts:
-            self._outages[fault, table] = Outage(self._options.outage_attempts, self._options.outage_seconds, 1)
+            lasting = fault if fault.is_before else replace(fault, point=Point.INSERT_RECEIVED)
+            self._outages[lasting, table] = Outage(self._options.outage_attempts, self._options.outage_seconds, 1)
         if fault.effect is Effect.LOSE_POWER:
             await self._lag.sends.lose_unsynced(server)
         return await replicas.host(server).injector.fire(fault, table, 0)
@@ -226,6 +238,14 @@ class Faults:
         if injection.fault.name == "lost-response" or injection.shape not in self._ticked:
             self._ticked.add(injection.shape)
             await asyncio.sleep(1 - time.time() % 1)
+
+    async def _let_others_overtake(self) -> None:
+        """Wait until the program's other threads have done all that they can without this statement."""
+        statements, count = self._history.statements, 0
+        deadline = time.monotonic() + self._options.outage_seconds
+        while (count < len(statements) or len(self.clients) > 1) and time.monotonic() < deadline:
+            count = len(statements)
+            await asyncio.sleep(_QUIET_SECONDS)
 
     def _skip_outwaited(self, injection: Injection) -> None:
         """A program that waits for one statement is assumed to wait for the others of its kind."""

@@ -55,5 +55,8 @@ class LateRequests:
             if first.shape == statement.shape or _LOOKS_FOR_QUERIES.search(statement.sql):
                 self._released.add(first)
 
+    def release(self) -> None:
+        self._released |= self._awaiting_retry
+
     def end(self) -> None:
         self._is_over = True

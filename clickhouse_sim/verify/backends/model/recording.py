@@ -159,6 +159,12 @@ class _Observer(StatementObserver):
         if self._trial.faults.is_armed_for(self.statement):
             self._host.on_loop(self._trial.faults.executed(self.statement, self._parsed.context), _HOOK_SECONDS)
 
+    def sending_result(self) -> None:
+        assert self.statement is not None
+        self.statement.has_result = True
+        if self._trial.faults.is_armed_for(self.statement):
+            self._host.on_loop(self._trial.faults.sending_result(self.statement), _HOOK_SECONDS)
+
     def streaming(self) -> None:
         assert self.statement is not None
         self.statement.is_streamed = True

@@ -79,6 +79,9 @@ class Trial:
             self.lag.begin()
         replicas.restarts = self.is_recording = True
 
+    async def release_requests(self) -> None:
+        self.faults.requests.release()
+
     async def end(self) -> None:
         """End the lag, outages and delays."""
         self.faults.end()
