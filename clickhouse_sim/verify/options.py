@@ -10,7 +10,18 @@ from pathlib import Path
 
 from clickhouse_sim.access.redaction import redacted, redacted_command
 
-_SELECTS_RUNS = ("faults", "positions", "max_positions", "seed", "statements", "schedule", "explore", "jobs", "split")
+_SELECTS_RUNS = (
+    "faults",
+    "positions",
+    "max_positions",
+    "seed",
+    "statements",
+    "schedule",
+    "explore",
+    "jobs",
+    "split",
+    "fail_fast",
+)
 _REPEATABLE = ("keys", "expect", "assertions", "tables", "clusters", "macros", "clickhouse_config", "accept")
 _FREE_TEXT = ("--setup", "--until", "--assert")
 
@@ -56,6 +67,7 @@ class Options:
     shards: int | None = None  # one, although the user has not said so
     clickhouse_config: tuple[Path, ...] = ()
     accept: tuple[str, ...] = ()
+    fail_fast: bool = False
     jobs: int = 1
     split: tuple[int, int] | None = None  # a part, from 1, and the number of parts
 

@@ -251,7 +251,7 @@ class _Verification:
                         hanging[first.fault] = decision
                 self._tabulate(plan, tasks, results)
                 yield self.report
-                if self.report.verdict.exit_code == 1 and time.monotonic() > deadline:
+                if self.report.verdict.exit_code == 1 and (self.options.fail_fast or time.monotonic() > deadline):
                     break
         path = files.changed() if jobs > 1 else ""
         return path and f"{os.path.abspath(path)} changed"

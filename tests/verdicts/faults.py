@@ -84,6 +84,7 @@ def faults_of(statement: Statement, is_partitioned: bool, can_be_killed: bool) -
         (Sees.SUCCESS, 0): [Effect.NONE] * (statement.settings.get("wait_for_async_insert") == "0"),
     }
     at_admission = {
+        60: [Effect.NONE] * statement.is_insert,  # UNKNOWN_TABLE, on a replica that is being added
         202: [Effect.NONE],  # TOO_MANY_SIMULTANEOUS_QUERIES
         252: [Effect.NONE] * statement.is_insert,  # TOO_MANY_PARTS
         473: [Effect.NONE],  # DEADLOCK_AVOIDED
@@ -124,7 +125,7 @@ def response_to(fault: Fault) -> tuple[int, str]:
         case Sees.DEATH:
             raise Killed
         case Sees.ERROR:
-            return 408 if fault.code == 159 else 500, error
+            return {60: 404, 159: 408}.get(fault.code, 500), error
         case Sees.ERROR_UNDER_200:
             return 200, error
         case Sees.PROXY:

@@ -56,7 +56,7 @@ def measure(case: Case, schemas: Path) -> Result:
     _schema_path(case, schemas).write_text(_schema(case))
     started = time.monotonic()
     process = subprocess.run(
-        verify_command(case, schemas, "--format", "json"), cwd=_ROOT, capture_output=True, text=True
+        verify_command(case, schemas, "--format", "json", "--fail-fast"), cwd=_ROOT, capture_output=True, text=True
     )
     try:
         runs = json.loads(process.stdout)["runs"]

@@ -262,6 +262,7 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     help="Test only a sample of this many inserts, and as many other statements, for each fault. Default: all.",
 )
 @click.option("--seed", type=int, default=0, show_default=True, help="Seed of that sample and of --explore.")
+@click.option("--fail-fast", is_flag=True, help="Stop at the first wrong rows.")
 @click.option(
     "--jobs",
     type=click.IntRange(1, 32),

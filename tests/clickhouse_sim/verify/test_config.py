@@ -22,12 +22,13 @@ FLAGS = """
     --setup 'cp a b' --workdir sub --restart --until-idle 1.5 --until 'SELECT 4' --routing round-robin --replicas 2
     --port 1 --native-port 2 --clickhouse-version 25.8 --timeout 9 --delay 8 --outage-attempts 7 --outage-seconds 6
     --faults lost-request,read-only --position 1 --position 2 --statement 3 --explore 4 --max-positions 5 --seed 6
-    --cluster main --macro site=north --shards 3 --jobs 2 --split 2/3 --accept timeout,gave-up -- load 'a b'
+    --cluster main --macro site=north --shards 3 --jobs 2 --split 2/3 --accept timeout,gave-up --fail-fast -- load 'a b'
 """
 STORED = """
 command = ["load", "a b"]
 jobs = 2
 split = "2/3"
+fail-fast = true
 accept = ["timeout", "gave-up"]
 schema = "s.sql"
 key = { t = ["a", "b"], u = "c" }
@@ -135,7 +136,7 @@ def test_the_repeat_command_keeps_the_options_and_selects_one_run(parse, run, se
     store(STORED)
     options = parse()
     none = {"faults": (), "positions": (), "statements": (), "explore": 0, "max_positions": None, "seed": 0}
-    none |= {"jobs": 1, "split": None}
+    none |= {"jobs": 1, "split": None, "fail_fast": False}
     assert parse(options.repeat_command(*run)) == replace(options, **none | selected)
 
 

@@ -71,7 +71,7 @@ def default(verify, program, schema=STAGING, options=""):
     ids=["unlisted code", "split after 241", "ignored REPLACE", "offset first"],
 )
 def test_the_default_plan_finds(verify, program, schema, expected):
-    assert finding(default(verify, program, schema)) == expected
+    assert finding(default(verify, program, schema, "--fail-fast")) == expected
 
 
 @pytest.mark.parametrize("others", ["run", "once"], ids=["retried", "restarted"])
