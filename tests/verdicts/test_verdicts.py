@@ -24,7 +24,7 @@ SAFE, UNSAFE, UNFINISHED = "flow=direct", "flow=direct,token=attempt", "flow=dir
         ("flow=direct", "retry=drop-after-3", "10 times"),
         ("flow=direct", "middle=unchecked", "statement 3"),
         ("flow=direct", "mode=queued", "success and no effect"),
-        ("errors=exit-unlisted", "errors=skip-unlisted", "error 202"),
+        ("errors=exit-unlisted", "errors=skip-unlisted", "error 60"),
         ("errors=skip-400", "errors=skip-4xx-but-408", "error 60"),
         ("progress=read-body", "progress=read-status", "status 200"),
         ("resend=halves-on-241", "table=partitioned", "error 241 and part of the effect"),

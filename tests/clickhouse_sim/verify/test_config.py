@@ -22,7 +22,8 @@ FLAGS = """
     --setup 'cp a b' --workdir sub --restart --until-idle 1.5 --until 'SELECT 4' --routing round-robin --replicas 2
     --port 1 --native-port 2 --clickhouse-version 25.8 --timeout 9 --delay 8 --outage-attempts 7 --outage-seconds 6
     --faults lost-request,read-only --position 1 --position 2 --statement 3 --explore 4 --max-positions 5 --seed 6
-    --cluster main --macro site=north --shards 3 --jobs 2 --split 2/3 --accept timeout,gave-up --fail-fast -- load 'a b'
+    --cluster main --macro site=north --shards 3 --jobs 2 --split 2/3
+    --accept timeout,gave-up --fail-fast -- load 'a b'
 """
 STORED = """
 command = ["load", "a b"]
