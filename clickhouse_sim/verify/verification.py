@@ -108,14 +108,13 @@ class _Verification:
         baseline = Baseline(options, first, second)
         clean, again, clock = baseline.clean, baseline.again, Clock(started, time.time())
         self._describe(clean)
-        from_clock = list(clock_notes(clean, again, clock, hashes_defaults=options.clickhouse_version != "current"))
-        report.notes += [*from_clock, *baseline.notes]
+        report.notes += clock_notes(clean, again, clock, hashes_defaults=options.clickhouse_version != "current")
+        report.notes += baseline.notes
         judgements = baseline.judgements(self.backend)
         if not (self._add_clean(clean, judgements[0]) and self._add_clean(again, judgements[1])):
             return None
         report.warnings += limits.warnings(clean, baseline.keys)
         report.assumed += limits.assumptions(clean, options, report.clickhouse_version)
-        report.assumed += [limits.SAME_PERIOD] if from_clock else []
         for cause in limits.gaps(clean, second.tables, options, clock):
             self.fixed.append(run_entry(options, (), Judgement(Verdict.INCONCLUSIVE, gap=cause.kind), cause))
         return baseline

@@ -86,7 +86,7 @@ def cause_of_loss(seen: Observation, clean: Observation, hit: Hit) -> Cause | No
         return Cause(
             "early-checkpoint",
             f"After its restart, the program did not repeat {insert}, which had not been acknowledged.",
-            "Record progress only after the insert has succeeded.",
+            "Record progress only after the insert has succeeded. With threads, wait for all earlier ones too.",
         )
     retry = f"Retry the same insert {RETRY_OR_EXIT}"
     if target.error == UnknownStatusOfInsert.name:
@@ -159,7 +159,7 @@ def _cause_in_retry(
         return cause
     if cause := _deduplication_off(seen, target, retry, tables) or _changed_retry(target, retry):
         return cause
-    if effect is Effect.EVICT_IDS:
+    if effect is Effect.EVICT_IDS or not seen.history.trimmed.isdisjoint(name for name, _ in retry.stored()):
         return Cause(
             "window-passed",
             f"The retry of insert {target.number} arrived after its id had left the deduplication window.",

@@ -170,6 +170,7 @@ class History:
         self.repeated: list[tuple[int, Place]] = []  # each write that was sent again, after so many hits
         self.exits: list[int] = []  # the number of hits before each exit with an error
         self.outwaited: list[Injection] = []  # the delays that the program waited for, or would have
+        self.trimmed: set[str] = set()  # the tables that got more ids than their window holds
         self.no_failover = ""  # why the load balancer stayed on its replica after a fault
         self.vocabulary = vocabulary
 

@@ -13,8 +13,6 @@ from clickhouse_sim.verify.oracle.shards import scattered_versions, skipping_rea
 from clickhouse_sim.verify.report import Cause
 from replica.protocol.plurals import counted
 
-SAME_PERIOD = "a retry comes in the same minute, hour and day as its first attempt (see the note)"
-
 _NAMED = 3
 
 
@@ -43,6 +41,7 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
     yield f"ClickHouse {version} defaults; {options.routing} routing; {servers} in {counted(len(shards), 'shard')}"
     limit = f"{counted(options.outage_attempts, 'attempt')} or {options.outage_seconds:g} s"
     yield f"a statement fails once, or throughout an outage; no outage or lag is longer than {limit}"
+    yield "a retry or restart comes soon: in the same minute, and before its ids expire (--faults late-retry)"
     if "lost-disk" not in options.faults:
         queued = ", even while rows wait in a send queue" if any(each.is_queued for each in clean.attempts) else ""
         yield f"no server loses its disk or power{queued}"

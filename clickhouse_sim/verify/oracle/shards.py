@@ -8,6 +8,7 @@ from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.oracle.comparison import varying_columns
 from clickhouse_sim.verify.report import Cause, Difference
+from replica.api.commands import RenameTable
 
 STABLE_KEY = (
     "Shard by columns that the program sends and keeps on retries, such as cityHash64(id). For a Replacing or "
@@ -68,7 +69,9 @@ def select_on_each_replica(clean: Observation) -> tuple[Cause, list[Difference]]
             )
             remedy = "Create the table empty with ON CLUSTER, and fill it with one INSERT … SELECT."
             found, extra = (sum(attempt.block.num_rows for attempt in group) for group in (stored, copies))
-            table, columns = clean.tables.shown(copies[0].table), tuple(copies[0].block.column_names)
+            renames = (command for command in statement.commands if isinstance(command, RenameTable))
+            table = next((f"{rename.to_database}.{rename.to_table}" for rename in renames), copies[0].table)
+            columns = tuple(copies[0].block.column_names)
             return Cause("select-on-each-replica", why, remedy), [
                 Difference(table, (), columns, found - extra, found, 0, extra)
             ]

@@ -75,7 +75,7 @@ def test_a_value_from_the_clock_is_noted_and_passes(verify, schema, program, ver
     notes = json.loads(result.stdout)["notes"]
     assert len(notes) == bool(words)
     assert all(each in notes[0] for each in words)
-    assert any("same minute" in phrase for phrase in json.loads(result.stdout)["assumed"]) == bool(words)
+    assert any("same minute" in phrase for phrase in json.loads(result.stdout)["assumed"])
 
 
 @pytest.mark.slow

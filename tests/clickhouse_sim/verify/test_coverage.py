@@ -213,3 +213,21 @@ list(ThreadPoolExecutor(2).map(load, range(done + 1, 3)))
 """
     result = default(verify, program, options="--faults kill-program-before-insert")
     assert report(result)["verdict"] == "lost"
+
+
+@pytest.mark.parametrize(("window", "expected"), [(2, ("duplicated", "window-passed")), (4, PASSED)])
+def test_a_restart_cannot_rely_on_ids_beyond_the_window(verify, window, expected):
+    schema = STAGING.replace(";", f" SETTINGS replicated_deduplication_window = {window};")
+    program = "for n in range(4): once(values('events', [n]))"
+    assert finding(default(verify, program, schema, "--faults lost-response --position 4 --restart")) == expected
+
+
+def test_a_request_that_is_still_running_may_be_dropped(verify):
+    program = """
+url = os.environ["CLICKHOUSE_URL"] + "/?async_insert=0&query_id=load"
+try: urlopen(url, values("events", [1]).encode(), timeout=2)
+except TimeoutError:
+    try: time.sleep(0.1); urlopen(url, values("events", [1]).encode())
+    except OSError as error: assert code_of(error) == 216
+"""
+    assert report(default(verify, program, options="--faults stalled-request --delay 60"))["verdict"] == "lost"

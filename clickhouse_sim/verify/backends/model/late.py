@@ -6,6 +6,7 @@ import asyncio
 import math
 import re
 from collections.abc import Callable
+from dataclasses import replace
 
 from clickhouse_sim.faults.catalog import Fault
 from clickhouse_sim.faults.held_requests import await_release, lose_client
@@ -38,7 +39,10 @@ class LateRequests:
         if not fault.waits_for_exit:
             self._awaiting_retry.add(statement)
         seconds = math.inf if fault.waits_for_exit else self._longest_hold
-        await await_release(fault, client, lambda: self._is_over or statement in self._released, seconds)
+        held = replace(fault, is_late=True)  # one that is dropped also keeps its query id until then
+        await await_release(held, client, lambda: self._is_over or statement in self._released, seconds)
+        if not fault.is_late:
+            raise fault.raised()
         return True
 
     async def execute_released(self) -> None:

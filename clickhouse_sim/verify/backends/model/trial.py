@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import Counter
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 import numpy as np
@@ -27,6 +29,7 @@ from clickhouse_sim.verify.history.statements import History, Statement, error_n
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.report import COORDINATOR, PROGRAM
+from coordinator.api import CoordinationError
 from replica.api.commands import (
     Command,
     DeduplicateInsert,
@@ -41,6 +44,8 @@ from replica.api.commands import (
 )
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ConnectionDropped, Point
+from replica.background.deduplication_window import DeduplicationWindows, window_of
+from replica.dedup.hashes import HashKind
 from replica.protocol.plurals import counted
 from replica.quorum.size import quorum_size
 from replica.runtime.fault_points import Sharding
@@ -68,6 +73,7 @@ class Trial:
         self.forwarded: dict[int, tuple[Sequence[Attempt], bool]] = {}  # by the id of a block on its way to a shard
         self.placement = Placement(conditions.usual_keys)
         self._last_points: dict[tuple[Attempt, str], Point] = {}  # on each server
+        self._commits: Counter[str] = Counter()  # by ZooKeeper path
         self._watches: dict[Statement, asyncio.Task[None]] = {}
 
     async def start(self, replicas: ReplicaSet) -> None:
@@ -229,6 +235,8 @@ class Trial:
         attempt = Attempt(len(self.history.attempts) + 1, replica, table, options, block)
         if statement is None:
             return attempt
+        if self.faults.hits:
+            await self._trim_windows(replica)
         if not self.conditions.deduplicates:
             attempt.options = replace(
                 options,
@@ -250,6 +258,17 @@ class Trial:
         )
         self.faults.inserting(statement, attempt)
         return attempt
+
+    async def _trim_windows(self, replica: str) -> None:
+        """The cleanup thread can run at any time, so no retry may rely on an id beyond the window's size."""
+        host = self._replicas.running.get(replica)
+        for table in host.server.stored_tables() if host else ():
+            if isinstance(table, TableState):
+                sizes = [window_of(kind, table.structure.settings)[0] for kind in HashKind]
+                if any(0 < size < self._commits[table.znodes.table.root] for size in sizes):
+                    self.history.trimmed.add(table.full_name)
+                    with suppress(ClickHouseError, CoordinationError):
+                        await DeduplicationWindows(table, table.writable_session()).forget_outside()
 
     def placed(self, attempts: Sequence[Attempt], sharding: Sharding) -> np.ndarray:
         if not attempts or len(sharding.choices) < 2:
@@ -273,6 +292,8 @@ class Trial:
         for attempt, _ in recorded:
             attempt.points.add((point, zookeeper_path))
             attempt.last_point = point
+        if point is Point.AFTER_COMMIT:
+            self._commits[zookeeper_path] += len(recorded)
         if zookeeper_path and point in _COORDINATOR_STEPS:
             self.history.add_step(
                 statement, server, COORDINATOR, f"{_COORDINATOR_STEPS[point]} in {table}", insert=first
