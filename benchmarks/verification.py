@@ -52,7 +52,15 @@ def _against_release(tree: Tree, what: str, usual: float) -> list[Row]:
     best, jobs = min((_verify(WORKING_TREE, _SCHEMA, "--faults", faults, "--jobs", str(n))[0], n) for n in _JOBS)
     return [
         compared(what, usual, beside, before, _SECONDS, False, 1),
-        compared(f"chsim verify, those {len(runs)} runs, --jobs {jobs}", best, beside, before, _SECONDS, False, 0.35),
+        compared(
+            f"chsim verify, the faults of those {len(runs)} runs, --jobs {jobs}",
+            best,
+            beside,
+            before,
+            _SECONDS,
+            False,
+            0.35,
+        ),
     ]
 
 
