@@ -168,6 +168,9 @@ def _cause_in_retry(
     if not tables & {seen.tables.shown(name) for name, part in retry.parts() if part.status is InsertStatus.STORED}:
         return None
     equal = f"The retry of insert {target.number} was equal, but"
+    if (Point.BEFORE_ASYNC_FLUSH in target.passes) != (Point.BEFORE_ASYNC_FLUSH in retry.passes):
+        why = f"{equal} only one of the two was asynchronous. Earlier releases keep separate ids for those."
+        return Cause("id-not-found", why, "Keep the value of async_insert on retries.")
     if retry.replica != target.replica and not retry.paths:
         return Cause("id-not-found", f"{equal} reached a server without its id.", "Use a replicated table.")
     return Cause(

@@ -11,6 +11,7 @@ from itertools import filterfalse
 
 import pyarrow as pa
 
+from clickhouse_sim.faults.catalog import Fault
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
 from replica.api.fault_points import Point
 from replica.schema import readable
@@ -52,6 +53,7 @@ class Attempt:
     statement: int = 0  # its number, or 0 if the block is not the program's
     last_point: Point | None = None
     points: set[tuple[Point, str]] = field(default_factory=set)
+    passes: Counter[Point] = field(default_factory=Counter)
     outcome: BlockOutcome | None = None
     error: str = ""
     flush_error: str = ""
@@ -90,6 +92,10 @@ class Attempt:
     @cached_property
     def rows(self) -> Counter[tuple[str, ...]]:
         return Counter(zip(*(values for _, values in sorted(self.values.items())), strict=True))
+
+    def passed(self, fault: Fault) -> int:
+        """Return how often it has reached a point of the fault."""
+        return sum(self.passes[point] for point in fault.points)
 
     def has_rows_of(self, other: Attempt) -> bool:
         return self.block.equals(other.block) or self.rows == other.rows

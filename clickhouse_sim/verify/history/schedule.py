@@ -15,7 +15,7 @@ from replica.api.errors import BadArguments
 Place = tuple[int, int]
 """The number of a statement in the run without faults, and that of one of its inserts or 0."""
 
-_ENTRY = re.compile(r"([^@]+)(?:@(insert(?=:)|statement(?=:)|recovery$)(?::([1-9][0-9]{0,8}))?)?")
+_ENTRY = re.compile(r"([^@]+)(?:@(insert(?=:)|statement(?=:)|recovery$)(?::([1-9][0-9]{0,8})(?:\+([0-9]{1,4}))?)?)?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +33,7 @@ class Injection:
     shape: str = ""
     occurrence: int = 0
     kind: Kind = Kind.INSERT
+    skip: int = 0  # how often the insert passes the fault's point first
     is_by_chance: bool = False
     is_recovery: bool = False  # it fires after another fault, at the first statement that only this run has
 
@@ -40,7 +41,8 @@ class Injection:
         if self.is_recovery:
             return f"{self.fault.name}@recovery"
         place = f"@insert:{self.position}" if self.position else f"@statement:{self.statement}"
-        return self.fault.name + place * bool(self.position or self.statement)
+        place += f"+{self.skip}" if self.skip else ""
+        return self.fault.name + place if self.statement or self.position else self.fault.name
 
     @property
     def place(self) -> Place:
@@ -99,7 +101,9 @@ def parse_schedule(text: str) -> Schedule:
             raise BadOptions(f"--schedule: {entry!r} is not FAULT@insert:N, FAULT@statement:N, FAULT@recovery or lag")
         number = int(found[3] or 0)
         position, statement = (number, 0) if found[2] == "insert" else (0, number)
-        schedule.append(Injection(fault, position, statement, is_recovery=found[2] == "recovery"))
+        schedule.append(
+            Injection(fault, position, statement, skip=int(found[4] or 0), is_recovery=found[2] == "recovery")
+        )
     return tuple(schedule)
 
 

@@ -37,7 +37,7 @@ def warnings(clean: Observation, keys: Keys) -> Iterator[str]:
 def assumptions(clean: Observation, options: Options, version: str) -> Iterator[str]:
     """Yield the deployment for which the verdict holds."""
     tables, shards = clean.tables, clean.topology.shards
-    servers = counted(sum(len(shard.replicas) for shard in shards), "replica")
+    servers = counted(sum(len(shard.replicas) for shard in shards), "server")
     yield f"ClickHouse {version} defaults; {options.routing} routing; {servers} in {counted(len(shards), 'shard')}"
     limit = f"{counted(options.outage_attempts, 'attempt')} or {options.outage_seconds:g} s"
     yield f"a statement fails once, or throughout an outage; no outage or lag is longer than {limit}"

@@ -5,6 +5,8 @@ from __future__ import annotations
 import random
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from itertools import groupby
 from typing import TypeVar
 
 from clickhouse_sim.faults.catalog import FAULTS, Effect, Fault, Kind, can_fire
@@ -31,6 +33,13 @@ _ALSO_ALONE = (
     "kill-after-commit",
     "kill-after-statement",
     "kill-program-before-insert",
+)
+# A closed connection and two errors also come after each further partition and view.
+_AT_EVERY_BOUNDARY = (
+    "kill-between-partitions",
+    "kill-between-table-and-view",
+    "memory-limit-midway",
+    "timeout-exceeded-midway",
 )
 _SHARD_DRAWS = 10  # a random choice of two shards stays the same so often once in 1,024 verifications
 _MOST_FAULTS = 4
@@ -76,8 +85,8 @@ class Plan:
         ends = _ends(cells)
         alone = [c for c in cells if options.positions or options.statements or self._runs_alone(c, c in ends)]
         yield from ((cell,) for cell in alone)
-        if rest := set(cells).difference(alone):
-            yield tuple(sorted(rest, key=lambda cell: cell.place))
+        rest = sorted(set(cells).difference(alone), key=lambda cell: (cell.skip, cell.place))
+        yield from (tuple(sweep) for _, sweep in groupby(rest, lambda cell: cell.skip))
         # The program may choose the server of each attempt at random.
         direct = [cell for cell in cells if cell.position and not self._clean.attempts[cell.position - 1].routes]
         if direct and self._has_shards and fault.name == "lost-response":
@@ -107,6 +116,9 @@ class Plan:
         if fault.effect is Effect.LAG:
             return [Injection(fault)] if self._has_queues() else []
         cells = [self._at_insert(fault, attempt) for attempt in self._clean.attempts if self._reaches(attempt, fault)]
+        if fault.name in _AT_EVERY_BOUNDARY:
+            passes = {cell: self._clean.attempts[cell.position - 1].passed(fault) for cell in cells}
+            cells = [replace(cell, skip=skip) for cell in cells for skip in range(passes[cell])]
         if fault.effect is Effect.KILL_PROGRAM and fault.statements and not self._options.faults:
             cells = []  # another default fault kills the program at inserts
         for statement in self._clean.statements:
@@ -142,7 +154,7 @@ class Plan:
             fault = entry.fault
             self._check("--schedule: insert", [entry.position], "--schedule: statement", [entry.statement])
             if entry.position:
-                entry = self._at_insert(fault, self._clean.attempts[entry.position - 1])
+                entry = replace(self._at_insert(fault, self._clean.attempts[entry.position - 1]), skip=entry.skip)
             elif entry.statement:
                 statement = self._clean.statements[entry.statement - 1]
                 attempts = [attempt for attempt in statement.attempts if self._reaches(attempt, fault)]
@@ -193,7 +205,9 @@ class Plan:
 
     def _at_insert(self, fault: Fault, attempt: Attempt) -> Injection:
         shape = self._clean.statement_of(attempt).shape
-        by_chance = fault.needs_shards and (self._has_new_keys or bool(attempt.random_key))
+        by_chance = (fault.needs_shards or fault.name in _AT_EVERY_BOUNDARY) and (
+            self._has_new_keys or bool(attempt.random_key)
+        )
         return Injection(fault, attempt.number, attempt.statement, shape, is_by_chance=by_chance)
 
     def _at_statement(self, fault: Fault, statement: Statement) -> Injection:
@@ -232,7 +246,7 @@ def tabulated(table: Mapping[Injection, Ending]) -> list[Cells]:
 def _ends(cells: Sequence[Injection]) -> set[Injection]:
     """Return the first and the last cell of each shape."""
     orders: list[Iterable[Injection]] = [cells, reversed(cells)]
-    return {cell for order in orders for cell in {(c.shape, bool(c.position)): c for c in order}.values()}
+    return {cell for order in orders for cell in {(c.shape, bool(c.position), c.skip): c for c in order}.values()}
 
 
 def _is_swap(statement: Statement) -> bool:

@@ -59,7 +59,7 @@ def _coverage(report: Report, anchors: dict[int, str]) -> str:
         if run.cause
     }
     rows: dict[tuple[int, int], dict[str, str]] = {}
-    for cells in report.coverage:
+    for cells in sorted(report.coverage, key=lambda cells: cells.verdict.severity):  # one insert can have several
         places = [(statement_of.get(insert, 0), insert) for insert in cells.inserts]
         drawn = _cell(report, cells, links.get((cells.fault, cells.verdict, cells.gap), ""))
         for place in [*places, *((statement, 0) for statement in cells.statements)]:

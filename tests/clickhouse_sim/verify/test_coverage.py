@@ -231,3 +231,25 @@ except TimeoutError:
     except OSError as error: assert code_of(error) == 216
 """
     assert report(default(verify, program, options="--faults stalled-request --delay 60"))["verdict"] == "lost"
+
+
+VIEWS = STAGING + "CREATE TABLE last AS stage ENGINE = ReplicatedMergeTree ORDER BY id;"
+VIEWS += "".join(
+    f"CREATE MATERIALIZED VIEW to_{n} TO {t} AS SELECT * FROM events;" for n, t in enumerate(("stage", "last"))
+)
+
+
+@pytest.mark.parametrize(
+    ("fault", "schema", "check"),
+    [
+        ("kill-between-partitions", STAGING.replace("ORDER", "PARTITION BY id ORDER"), "events WHERE id = 2"),
+        ("timeout-exceeded-midway", VIEWS, "stage"),
+    ],
+    ids=["second partition", "first view"],
+)
+def test_an_insert_is_cut_at_every_boundary(verify, fault, schema, check):
+    program = f"attempts(lambda: once('SELECT count() FROM {check}') != '0' or once(values('events', (1, 2, 3))))"
+    result = default(verify, program, schema, f"--faults {fault} --routing sticky")
+    assert [run["verdict"] for run in report(result)["runs"][2:]] == ["exactly once", "lost"]
+    again = default(verify, program, schema, f"--schedule {fault}@insert:1+1 --routing sticky")
+    assert finding(again) == finding(result)

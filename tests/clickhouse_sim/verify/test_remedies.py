@@ -483,6 +483,13 @@ CASES = [
         "done = 0\nwhile done < 4:" + NEXT_BATCH,
     ),
     Case(
+        "id-not-found",
+        "--faults lost-response --clickhouse-version 25.8",
+        f"try: once({ALL}, async_insert=1, async_insert_deduplicate=1)\nexcept OSError: run({ALL})",
+        "Keep the value of async_insert",
+        f"run({ALL}, async_insert=1, async_insert_deduplicate=1)",
+    ),
+    Case(
         "partial-result",
         "--faults lost-result",
         NATIVE + STREAMS.format(""),

@@ -123,7 +123,8 @@ class Faults:
     ) -> None:
         await self._continue_outage(attempts[0][1], point, table, server)
         for attempt, statement in attempts:
-            if (armed := self._armed.get(attempt)) and can_fire(armed.fault, point, zookeeper_path):
+            armed = self._armed.get(attempt)
+            if armed and can_fire(armed.fault, point, zookeeper_path) and attempt.passed(armed.fault) > armed.skip:
                 # The program learns of a fault in a send queue only if its own server dies.
                 is_killed = server == statement.replica and armed.fault.effect in _KILLS
                 is_error = statement.ended is None or attempt.is_unconfirmed or is_killed
