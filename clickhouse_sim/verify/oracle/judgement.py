@@ -111,7 +111,7 @@ def _judge_tables(seen: Observation, clean: Observation, keys: Keys, found: Sequ
 
 
 def _verdict_of_changed_values(seen: Observation, clean: Observation) -> Verdict:
-    """The rows are wrong. They are duplicated if more was applied, and lost if a write was missed or undone."""
+    """Duplicated if more was applied, lost after a missed write or a stale read, and otherwise just wrong."""
     ours, usual = _applied(seen), _applied(clean)
     if ours["rows"] > usual["rows"] or ours["updates"] > usual["updates"]:
         return Verdict.DUPLICATED

@@ -158,7 +158,7 @@ DOUBLED = ("duplicated", "changed-token")
 MERGING_CASES = {
     "lost update": (REPLACING, "lost-request", UPDATES, ("lost", "ignored-error")),
     "lost update, optimized": (REPLACING, "lost-request", UPDATES + OPTIMIZES, ("lost", "ignored-error")),
-    "reordered update": (REPLACING, "lost-request", REORDERS + OPTIMIZES, ("lost", "changed-rows")),
+    "reordered update": (REPLACING, "lost-request", REORDERS + OPTIMIZES, ("wrong rows", "changed-rows")),
     "absorbed attempt": (REPLACING, "lost-request,lost-response", COUNTS_ATTEMPTS, PASSED),
     "doubled sign": (COLLAPSING, "lost-response", NEW_TOKENS, DOUBLED),
     "doubled versioned sign": (VERSIONED, "lost-response", NEW_TOKENS, DOUBLED),
