@@ -171,10 +171,8 @@ class _Verification:
 
     def _tabulate(self, plan: Plan, tasks: Sequence[Task], results: Mapping[int, Result]) -> None:
         """Where runs disagree about a cell, the worst one counts."""
-        table, decisions = (
-            plan.open_table(),
-            [decision for number in sorted(results) for decision in results[number].decisions],
-        )
+        table = plan.open_table()
+        decisions = [decision for number in sorted(results) for decision in results[number].decisions]
         for decision in sorted(decisions, key=lambda decision: decision.verdict.severity):
             table |= dict.fromkeys(decision.cells, (decision.verdict, decision.gap, decision.is_equivalent))
         whole_runs = [*self.fixed, *(decision.run for decision in decisions if decision.run and not decision.cells)]
@@ -211,7 +209,7 @@ class _Verification:
         """
 
         def work(backend: Backend, cancelled: threading.Event, task: Task) -> Result:
-            return Worker(self.options, baseline.experiment(backend, cancelled, task.patience)).run(task)
+            return Worker(self.options, baseline.experiment(backend, cancelled, task.patience), task).run()
 
         waiting = sorted(tasks, key=lambda task: task.is_combination or not plan.is_risky(task.cells))
         patience, expected, deadline = Patience(), None, time.monotonic() + _FAILING_SECONDS

@@ -107,10 +107,8 @@ def faults_of(statement: Statement, is_partitioned: bool, can_be_killed: bool) -
         for effect in effects:
             fault = Fault(sees, effect, code)
             yield fault
-            if (effect is Effect.NONE and (sees, code) in _PERSISTENT) or (effect, sees) == (
-                Effect.FULL,
-                Sees.CLOSED,
-            ):
+            is_lost_response = effect is Effect.FULL and sees is Sees.CLOSED
+            if is_lost_response or (effect is Effect.NONE and (sees, code) in _PERSISTENT):
                 yield replace(fault, attempts=OUTAGE_ATTEMPTS)
 
 

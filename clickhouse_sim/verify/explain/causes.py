@@ -110,7 +110,7 @@ def cause_of_duplicates(
         pairs = [each for each in repeated_inserts(seen, clean, hit.inserts, tables) if each[0] is not target]
         retry = retry_of(target, seen, clean) if target else None
         if target and retry and tables & seen.tables_written([target, retry]):
-            was_stored = any(point in _AFTER_STORING for point, _ in target.points)
+            was_stored = target.times_at(*_AFTER_STORING) > 0
             if was_stored or (hit is seen.hits[-1] and not only_stored):
                 pairs.insert(0 if was_stored else len(pairs), (target, retry))
         for original, again in pairs:
@@ -131,7 +131,7 @@ def cause_in_other_shard(seen: Observation, clean: Observation, tables: set[str]
         if hit.attempt and (retry := retry_of(hit.attempt, seen, clean)) and retry.changed_key:
             pairs.append((hit.attempt, retry))
         for original, again in pairs:
-            was_stored = any(point in _AFTER_STORING for point, _ in original.points) or original.is_queued
+            was_stored = original.times_at(*_AFTER_STORING) > 0 or original.is_queued
             if was_stored and (cause := moved_retry(seen, original, again)):
                 if not again.changed_key and (also := _changed_retry(original, again)):
                     return Cause(
@@ -165,10 +165,10 @@ def _cause_in_retry(
             f"The retry of insert {target.number} arrived after its id had left the deduplication window.",
             "Make replicated_deduplication_window and its _seconds outlast your retries, or use ReplacingMergeTree.",
         )
-    if not tables & {seen.tables.shown(name) for name, part in retry.parts() if part.status is InsertStatus.STORED}:
+    if not tables & {seen.tables.shown(name) for name, _ in retry.stored()}:
         return None
     equal = f"The retry of insert {target.number} was equal, but"
-    if (Point.BEFORE_ASYNC_FLUSH in target.passes) != (Point.BEFORE_ASYNC_FLUSH in retry.passes):
+    if bool(target.times_at(Point.BEFORE_ASYNC_FLUSH)) != bool(retry.times_at(Point.BEFORE_ASYNC_FLUSH)):
         why = f"{equal} only one of the two was asynchronous. Earlier releases keep separate ids for those."
         return Cause("id-not-found", why, "Keep the value of async_insert on retries.")
     if retry.replica != target.replica and not retry.paths:

@@ -105,7 +105,7 @@ def resent_block(seen: Observation, hit: Hit, tables: set[str]) -> tuple[Attempt
     """Return a block that a send queue delivered, and its repetition, if that stored rows again."""
     delivered = hit.attempt.delivered if hit.attempt else []
     for at, again in enumerate(delivered):
-        stored = {seen.tables.shown(name) for name, part in again.parts() if part.status is InsertStatus.STORED}
+        stored = {seen.tables.shown(name) for name, _ in again.stored()}
         for first in delivered[:at] if tables & stored else ():
             if first.has_rows_of(again):
                 return first, again

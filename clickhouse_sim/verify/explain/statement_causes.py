@@ -216,7 +216,7 @@ def interrupted_create(seen: Observation) -> Cause | None:
 def repeated_update(seen: Observation) -> Cause | None:
     """Find a stored insert whose retry was computed from the table that already had it."""
     for hit in seen.hits:
-        if not (hit.attempt and any(point is Point.AFTER_COMMIT for point, _ in hit.attempt.points)):
+        if not (hit.attempt and hit.attempt.times_at(Point.AFTER_COMMIT)):
             continue
         retry = next((each for each in seen.history.repetitions(hit.statement) if not each.error), None)
         between = seen.history.statements[hit.statement.number : retry.number] if retry else []

@@ -11,7 +11,6 @@ from itertools import filterfalse
 
 import pyarrow as pa
 
-from clickhouse_sim.faults.catalog import Fault
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
 from replica.api.fault_points import Point
 from replica.schema import readable
@@ -38,8 +37,8 @@ class Attempt:
     """One block, numbered from 1 in order of arrival; a retry has a number of its own.
 
     `outcome` is what the server did, if it finished; the program may not have learned it. `error` is what the program
-    got instead of success, and `flush_error` is why a queued block failed later. `points` holds each fault point that
-    it passed, with the ZooKeeper path of a replicated commit.
+    got instead of success, and `flush_error` is why a queued block failed later. `points` counts each fault point
+    that it passed, with the ZooKeeper path of a replicated commit.
 
     A block that a Distributed table sends to another server is not the program's. Its `origins` are the program's
     inserts that have the rows, and if it came from a send queue, it is among their `delivered`.
@@ -52,8 +51,7 @@ class Attempt:
     block: pa.Table
     statement: int = 0  # its number, or 0 if the block is not the program's
     last_point: Point | None = None
-    points: set[tuple[Point, str]] = field(default_factory=set)
-    passes: Counter[Point] = field(default_factory=Counter)
+    points: Counter[tuple[Point, str]] = field(default_factory=Counter)
     outcome: BlockOutcome | None = None
     error: str = ""
     flush_error: str = ""
@@ -93,9 +91,8 @@ class Attempt:
     def rows(self) -> Counter[tuple[str, ...]]:
         return Counter(zip(*(values for _, values in sorted(self.values.items())), strict=True))
 
-    def passed(self, fault: Fault) -> int:
-        """Return how often it has reached a point of the fault."""
-        return sum(self.passes[point] for point in fault.points)
+    def times_at(self, *points: Point) -> int:
+        return sum(count for (point, _), count in self.points.items() if point in points)
 
     def has_rows_of(self, other: Attempt) -> bool:
         return self.block.equals(other.block) or self.rows == other.rows

@@ -14,7 +14,7 @@ _CANDIDATES = 50
 def retry_of(original: Attempt, seen: Observation, clean: Observation) -> Attempt | None:
     """Return the later insert that is most like the original, except for batches that follow it without a fault."""
     later = [each for each in seen.attempts[original.number :] if each.table == original.table][:_CANDIDATES]
-    later = [each for each in later if Point.AFTER_COMMIT in dict(each.points) or not each.error] or later
+    later = [each for each in later if each.times_at(Point.AFTER_COMMIT) or not each.error] or later
     usual = [each for each in clean.attempts[original.number :] if each.table == original.table][:_CANDIDATES]
     candidates = (each for each in later if each.has_rows_of(original) or not any(map(each.has_rows_of, usual)))
     return max(candidates, key=lambda each: _similarity(original, each, original.values), default=None)

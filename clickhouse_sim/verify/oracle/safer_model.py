@@ -26,7 +26,7 @@ def reliance(history: History, hit: Hit) -> Cause | None:
         return None
     later = [(each, *part) for each in history.attempts[target.number :] for part in each.parts()]
     stored_again = {(table, part.block_id) for _, table, part in later if part.status is InsertStatus.STORED}
-    is_replicated = target.paths
+    is_replicated = bool(target.paths)
     was_repeated = any(part.block_id and (table, part.block_id) in stored_again for table, part in target.parts())
     if fault.effect is Effect.LOSE_DISK and is_replicated and was_repeated:
         return _cause(

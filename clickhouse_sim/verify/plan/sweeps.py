@@ -43,14 +43,16 @@ class Decision:
     spreads: bool = False
 
 
-Attempt = Callable[[Schedule], Tried]
+RunCells = Callable[[Schedule], Tried]
 
 
-def cover(cells: Schedule, attempt: Attempt) -> Iterator[Decision]:
+def cover(cells: Schedule, run_cells: RunCells) -> Iterator[Decision]:
     """Yield a decision for every cell. Those that a sweep does not decide make up the next one."""
     known_gaps: set[str] = set()
     while cells:
-        decisions = [found for found in _decisions(attempt(cells), attempt, known_gaps, is_whole=True) if found.cells]
+        decisions = [
+            found for found in _decisions(run_cells(cells), run_cells, known_gaps, is_whole=True) if found.cells
+        ]
         yield from decisions
         decided = {cell for decision in decisions for cell in decision.cells}
         known_gaps.update(decision.gap for decision in decisions if decision.gap)
@@ -63,7 +65,9 @@ def cover(cells: Schedule, attempt: Attempt) -> Iterator[Decision]:
         cells = tuple(cell for cell in cells if cell not in decided)
 
 
-def _decisions(tried: Tried, attempt: Attempt, known_gaps: set[str], *, is_whole: bool = False) -> Iterator[Decision]:
+def _decisions(
+    tried: Tried, run_cells: RunCells, known_gaps: set[str], *, is_whole: bool = False
+) -> Iterator[Decision]:
     """Decide at least one cell. A sweep that is not right is divided until few cells explain it."""
     right = Verdict.EXACTLY_ONCE
     if tried.verdict is right:
@@ -77,11 +81,11 @@ def _decisions(tried: Tried, attempt: Attempt, known_gaps: set[str], *, is_whole
         return
     if len(tried.fired) > 1 and not (tried.is_finished and tried.gap in known_gaps):
         for part in _parts(tried.fired, is_whole):
-            smaller = attempt(part)
+            smaller = run_cells(part)
             if smaller.verdict is right:
-                yield from _decisions(smaller, attempt, known_gaps)
+                yield from _decisions(smaller, run_cells, known_gaps)
             elif smaller.verdict.severity >= tried.verdict.severity:
-                yield from _decisions(smaller, attempt, known_gaps)
+                yield from _decisions(smaller, run_cells, known_gaps)
                 return
         if tried.gap:
             return  # only so many faults together cause the gap, and each cell stands for one fault

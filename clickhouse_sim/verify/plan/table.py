@@ -117,8 +117,11 @@ class Plan:
             return [Injection(fault)] if self._has_queues() else []
         cells = [self._at_insert(fault, attempt) for attempt in self._clean.attempts if self._reaches(attempt, fault)]
         if fault.name in _AT_EVERY_BOUNDARY:
-            passes = {cell: self._clean.attempts[cell.position - 1].passed(fault) for cell in cells}
-            cells = [replace(cell, skip=skip) for cell in cells for skip in range(passes[cell])]
+            cells = [
+                replace(cell, skip=skip)
+                for cell in cells
+                for skip in range(self._clean.attempts[cell.position - 1].times_at(*fault.points))
+            ]
         if fault.effect is Effect.KILL_PROGRAM and fault.statements and not self._options.faults:
             cells = []  # another default fault kills the program at inserts
         for statement in self._clean.statements:

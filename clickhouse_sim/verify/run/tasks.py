@@ -58,22 +58,22 @@ class Result:
 class Worker:
     """Runs one task."""
 
-    def __init__(self, options: Options, experiment: Experiment) -> None:
+    def __init__(self, options: Options, experiment: Experiment, task: Task) -> None:
         self._options = options
+        self._task = task
         self._experiment = experiment
         self._is_exact = bool(options.schedule or (options.faults and options.statements))
         self._result = Result()
 
-    def run(self, task: Task) -> Result:
-        self._is_combination = task.is_combination
-        result, experiment = self._result, self._experiment
-        result.decisions += self._combination(task) if task.is_combination else cover(task.cells, self._attempt)
+    def run(self) -> Result:
+        task, result, experiment = self._task, self._result, self._experiment
+        result.decisions += self._combination(task) if task.is_combination else cover(task.cells, self._run_cells)
         result.notes += experiment.notes
         return replace(result, no_failover=experiment.no_failover, patience=experiment.patience)
 
     def _combination(self, task: Task) -> Iterator[Decision]:
         """Reduce the first random schedule with each cause of wrong rows to the fewest faults that still fail."""
-        tried = self._attempt(task.cells)
+        tried = self._run_cells(task.cells)
         cells = task.cells if self._options.schedule else tried.fired or task.cells
         verdict, gap = (Verdict.GAVE_UP, "gave-up") if tried.gave_up else (tried.verdict, tried.gap)
         if verdict is Verdict.EXACTLY_ONCE and len(tried.fired) < len(cells) and self._options.schedule:
@@ -81,12 +81,12 @@ class Worker:
         run = tried.entry(cells, verdict, gap)
         if verdict.exit_code == 1 and run.cause and run.cause.kind not in task.known and not self._options.schedule:
             for part in dict.fromkeys(part for size in range(1, len(cells)) for part in combinations(cells, size)):
-                if (smaller := self._attempt(part)).verdict.exit_code == 1:
+                if (smaller := self._run_cells(part)).verdict.exit_code == 1:
                     run = smaller.entry(part, smaller.verdict, "")
                     break
         yield Decision((), run.verdict, run.gap, run)
 
-    def _attempt(self, cells: Schedule) -> Tried:
+    def _run_cells(self, cells: Schedule) -> Tried:
         seen, judgement = self._experiment.outcome(cells)
         self._note(seen, judgement)
         hit = tuple(hit.injection for hit in seen.hits)
@@ -97,7 +97,7 @@ class Worker:
             reason = NOT_FIRED.reason if gap == NOT_FIRED.gap else judgement.reason
             found = replace(judgement, verdict=verdict, gap=gap, reason=reason)
             cause = cause_of(seen, self._experiment.clean, found)
-            return run_entry(self._options, chosen, found, cause, seen, is_combination=self._is_combination)
+            return run_entry(self._options, chosen, found, cause, seen, is_combination=self._task.is_combination)
 
         if judgement.gap == NOT_FIRED.gap and all(cell.is_by_chance for cell in cells) and not self._is_exact:
             return Tried(cells, (), Verdict.EXACTLY_ONCE, "", entry, equivalent=cells)
@@ -108,9 +108,8 @@ class Worker:
             outwaited = tuple(cell for cell in seen.history.outwaited if cell not in hit)
             return Tried(cells, fired, judgement.verdict, "", entry, shown, outwaited, gave_up)
         gap, is_finished = judgement.gap, judgement.gap not in _UNFINISHED
-        if not (
-            is_finished or self._options.restart is not False or self._must_finish((fired or cells)[-1], judgement)
-        ):
+        is_left_unfinished = self._options.restart is False and not is_finished
+        if is_left_unfinished and not self._must_finish((fired or cells)[-1], judgement):
             gap = NO_RESTART
         return Tried(cells, fired, judgement.verdict, gap, entry, is_finished=is_finished)
 
@@ -118,7 +117,7 @@ class Worker:
         """Return True if an exit at this cell is a gap unless the user has said that the program is restarted."""
         if self._is_exact:
             return True
-        if self._is_combination or (judgement.is_due_to_lag and not cell.is_lag):
+        if self._task.is_combination or (judgement.is_due_to_lag and not cell.is_lag):
             return False
         return bool(cell.position) if cell.fault.needs_retry else cell.fault.name in self._options.faults
 

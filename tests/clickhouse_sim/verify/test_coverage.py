@@ -109,6 +109,12 @@ def test_giving_up_at_an_insert_is_a_gap_that_says_what_a_restart_leaves(verify,
     assert all("A restart left the right rows" in run["cause"]["explanation"] for run in failures(result))
 
 
+def test_no_restart_does_not_accept_an_exit_at_an_insert(verify):
+    program = "put('events', 1); once(values('events', [2]))"
+    result = default(verify, program, options="--faults lost-response --no-restart")
+    assert (result.exit_code, [run["gap"] for run in failures(result)]) == (3, ["gave-up"])
+
+
 def test_a_program_that_no_restart_can_finish_does_not_pass(verify):
     program = "os.mkdir(state('lock')); once('SELECT 1'); put('events', 1)"
     result = default(verify, program, options="--faults lost-request")

@@ -124,7 +124,9 @@ class Faults:
         await self._continue_outage(attempts[0][1], point, table, server)
         for attempt, statement in attempts:
             armed = self._armed.get(attempt)
-            if armed and can_fire(armed.fault, point, zookeeper_path) and attempt.passed(armed.fault) > armed.skip:
+            if not (armed and can_fire(armed.fault, point, zookeeper_path)):
+                continue
+            if attempt.times_at(*armed.fault.points) > armed.skip:
                 # The program learns of a fault in a send queue only if its own server dies.
                 is_killed = server == statement.replica and armed.fault.effect in _KILLS
                 is_error = statement.ended is None or attempt.is_unconfirmed or is_killed
@@ -257,9 +259,8 @@ class Faults:
     async def _fail_over(self, statement: Statement) -> None:
         if fails_over(self._conditions.routing) and statement.replica == self._replicas.primary:
             if reason := await self._why_single_server(statement.replica):
-                self._history.no_failover = (
-                    reason if self._history.attempts else ""
-                )  # until then, no rows can be stale
+                # Before the first insert, no rows can be stale.
+                self._history.no_failover = reason if self._history.attempts else ""
             else:
                 move_on(self._replicas, self._conditions.routing)
 

@@ -290,8 +290,7 @@ class Trial:
         first, statement = recorded[0]
         previous, self._last_points[first, server] = self._last_points.get((first, server)), point
         for attempt, _ in recorded:
-            attempt.points.add((point, zookeeper_path))
-            attempt.passes[point] += 1
+            attempt.points[point, zookeeper_path] += 1
             attempt.last_point = point
         if point is Point.AFTER_COMMIT:
             self._commits[zookeeper_path] += len(recorded)
