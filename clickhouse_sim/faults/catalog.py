@@ -34,6 +34,10 @@ class Effect(Enum):
     DELAY_DDL = auto()
     LAG = auto()
     LOSE_POWER = auto()
+    STOP_PROGRAM = auto()  # with SIGTERM
+    KILL_IN_CHECKPOINT = auto()
+    REORDER_RESULT = auto()
+    CUT_RESULT = auto()  # to the fault's `rows`
 
 
 class Kind(Flag):
@@ -73,6 +77,7 @@ class Fault:
     is_in_result: bool = False  # it fires after the first rows of a read
     needs_retry: bool = False
     is_default: bool = True
+    rows: int = 0
 
     @property
     def points(self) -> tuple[Point, ...]:
@@ -92,10 +97,25 @@ class Fault:
         )
 
     @property
+    def ends_program(self) -> bool:
+        return self.effect in (Effect.KILL_PROGRAM, Effect.STOP_PROGRAM, Effect.KILL_IN_CHECKPOINT)
+
+    @property
+    def changes_result(self) -> bool:
+        return self.effect in (Effect.REORDER_RESULT, Effect.CUT_RESULT)
+
+    @property
+    def is_silent(self) -> bool:
+        """True if the statement succeeds, and nothing happens to its server."""
+        if self.effect is Effect.STOP_PROGRAM:
+            return not self.lasts
+        return self.changes_result or self.effect is Effect.KILL_IN_CHECKPOINT
+
+    @property
     def needs_verify(self) -> bool:
-        if self.lasts or self.waits_for_exit:
+        if self.lasts or self.waits_for_exit or self.ends_program or self.changes_result:
             return True
-        return self.effect in (Effect.LAG, Effect.DELAY_DDL, Effect.KILL_PROGRAM, Effect.LOSE_POWER)
+        return self.effect in (Effect.LAG, Effect.DELAY_DDL, Effect.LOSE_POWER)
 
     @property
     def is_held(self) -> bool:
@@ -166,6 +186,11 @@ def _outage(name: str, point: Point, error: type[ClickHouseError], statements: K
 
 def _in_result(name: str, error: type[ClickHouseError], what: str) -> Fault:
     return Fault(name, None, Effect.FAIL, f"{what} after a part of a result", Kind.READ, error, is_in_result=True)
+
+
+def _cut(name: str, rows: int, what: str) -> Fault:
+    description = f"A query with timeout_overflow_mode = 'break' returns {what}, without an error"
+    return Fault(name, None, Effect.CUT_RESULT, description, Kind.READ | Kind.WRITE, rows=rows)
 
 
 def _late(
@@ -292,6 +317,15 @@ FAULTS = {
         ),
         _in_result("lost-result", ConnectionDropped, "The connection closes"),
         _in_result("memory-limit-in-result", errors.MemoryLimitExceeded, "MEMORY_LIMIT_EXCEEDED"),
+        _cut("empty-result", 0, "no rows"),
+        _cut("short-result", 1, "only its first row"),
+        Fault(
+            "reordered-result",
+            None,
+            Effect.REORDER_RESULT,
+            "Rows that tie in ORDER BY change their order before a query with LIMIT",
+            Kind.READ | Kind.WRITE,
+        ),
         _fail("too-many-queries", _BEFORE, errors.TooManySimultaneousQueries, Kind.ANY),
         _fail("memory-limit", _BEFORE, errors.MemoryLimitExceeded, Kind.ANY),
         _fail("timeout-exceeded", _BEFORE, errors.TimeoutExceeded, Kind.LONG),
@@ -392,6 +426,31 @@ FAULTS = {
         _kill_program("after-insert", _AFTER, "before it gets the response"),
         _kill_program("before-statement", _BEFORE, "before any statement", Kind.ANY),
         _kill_program("after-statement", _AFTER, "before the response to any statement", Kind.ANY),
+        Fault(
+            "kill-program-in-checkpoint",
+            _AFTER,
+            Effect.KILL_IN_CHECKPOINT,
+            "The program is killed between two changes of its files after a write, and restarted",
+            Kind.WRITE,
+            is_default=False,
+        ),
+        Fault(
+            "stop-program",
+            _AFTER,
+            Effect.STOP_PROGRAM,
+            "The program gets SIGTERM during a statement that succeeds, and is restarted",
+            Kind.ANY,
+            is_default=False,
+        ),
+        Fault(
+            "stop-program-in-outage",
+            _BEFORE,
+            Effect.STOP_PROGRAM,
+            "The program gets SIGTERM during an outage, and is restarted",
+            Kind.ANY,
+            lasts=True,
+            is_default=False,
+        ),
     )
 }
 

@@ -116,7 +116,7 @@ class Injector(FaultPoints):
                 await asyncio.sleep(seconds)
             case Effect.LOSE_SESSION:
                 raise CoordinatorOutage
-            case Effect.FAIL | Effect.KILL_PROGRAM | Effect.EVICT_IDS:
+            case Effect.FAIL | Effect.KILL_PROGRAM | Effect.STOP_PROGRAM | Effect.EVICT_IDS:
                 if fault.effect is Effect.EVICT_IDS:
                     await self._evict_ids()
                 raise fault.raised(table)

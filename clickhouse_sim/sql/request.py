@@ -64,6 +64,10 @@ class StatementObserver:
     def started(self) -> None:
         """The statement is in system.processes, and has had no effect."""
 
+    def rewritten(self, statement: Parsed) -> Parsed:
+        """Return the statement to execute."""
+        return statement
+
     def sending(self, table: str) -> None:
         """A block of an insert has been read from the client. `table` is `db.name`."""
 
@@ -138,7 +142,7 @@ def _run(request: Request, sql: str, dispatcher: Dispatcher) -> Response:
     request.progress.started(parsed)
     request.observer.started()
     summary, rows = request.progress.summary, None
-    with closing(dispatcher.execute(parsed)) as results:
+    with closing(dispatcher.execute(request.observer.rewritten(parsed))) as results:
         for result in results:
             if isinstance(result, PendingInsert):
                 run_insert(result, summary, dispatcher.cancellation, request.observer)

@@ -2,15 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Protocol
 
-from clickhouse_sim.faults.catalog import Fault
 from clickhouse_sim.verify.history.observation import Exit, Observation
-from clickhouse_sim.verify.history.schedule import Conditions
-from clickhouse_sim.verify.history.statements import History
+from clickhouse_sim.verify.history.schedule import Conditions, Injection
+from clickhouse_sim.verify.history.statements import History, Statement
 from clickhouse_sim.verify.history.tables import Stated
 from clickhouse_sim.verify.plan.places import Places
+
+
+class Listener(Protocol):
+    """A backend calls these from another thread, while the program waits for the statement."""
+
+    def on_write(self, statement: Statement) -> None:
+        """An insert, a change or DDL has arrived."""
+
+    def on_fault(self, injection: Injection) -> None:
+        """The fault is about to take effect."""
 
 
 class Backend(Protocol):
@@ -22,11 +30,8 @@ class Backend(Protocol):
     def environment(self) -> dict[str, str]:
         """Return the variables from which the program takes its addresses."""
 
-    def reset(self, conditions: Conditions, places: Places | None, on_fault: Callable[[Fault], None]) -> History:
-        """Leave only the schema, and return the history that the run will fill.
-
-        `on_fault` is called from another thread before each fault takes effect.
-        """
+    def reset(self, conditions: Conditions, places: Places | None, listener: Listener) -> History:
+        """Leave only the schema, and return the history that the run will fill."""
 
     def start(self) -> None:
         """Begin to record statements and to fire the faults of the schedule. A cell that cannot fire gets no hit."""

@@ -5,6 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from clickhouse_sim.verify.explain.causes import cause_in_other_shard, cause_of_duplicates, cause_of_loss
+from clickhouse_sim.verify.explain.fault_causes import (
+    interrupted_program,
+    other_result,
+    still_running,
+    unordered_read,
+    unread_error,
+)
 from clickhouse_sim.verify.explain.shard_causes import scattered_rows, shared_flush
 from clickhouse_sim.verify.explain.statement_causes import (
     abandoned_statement,
@@ -19,7 +26,6 @@ from clickhouse_sim.verify.explain.statement_causes import (
     started_over,
 )
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.statements import Hit
 from clickhouse_sim.verify.oracle.dropped_inserts import dropped_inserts, unconfirmed_loss
 from clickhouse_sim.verify.oracle.judgement import Judgement
 from clickhouse_sim.verify.report import Cause, Difference
@@ -46,7 +52,10 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
     if not (judgement.reason or seen.conditions.schedule):
         cause = deleted_before_retry(seen, {difference.table for difference in found}) or deleted_before_retry(seen)
         return cause or next((cause for cause, _ in dropped_inserts(seen, retries_expected=True)), _REMOVED_ROWS)
-    cause = judgement.reason or _still_running(seen) or _partial_result(seen) or _of_wrong_rows(seen, clean, found)
+    if judgement.is_due_to_order and (read := seen.history.reordered()):
+        return unordered_read(read)
+    cause = judgement.reason or still_running(seen) or other_result(seen) or _of_wrong_rows(seen, clean, found)
+    cause = interrupted_program(seen, cause) or cause
     has_data = any(hit.attempt and hit.attempt.options.row_source is RowSource.DATA for hit in seen.hits)
     if has_data and cause.kind in _CHANGED_RETRY:
         return cause  # a retry that is deduplicated needs no fresh read
@@ -107,7 +116,7 @@ def _loss(seen: Observation, clean: Observation, found: Sequence[Difference]) ->
             if not any(each.table in own or each.missing_sample for each in found):
                 continue  # the insert was stored, although the program did not learn of it
         if cause := abandoned_statement(seen, hit) or cause_of_loss(seen, clean, hit):
-            return (_unread_error(hit) or cause) if cause.kind == "ignored-error" else cause
+            return (unread_error(hit) or cause) if cause.kind == "ignored-error" else cause
     return None
 
 
@@ -134,47 +143,3 @@ def _gave_up(seen: Observation) -> Cause:
         "Retry the same statement after an error. If a scheduler or supervisor runs the program again, use --restart."
     )
     return Cause("gave-up", f"{why}. A restart left the right rows." if seen.exit.restarts else f"{why}.", remedy)
-
-
-def _unread_error(hit: Hit) -> Cause | None:
-    """Explain a statement that the program did not repeat, if its error came under status 200."""
-    if not hit.injection.fault.needs_sent_status:
-        return None
-    return Cause(
-        "error-under-200",
-        f"The program took HTTP status 200 for success, but {hit.place} failed after the status had been sent.",
-        "Read the whole response, and retry if it has the header X-ClickHouse-Exception-Code or the text "
-        "DB::Exception. For a write, you can instead turn send_progress_in_http_headers off.",
-    )
-
-
-def _still_running(seen: Observation) -> Cause | None:
-    """Find a request that took effect after the program had read the tables, or after a later write."""
-    for hit in seen.hits:
-        first = hit.statement
-        if not (hit.injection.fault.is_late and first.error and first.ended):
-            continue
-        meanwhile = [other for other in seen.history.statements[first.number :] if other.started < first.ended]
-        decisive = [other for other in meanwhile if other.reads or not (other.is_read or other.shape == first.shape)]
-        if decisive:
-            return Cause(
-                "still-running",
-                f"The program got {first.error} for {hit.place}, but the server executed it only after "
-                f"{decisive[0].label}.",
-                "After an error, the request may still be running. Retry an insert unchanged with deduplication on, "
-                "without checking for its rows; a table that is not replicated first needs "
-                "non_replicated_deduplication_window. Give any other write a query_id, and end it with "
-                "KILL QUERY … SYNC before you check its effect or continue.",
-            )
-    return None
-
-
-def _partial_result(seen: Observation) -> Cause | None:
-    for hit in seen.hits:
-        if hit.injection.fault.is_in_result:
-            return Cause(
-                "partial-result",
-                f"The program got some rows of {hit.place} and then {hit.statement.error}.",
-                "Use the rows of a result only after all have arrived. After an error, discard them and read again.",
-            )
-    return None

@@ -20,7 +20,8 @@ class Exit:
 
     `left_running` names the processes that outlived the first one until the timeout. `restarts` includes those after
     a kill. A daemon got SIGTERM at the time.monotonic() `stopped_at`; with `never_reached`, because its time was up.
-    With `has_used_state`, the program has created, changed or removed a file in CHSIM_STATE_DIR.
+    With `has_used_state`, the program has created, changed or removed a file in CHSIM_STATE_DIR. With
+    `is_unwatched`, the system could not report the order of those changes.
     """
 
     status: int | None
@@ -31,6 +32,7 @@ class Exit:
     stopped_at: float = 0.0
     never_reached: bool = False
     has_used_state: bool = False
+    is_unwatched: bool = False
 
 
 @dataclass(frozen=True, slots=True)

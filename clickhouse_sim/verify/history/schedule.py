@@ -19,6 +19,15 @@ _ENTRY = re.compile(r"([^@]+)(?:@(insert(?=:)|statement(?=:)|recovery$)(?::([1-9
 
 
 @dataclass(frozen=True, slots=True)
+class FileChange:
+    """The program wrote, replaced or removed a file. It is the `occurrence`-th change of its `kind` since a write."""
+
+    name: str
+    kind: int
+    occurrence: int
+
+
+@dataclass(frozen=True, slots=True)
 class Injection:
     """A fault at an insert or a statement, by their numbers in the run without faults. Lag has neither.
 
@@ -33,7 +42,8 @@ class Injection:
     shape: str = ""
     occurrence: int = 0
     kind: Kind = Kind.INSERT
-    skip: int = 0  # how often the insert passes the fault's point first
+    skip: int = 0  # how often the insert passes the fault's point first, or the number of changes before `change`
+    change: FileChange | None = None  # the one after which the program is killed
     is_by_chance: bool = False
     is_recovery: bool = False  # it fires after another fault, at the first statement that only this run has
 
@@ -71,7 +81,8 @@ class Conditions:
     Without `deduplicates`, every block is stored. A daemon gets at least `backoff` seconds for a retry.
     With `flushes_at_once`, an asynchronous insert that the program waits for does not wait for others to join it.
     The servers that the program does not begin on load the dictionaries of `preloaded` as soon as they exist.
-    See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
+    See `History` for `vocabulary` and `only_created`, `Placement` for `usual_keys`, and `Results` for
+    `reorders_repeats`.
     """
 
     schedule: Schedule = ()
@@ -80,6 +91,7 @@ class Conditions:
     next_second: bool = False
     flushes_at_once: bool = False
     deduplicates: bool = True
+    reorders_repeats: bool = True
     is_concurrent: bool = False  # statements overlap
     backoff: float = 0.0
     vocabulary: Set[str] | None = None
@@ -99,6 +111,8 @@ def parse_schedule(text: str) -> Schedule:
             raise BadOptions(f"--schedule: {error.message}") from None
         if not (found and fault) or bool(found[2]) == (fault.effect is Effect.LAG):
             raise BadOptions(f"--schedule: {entry!r} is not FAULT@insert:N, FAULT@statement:N, FAULT@recovery or lag")
+        if found[4] and found[2] == "statement" and fault.effect is not Effect.KILL_IN_CHECKPOINT:
+            raise BadOptions(f"--schedule: in {entry!r}, only an insert has boundaries to skip. Use FAULT@insert:N+K")
         number = int(found[3] or 0)
         position, statement = (number, 0) if found[2] == "insert" else (0, number)
         schedule.append(

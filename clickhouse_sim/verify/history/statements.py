@@ -14,7 +14,7 @@ from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.sql.script import tokens
 from clickhouse_sim.verify.history.attempts import Attempt
-from clickhouse_sim.verify.history.schedule import Injection, Place
+from clickhouse_sim.verify.history.schedule import FileChange, Injection, Place
 from clickhouse_sim.verify.report import StatementSummary, Step
 from clickhouse_sim.verify.reports.excerpt import one_line
 from replica.api.commands import Command, Definition, DropPart, DropPartition, DropTable, InsertStatus, RowSource
@@ -62,6 +62,9 @@ class Statement:
     is_http: bool = False
     sends_status_early: bool = False  # it asked for progress in HTTP headers
     has_result: bool = False
+    has_limit: bool = False
+    may_break: bool = False  # a timeout ends its query without an error
+    is_reordered: bool = False  # its rows came in reverse, as far as its ORDER BY allows
     is_streamed: bool = False  # HTTP status 200 was sent before its last row
     uses_keeper: bool = False
     error: str = ""
@@ -84,6 +87,7 @@ class Statement:
     unsent: dict[str, list[Statement]] = field(default_factory=dict)  # the part of `stale` that was in send queues
     local_reads: dict[tuple[str, str], str] = field(default_factory=dict)  # engines, by table and server
     reloads: set[tuple[str, str]] = field(default_factory=set)  # a dictionary, or "" for all, and a server
+    file_changes: list[FileChange] = field(default_factory=list)  # until the next write, in a run without faults
 
     @property
     def is_read(self) -> bool:
@@ -170,6 +174,7 @@ class History:
         self.repeated: list[tuple[int, Place]] = []  # each write that was sent again, after so many hits
         self.exits: list[int] = []  # the number of hits before each exit with an error
         self.outwaited: list[Injection] = []  # the delays that the program waited for, or would have
+        self.missed: list[Injection] = []  # the hits whose change of a file did not come
         self.trimmed: set[str] = set()  # the tables that got more ids than their window holds
         self.no_failover = ""  # why the load balancer stayed on its replica after a fault
         self.vocabulary = vocabulary
@@ -210,6 +215,9 @@ class History:
     def may_be_stale(self) -> bool:
         """Return True if lag may have changed what a statement did, so that a run without lag can end differently."""
         return any(statement.stale or statement.has_subquery or statement.refusal for statement in self.statements)
+
+    def reordered(self) -> Statement | None:
+        return next((statement for statement in self.statements if statement.is_reordered), None)
 
     def occurrences(self) -> Iterator[tuple[Statement, int]]:
         """Yield each statement with its number among those of its shape."""

@@ -19,7 +19,7 @@ from clickhouse_sim.verify.oracle.shards import (
 )
 from clickhouse_sim.verify.report import Difference, Verdict
 from replica.api.commands import AlterTable, DropTable, Mutate, PartitionCommand, RenameTable
-from replica.api.errors import CannotReadAllData
+from replica.api.errors import CannotReadAllData, NotImplementedInModel
 
 
 def judge_clean(seen: Observation) -> Judgement:
@@ -34,7 +34,10 @@ def judge_clean(seen: Observation) -> Judgement:
             if each.refusal
         ]
         why = f"The program exited with status {seen.exit.status} although there was no fault.{''.join(errors[:1])}"
-        return inconclusive("program-failed", why, "See its output. If it needs tables, pass them with --schema.")
+        remedy = "See its output. If it needs tables, pass them with --schema."
+        if any(statement.error == NotImplementedInModel.name for statement in seen.history.statements[-1:]):
+            remedy = "The model does not support this. Verify the program without it; its effect is then not checked."
+        return inconclusive("program-failed", why, remedy)
     if errors:
         why = f"The program exited with status 0, but not all of its rows may be stored.{errors[0]}"
         remedy = "Make every insert succeed when there is no fault."

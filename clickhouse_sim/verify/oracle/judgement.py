@@ -28,6 +28,7 @@ class Judgement:
     error_logs: Sequence[str] = ()  # tables that were not compared
     start_logs: Sequence[str] = ()  # tables that may have rows from each start
     is_due_to_lag: bool = False  # the run ends better if replicas do not lag
+    is_due_to_order: bool = False  # it ends better if a repeated read returns its rows in the same order
 
     @property
     def passed(self) -> bool:
@@ -96,7 +97,9 @@ def _judge_tables(seen: Observation, clean: Observation, keys: Keys, found: Sequ
         return Judgement(Verdict.DUPLICATED, None, found)
     if found:
         return Judgement(_verdict_of_changed_values(seen, clean), None, found)
-    if not (seen.hits or any(injection.is_lag for injection in seen.conditions.schedule)):
+    if not (
+        len(seen.hits) > len(seen.history.missed) or any(injection.is_lag for injection in seen.conditions.schedule)
+    ):
         return NOT_FIRED
     for table, column in unchecked_totals(clean.tables, seen.tables, keys):
         why = (

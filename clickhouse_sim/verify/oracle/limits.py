@@ -19,6 +19,9 @@ _NAMED = 3
 def gaps(clean: Observation, again: Tables, options: Options, clock: Clock) -> list[Cause]:
     key = None if options.shards or options.clickhouse_config else untested_key(clean, again)
     causes = [key, skipping_read(clean), *scattered_versions(clean), *clock_partitions(clean, clock)]
+    if clean.exit.has_used_state and clean.exit.is_unwatched and options.restart is not False and not options.faults:
+        why = "The program could not be killed between two changes of its files, because inotify is not available."
+        causes.append(Cause("not-fired", why, "Use Linux, and raise fs.inotify.max_user_instances if it is used up."))
     return [cause for cause in causes if cause]
 
 
@@ -50,7 +53,7 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
     elif not (options.restart or clean.exit.has_used_state):
         yield "the program is started again after an error, but never killed (--restart kills it)"
     else:
-        yield "the program is killed only while it waits for a statement, not while it writes its own files"
+        yield "no kill leaves a file half-written, or comes between file changes before the first write"
     if not is_sequential(clean):
         yield "concurrent statements and flushes interleave as they did in these runs"
     needed = {tables.shown(name) for statement in clean.history.statements for name in statement.reads}

@@ -65,7 +65,7 @@ def _read_of_uncertain_part(history: History, hit: Hit) -> Cause | None:
                 return _cause(
                     f"hides a part whose commit is uncertain. ClickHouse would keep it beside its retry for five "
                     f"minutes, and {each.label} would copy the rows twice",
-                    f"After an unknown status, empty {hit.table} and fill it again, or continue on another replica.",
+                    f"After an unknown status, TRUNCATE {hit.table} and fill it again, or use another replica.",
                 )
         is_retried |= bool(each.attempts)
     return None

@@ -36,10 +36,19 @@ class Places:
                 self._add(self.identity(statement, attempt), (statement.number, attempt.number))
             previous = identity
         self.unique = {self.order[indexes[0]] for indexes in self.indexes.values() if len(indexes) == 1}
+        self._writes = self._acknowledged(first)
 
     def _add(self, identity: Hashable, place: Place) -> None:
         self.indexes[identity].append(len(self.order))
         self.order.append(place)
+
+    def is_complete(self, history: History) -> bool:
+        """Return True if every write of the run without faults has been acknowledged in this run."""
+        return self._acknowledged(history) >= self._writes
+
+    def _acknowledged(self, history: History) -> Counter[Hashable]:
+        writes = (write for write in history.statements if not (write.is_read or write.error))
+        return Counter(self.identity(write, next(iter(write.attempts), None)) for write in writes)
 
     def identity(self, statement: Statement, attempt: Attempt | None) -> Hashable:
         text = statement.sql if (statement.shape, "") in self._stable else statement.shape

@@ -60,10 +60,11 @@ class Plan:
         self._occurrences = dict(clean.history.occurrences())
         self._usual_shapes = {statement.shape for statement in again.history.statements}
         self._has_new_keys = clean.sharding_keys != again.sharding_keys
+        self._has_stable_files = _file_changes(clean) == _file_changes(again) and not self._clean.is_concurrent()
         self._has_shards = len(clean.topology.shards) > 1
         self._check("--position", options.positions, "--statement", options.statements)
         kills = clean.exit.has_used_state if options.restart is None else options.restart
-        defaults = [f for f in FAULTS.values() if f.is_default or (kills and f.effect is Effect.KILL_PROGRAM)]
+        defaults = [f for f in FAULTS.values() if f.is_default or (kills and f.ends_program)]
         faults = [FAULTS[name] for name in options.faults] or defaults
         self._cells = {fault: self._cells_of(fault) for fault in (*defaults, *faults)}
         self.selected = {} if options.schedule else {fault: self._selection(fault) for fault in faults}
@@ -115,6 +116,8 @@ class Plan:
     def _cells_of(self, fault: Fault) -> list[Injection]:
         if fault.effect is Effect.LAG:
             return [Injection(fault)] if self._has_queues() else []
+        if fault.effect is Effect.KILL_IN_CHECKPOINT:
+            return [cell for write in self._clean.statements for cell in self._in_checkpoint(fault, write)]
         cells = [self._at_insert(fault, attempt) for attempt in self._clean.attempts if self._reaches(attempt, fault)]
         if fault.name in _AT_EVERY_BOUNDARY:
             cells = [
@@ -127,7 +130,7 @@ class Plan:
         for statement in self._clean.statements:
             # A read has no effect, so to lose its response is to lose the request.
             is_redundant = statement.number in self._polls or (
-                statement.is_read and fault.point is Point.BEFORE_RESPONSE
+                statement.is_read and fault.point is Point.BEFORE_RESPONSE and not fault.is_silent
             )
             if _applies(fault, statement) and (statement.number in self._options.statements or not is_redundant):
                 cells.append(self._at_statement(fault, statement))
@@ -156,17 +159,30 @@ class Plan:
         for entry in parse_schedule(self._options.schedule):
             fault = entry.fault
             self._check("--schedule: insert", [entry.position], "--schedule: statement", [entry.statement])
-            if entry.position:
+            if fault.effect is Effect.KILL_IN_CHECKPOINT:
+                entry = self._given_checkpoint(entry)
+            elif entry.position:
                 entry = replace(self._at_insert(fault, self._clean.attempts[entry.position - 1]), skip=entry.skip)
             elif entry.statement:
                 statement = self._clean.statements[entry.statement - 1]
                 attempts = [attempt for attempt in statement.attempts if self._reaches(attempt, fault)]
+                if fault.changes_result and not _applies(fault, statement):
+                    raise BadOptions(f"--schedule: statement {entry.statement} cannot have {fault.name}. Omit it")
                 if _applies(fault, statement) or not statement.attempts:
                     entry = self._at_statement(fault, statement)
                 else:
                     entry = self._at_insert(fault, (attempts or statement.attempts)[0])
             schedule.append(entry)
         return tuple(schedule)
+
+    def _given_checkpoint(self, entry: Injection) -> Injection:
+        cells = self._cells_of(entry.fault)
+        for cell in cells:
+            is_at_place = cell.position == entry.position if entry.position else cell.statement == entry.statement
+            if is_at_place and cell.skip == entry.skip:
+                return cell
+        advice = f"Use a place such as {cells[0]}" if cells else "Omit it"
+        raise BadOptions(f"--schedule: {entry} is not between two changes of files in CHSIM_STATE_DIR. {advice}")
 
     def combinations(self) -> list[Schedule]:
         """Return the schedules of `--explore`, and failovers at SYSTEM FLUSH DISTRIBUTED while rows are queued."""
@@ -220,6 +236,11 @@ class Plan:
             fault, 0, statement.number, statement.shape, occurrence, statement.kind, is_by_chance=is_poll
         )
 
+    def _in_checkpoint(self, fault: Fault, write: Statement) -> Iterator[Injection]:
+        for skip, change in enumerate(() if write.error else write.file_changes):
+            cell = self._at_insert(fault, write.attempts[-1]) if write.attempts else self._at_statement(fault, write)
+            yield replace(cell, skip=skip, change=change, is_by_chance=not self._has_stable_files)
+
     def _has_queues(self) -> bool:
         if any(attempt.is_queued or attempt.paths for attempt in self._clean.attempts):
             return True
@@ -252,6 +273,10 @@ def _ends(cells: Sequence[Injection]) -> set[Injection]:
     return {cell for order in orders for cell in {(c.shape, bool(c.position), c.skip): c for c in order}.values()}
 
 
+def _file_changes(run: Observation) -> list[int]:
+    return [len(statement.file_changes) for statement in run.history.statements if not statement.is_read]
+
+
 def _is_swap(statement: Statement) -> bool:
     return any(isinstance(command, RenameTable) for command in statement.commands)
 
@@ -268,6 +293,9 @@ def _applies(fault: Fault, statement: Statement) -> bool:
     """The faults of an INSERT with rows fire at its blocks."""
     if fault.effect is Effect.DELAY_DDL:
         return statement.is_distributed_ddl and not statement.waits_for_all_hosts
+    if fault.changes_result:
+        is_open = statement.may_break if fault.effect is Effect.CUT_RESULT else statement.has_limit
+        return is_open and bool(statement.reads or statement.local_reads) and not statement.refusal
     if statement.refusal and (fault.is_held or not (fault.is_before and statement.servers)):
         return False  # it ended before that point
     if statement.is_insert and statement.attempts:

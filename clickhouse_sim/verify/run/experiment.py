@@ -42,6 +42,17 @@ class Experiment:
     no_failover: str = ""
 
     def outcome(self, schedule: Schedule) -> Outcome:
+        """A wrong run is repeated with the usual order of rows, to find out if that is the cause."""
+        seen, judgement = self._with_lag(schedule)
+        if judgement.verdict.exit_code != 1 or judgement.is_due_to_lag or not seen.history.reordered():
+            return seen, judgement
+        ordered = self.observe(replace(seen.conditions, reorders_repeats=False))
+        in_order = judge_fault(ordered, self.clean, self._compared_columns(ordered))
+        if in_order.verdict.exit_code == 1:
+            return ordered, in_order
+        return seen, replace(judgement, is_due_to_order=True)
+
+    def _with_lag(self, schedule: Schedule) -> Outcome:
         """Try each degree of lag that can change the result. Lag can cause a failure, but it can also hide one."""
         has_lag = any(each.is_lag for each in schedule)
         seen, judgement = self._run(schedule, Staleness.ALL_WRITES if has_lag else Staleness.LAST_WRITE)

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import threading
 
-from clickhouse_sim.faults.catalog import Effect, Fault
+from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.backends import Backend
-from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.observation import Exit, Observation
+from clickhouse_sim.verify.history.schedule import Conditions, Injection
+from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.history.tables import Stated
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.places import Places
@@ -26,34 +27,71 @@ def observe(
     cancelled: threading.Event | None = None,
 ) -> Observation:
     """Raises BadOptions if the schema, the setup or the command cannot run. See `Backend` and `Program`."""
-    faulted = futile = 0
+    return backend.finish(_Supervisor(backend, options, conditions, places, cancelled).run(), first)
 
-    def on_fault(fault: Fault) -> None:
-        program.extend()
-        if fault.effect is Effect.KILL_PROGRAM:
-            program.kill_and_restart()
 
-    def should_restart() -> bool:
+class _Supervisor:
+    """Applies the faults that hit the program itself, and decides on its restarts. See `Listener`."""
+
+    def __init__(
+        self,
+        backend: Backend,
+        options: Options,
+        conditions: Conditions,
+        places: Places | None,
+        cancelled: threading.Event | None,
+    ) -> None:
+        self._backend = backend
+        self._restart = options.restart
+        self._has_faults = bool(conditions.schedule)
+        self._faulted = self._futile = 0
+        self._last_write: Statement | None = None
+        self._history = history = backend.reset(conditions, places, self)
+        self._program = Program(
+            options.command,
+            backend.environment(),
+            options.timeout,
+            should_restart=self._should_restart,
+            is_complete=lambda: places is not None and places.is_complete(history),
+            watches_files=not self._has_faults or any(injection.change for injection in conditions.schedule),
+            setup=options.setup,
+            should_stop=stop_condition(options, backend, history.statements, conditions.backoff),
+            folder=options.workdir,
+            cancelled=cancelled,
+        )
+
+    def run(self) -> Exit:
+        exit = self._program.run(self._backend.start)
+        if self._last_write:
+            self._last_write.file_changes = self._program.last_changes
+        return exit
+
+    def on_write(self, statement: Statement) -> None:
+        if self._has_faults:
+            return
+        changes = self._program.file_changes()
+        if self._last_write:
+            self._last_write.file_changes = changes
+        self._last_write = statement
+
+    def on_fault(self, injection: Injection) -> None:
+        self._program.extend()
+        if injection.change:
+            self._history.missed.append(injection)
+            self._program.kill_after(injection.change, lambda: self._history.missed.remove(injection))
+        elif injection.fault.effect is Effect.KILL_PROGRAM:
+            self._program.kill_and_restart()
+        elif injection.fault.effect is Effect.STOP_PROGRAM:
+            self._program.stop_and_restart()
+
+    def _should_restart(self) -> bool:
         """A start is futile if it fails without meeting a fault. Before the last one, replicas catch up."""
-        nonlocal faulted, futile
+        history = self._history
         history.exits.append(len(history.hits))
-        before, faulted = faulted, sum(bool(statement.fault) for statement in history.statements)
-        futile = 0 if faulted > before else futile + 1
-        if not options.restart:  # a person starts the program later than a supervisor would
-            backend.release_requests()
-        if futile == _FUTILE_STARTS - 1:
-            backend.catch_up()
-        return bool(conditions.schedule) and options.restart is not False and futile < _FUTILE_STARTS
-
-    history = backend.reset(conditions, places, on_fault)
-    program: Program = Program(
-        options.command,
-        backend.environment(),
-        options.timeout,
-        should_restart=should_restart,
-        setup=options.setup,
-        should_stop=stop_condition(options, backend, history.statements, conditions.backoff),
-        folder=options.workdir,
-        cancelled=cancelled,
-    )
-    return backend.finish(program.run(backend.start), first)
+        before, self._faulted = self._faulted, sum(bool(statement.fault) for statement in history.statements)
+        self._futile = 0 if self._faulted > before else self._futile + 1
+        if not self._restart:  # a person starts the program later than a supervisor would
+            self._backend.release_requests()
+        if self._futile == _FUTILE_STARTS - 1:
+            self._backend.catch_up()
+        return self._has_faults and self._restart is not False and self._futile < _FUTILE_STARTS

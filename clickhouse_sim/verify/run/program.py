@@ -7,9 +7,9 @@ import signal
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import CancelledError
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import IO, Protocol
@@ -19,7 +19,9 @@ import psutil
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.verify.history.observation import Exit
+from clickhouse_sim.verify.history.schedule import FileChange
 from clickhouse_sim.verify.options import BadOptions
+from clickhouse_sim.verify.run.checkpoints import CheckpointWatch
 from clickhouse_sim.verify.run.processes import STATE_VARIABLE, ProcessFinder
 from clickhouse_sim.verify.run.shared_files import SharedFiles
 from clickhouse_sim.verify.run.watchdog import Watchdog, watchdog
@@ -44,8 +46,9 @@ class Program:
     """One run of a command, which may include restarts. On success, it waits for its background processes.
 
     `timeout` applies separately to the setup, each start, and a daemon's shutdown. After each exit with an error,
-    `should_restart` decides whether another start follows. `folder` is the working directory. Once
-    `cancelled` is set, `run` kills the program and raises CancelledError.
+    `should_restart` decides whether another start follows. After `stop_and_restart`, one follows unless
+    `is_complete`. `folder` is the working directory. Once `cancelled` is set, `run` kills the program and raises
+    CancelledError.
     """
 
     def __init__(
@@ -55,6 +58,8 @@ class Program:
         timeout: float,
         *,
         should_restart: Callable[[], bool] = lambda: False,
+        is_complete: Callable[[], bool] = lambda: False,
+        watches_files: bool = False,
         setup: str = "",
         should_stop: StopCondition | None = None,
         folder: Path | None = None,
@@ -64,17 +69,22 @@ class Program:
         self._environment = environment
         self._timeout = timeout
         self._should_restart = should_restart
+        self._is_complete = is_complete
+        self._watches_files = watches_files
+        self._watch: CheckpointWatch | None = None
+        self._on_kill: Callable[[], None] = lambda: None
+        self.last_changes: list[FileChange] = []  # those from the last call of `file_changes` to the exit
         self._setup = setup
         self._should_stop = should_stop
         self._folder = folder
         self._cancelled = cancelled or threading.Event()
         self._current: _Start | None = None
         self._was_killed = False
-        self._killing = threading.Lock()  # a restarted program must not be found by the search for the killed one
+        self._killing = threading.RLock()  # a restarted program must not be found by the search for the killed one
 
     def run(self, on_start: Callable[[], None] = lambda: None) -> Exit:
         """Run the setup, `on_start` and the program. Raises BadOptions if the setup or the start fails."""
-        with watchdog() as watcher, open(watcher.output, "a+b", opener=owner_only) as output:
+        with watchdog() as watcher, open(watcher.output, "a+b", opener=owner_only) as output, ExitStack() as stack:
             finder = ProcessFinder(watcher.state, watcher.output, psutil.pids())
             if self._setup:
                 with self._started(["/bin/sh", "-c", self._setup], watcher, finder, output) as start:
@@ -84,15 +94,26 @@ class Program:
             on_start()
             with suppress(OSError):  # the setup may have removed it
                 os.utime(watcher.state, (0, 0))
+            if self._watches_files:
+                with suppress(OSError):
+                    self._watch = stack.enter_context(closing(CheckpointWatch(watcher.state)))
             started, restarts, state = time.monotonic(), 0, SharedFiles(watcher.state)
             while True:
                 with self._started(self._command, watcher, finder, output) as start:
                     exit = start.wait() if self._should_stop is None else start.stop_when(self._should_stop)
-                if not (self._was_killed or (exit.status and self._should_restart())):
+                if not self._starts_again(start, exit):
                     break
                 restarts += 1
+            with self._killing:
+                exit = replace(exit, is_unwatched=self._watch is None)
+                self.last_changes, self._watch = self.file_changes(), None
             exit = replace(exit, has_used_state=not watcher.state.exists() or bool(state.changed()))
             return replace(exit, seconds=time.monotonic() - started, output=_tail(output), restarts=restarts)
+
+    def _starts_again(self, start: _Start, exit: Exit) -> bool:
+        if start.is_interrupted:  # a job may ignore the signal and finish, but a daemon is always started again
+            return not (start.process.returncode == 0 and self._should_stop is None and self._is_complete())
+        return self._was_killed or bool(exit.status and self._should_restart())
 
     def extend(self) -> None:
         """Let the timeout begin again. Any thread may call this."""
@@ -105,6 +126,34 @@ class Program:
             if self._current is not None:
                 self._was_killed = True
                 self._current.kill()
+
+    def stop_and_restart(self) -> None:
+        """As `kill_and_restart`, with SIGTERM. A program that is still running at the timeout is killed."""
+        with self._killing:
+            if self._current is not None:
+                self._current.is_interrupted = True
+                self._current.terminate()
+
+    def file_changes(self) -> list[FileChange]:
+        """See `CheckpointWatch.changes`. This and `kill_after` need `watches_files`."""
+        with self._killing:
+            return self._watch.changes() if self._watch else []
+
+    def kill_after(self, change: FileChange, on_kill: Callable[[], None]) -> None:
+        """Kill and restart the program at that change from now, unless an earlier one is still awaited."""
+        with self._killing, suppress(ProcessLookupError, psutil.Error):
+            running = self._current.running() if self._current else []
+            if running and self._watch and not self._watch.remaining:
+                self._on_kill = on_kill
+                # A wrapper may have started the loader in a process group of its own.
+                youngest = max(running, key=lambda process: (process.create_time(), process.pid))
+                self._watch.arm(change, os.getpgid(youngest.pid))
+
+    def _follow_files(self) -> None:
+        with self._killing:
+            if self._current and self._watch and self._watch.remaining and self._watch.step(self._current.running()):
+                self._on_kill()
+                self.kill_and_restart()
 
     @contextmanager
     def _started(
@@ -123,13 +172,16 @@ class Program:
                 )
             except OSError as problem:
                 raise BadOptions(f"Cannot run {command[0]}: {problem.strerror}. Check the command after --") from None
-            start = self._current = _Start(process, finder, self._timeout, self._cancelled)
+            start = self._current = _Start(process, finder, self._timeout, self._cancelled, self._follow_files)
             self._was_killed = False
         try:
             watcher.follow(process.pid)
             yield start
         finally:
             with self._killing:
+                self._follow_files()
+                if self._watch:
+                    self._watch.disarm()
                 self._current = None
                 start.kill()
             process.wait()
@@ -155,17 +207,20 @@ class _Start:
     finder: ProcessFinder
     timeout: float
     cancelled: threading.Event
+    on_poll: Callable[[], None]
     deadline: float = 0.0
+    is_terminated: bool = False
+    is_interrupted: bool = False  # by a fault
 
-    def wait(self, successes: Collection[int] = (0,)) -> Exit:
+    def wait(self) -> Exit:
         self.deadline = time.monotonic() + self.timeout
         while (status := self.process.poll()) is None:
             if time.monotonic() > self.deadline:
                 return Exit(None)
             self._sleep(_EXIT_POLL_SECONDS)
-        if status not in successes:
+        if status not in (_TERMINATED if self.is_terminated else (0,)):
             return Exit(status)
-        while running := self.finder.running(self.process.pid):
+        while running := self.running():
             if time.monotonic() > self.deadline:
                 return Exit(None, left_running=_names(running))
             self._sleep(_POLL_SECONDS)
@@ -174,18 +229,30 @@ class _Start:
     def stop_when(self, should_stop: StopCondition) -> Exit:
         started = time.monotonic()
         self.deadline = started + self.timeout
-        while (status := self.process.poll()) is None or (status == 0 and self.finder.running(self.process.pid)):
+        while (status := self.process.poll()) is None or (status == 0 and self.running()):
+            if self.is_interrupted:
+                break
             is_met = should_stop(started)
             if is_met or time.monotonic() > self.deadline:
                 if not is_met and not should_stop.has_goal:
                     return Exit(None)
                 now = time.monotonic()
-                self.finder.terminate(self.process.pid)
-                return replace(self.wait(_TERMINATED), stopped_at=now, never_reached=not is_met)
+                self.terminate()
+                return replace(self.wait(), stopped_at=now, never_reached=not is_met)
             self._sleep(_POLL_SECONDS)
-        return Exit(status)
+        return self.wait()
+
+    def running(self) -> list[psutil.Process]:
+        return self.finder.running(self.process.pid)
+
+    def terminate(self) -> None:
+        """Send SIGTERM only once, since a second one often aborts a shutdown."""
+        if not self.is_terminated:
+            self.is_terminated = True
+            self.finder.terminate(self.process.pid)
 
     def _sleep(self, seconds: float) -> None:
+        self.on_poll()
         if self.cancelled.wait(seconds):
             raise CancelledError
 

@@ -104,7 +104,9 @@ class Worker:
         if judgement.passed:
             exits = [fired[len(lag) + hits - 1] for hits in seen.history.exits if self._options.restart is None]
             gave_up = tuple(cell for cell in dict.fromkeys(exits) if self._must_finish(cell, judgement))
-            shown = (*lag, *unmasked(hit, seen.history.repeated))
+            applied = [cell for cell in hit if cell not in seen.history.missed]
+            kept = {*unmasked(hit, seen.history.repeated), *applied[-1:]}
+            shown = (*lag, *filter(kept.__contains__, applied))
             outwaited = tuple(cell for cell in seen.history.outwaited if cell not in hit)
             return Tried(cells, fired, judgement.verdict, "", entry, shown, outwaited, gave_up)
         gap, is_finished = judgement.gap, judgement.gap not in _UNFINISHED
@@ -115,6 +117,8 @@ class Worker:
 
     def _must_finish(self, cell: Injection, judgement: Judgement) -> bool:
         """Return True if an exit at this cell is a gap unless the user has said that the program is restarted."""
+        if cell.fault.changes_result:
+            return False  # an exit is the right response to a short result
         if self._is_exact:
             return True
         if self._task.is_combination or (judgement.is_due_to_lag and not cell.is_lag):

@@ -5,16 +5,15 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 from numbers import Number
 
 from clickhouse_sim.access.redaction import redacted
-from clickhouse_sim.faults.catalog import Fault
 from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.statements import parse_statements
 from clickhouse_sim.testing.cluster import ThrowawayCluster
+from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.model.contents import Unused, read_tables
 from clickhouse_sim.verify.backends.model.expectations import as_usage_error, check_options, check_stated
 from clickhouse_sim.verify.backends.model.recording import RecordingServer, load_dictionaries, observed
@@ -90,8 +89,8 @@ class ModelBackend:
             "NO_PROXY": no_proxy,
         }
 
-    def reset(self, conditions: Conditions, places: Places | None, on_fault: Callable[[Fault], None]) -> History:
-        self._trial = Trial(self._options, conditions, places, on_fault)
+    def reset(self, conditions: Conditions, places: Places | None, listener: Listener) -> History:
+        self._trial = Trial(self._options, conditions, places, listener)
         try:
             self._cluster.reset(partial(RecordingServer, self._trial), schema=self._schema)
         except errors.ClickHouseError as error:

@@ -9,11 +9,12 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from clickhouse_sim.faults.catalog import Effect, Fault, can_fire
+from clickhouse_sim.faults.catalog import Effect, Fault, Kind, can_fire
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query_settings import amount
 from clickhouse_sim.sql.request import Client
 from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.model.balancer import fails_over, move_on
 from clickhouse_sim.verify.backends.model.lag import Lag
 from clickhouse_sim.verify.backends.model.late import LateRequests
@@ -30,7 +31,7 @@ _KILLS = (Effect.KILL_REPLICA, Effect.LOSE_POWER)
 
 
 class Faults:
-    """`on_fault` is called before each fault takes effect. `places` are needed only with a schedule."""
+    """`places` are needed only with a schedule."""
 
     def __init__(
         self,
@@ -40,14 +41,14 @@ class Faults:
         replicas: ReplicaSet,
         lag: Lag,
         places: Places | None,
-        on_fault: Callable[[Fault], None],
+        listener: Listener,
     ) -> None:
         self._options = options
         self._conditions = conditions
         self._history = history
         self._replicas = replicas
         self._lag = lag
-        self._on_fault = on_fault
+        self._listener = listener
         self._cursor = Cursor(places) if places else None
         # Threads may send their statements in another order in each run, so counting would miss some.
         self._uncountable = places.unique if places and conditions.is_concurrent else set()
@@ -126,7 +127,7 @@ class Faults:
             armed = self._armed.get(attempt)
             if not (armed and can_fire(armed.fault, point, zookeeper_path)):
                 continue
-            if attempt.times_at(*armed.fault.points) > armed.skip:
+            if armed.change or attempt.times_at(*armed.fault.points) > armed.skip:
                 # The program learns of a fault in a send queue only if its own server dies.
                 is_killed = server == statement.replica and armed.fault.effect in _KILLS
                 is_error = statement.ended is None or attempt.is_unconfirmed or is_killed
@@ -173,6 +174,7 @@ class Faults:
         """Counting finds the first fault and one at its retry, even if the rows have changed."""
         for due in filter(is_due, self._pending):
             is_first = not (self.hits or due.place in self._uncountable)
+            is_first |= due.fault.changes_result and due.kind is Kind.INSERT  # the cursor knows only its blocks
             if not due.is_recovery and (is_first or (self.hits and self.hits[-1].injection.place == due.place)):
                 self._armed.setdefault(target, due)
 
@@ -190,7 +192,8 @@ class Faults:
         armed = self._armed.get(statement)
         if not armed or armed.fault.is_held or armed.fault.is_in_result or armed.fault.effect is Effect.DELAY_DDL:
             return
-        if armed.fault.is_before == is_before and (statement.sends_status_early or not armed.fault.needs_sent_status):
+        is_due = is_before == (armed.fault.is_before or armed.fault.changes_result)
+        if is_due and (statement.sends_status_early or not armed.fault.needs_sent_status):
             await self._hit(armed, statement, None, "")
 
     async def _hit(
@@ -214,18 +217,22 @@ class Faults:
             Hit(injection, statement, attempt, attempt.number if attempt else len(self._history.attempts), table)
         )
         self._mark(statement, fault, attempt, server)
+        if fault.changes_result:
+            return None  # see `Results`
         self._lag.begin()
         is_sent_later = attempt and attempt.is_queued and statement.ended is not None
         if not (is_sent_later or (attempt and fault.is_before and not fault.is_late)):
             await self._await_next_second(injection)
-        if is_error and not (fault.is_held or fault.effect is Effect.DELAY):
+        if is_error and not (fault.is_held or fault.is_silent or fault.effect is Effect.DELAY):
             await self._fail_over(statement)
-        if fault.effect is Effect.KILL_PROGRAM and self._conditions.is_concurrent and len(self.hits) == 1:
+        if fault.ends_program and self._conditions.is_concurrent and len(self.hits) == 1:
             await self._let_others_overtake()
-        self._on_fault(fault)
+        self._listener.on_fault(injection)
         if fault.is_held or fault.effect is Effect.DELAY:
             if await (self._hold(statement, fault) if fault.is_held else self._delay(statement)):
                 self._skip_outwaited(injection)
+            return None
+        if fault.is_silent:
             return None
         if fault.lasts:
             lasting = fault if fault.is_before else replace(fault, point=Point.INSERT_RECEIVED)

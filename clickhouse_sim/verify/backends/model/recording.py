@@ -14,6 +14,7 @@ import numpy as np
 import pyarrow as pa
 
 from clickhouse_sim.endpoints.servers import LocalReplica, OnLoop
+from clickhouse_sim.faults.results import has_limit, may_break
 from clickhouse_sim.faults.statements import kind_of
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.ddl_statements import DispatchedStatements
@@ -143,6 +144,7 @@ class _Observer(StatementObserver):
         contexts = [each.context for each in queries if isinstance(each, Query)]
         self.statement.may_skip_shards = any(each.is_on("skip_unavailable_shards", default=True) for each in contexts)
         self.statement.skips_shards = any(each.is_on("skip_unavailable_shards") for each in contexts)
+        self.statement.has_limit, self.statement.may_break = has_limit(statement), may_break(statement)
         self.statement.changes_session = _changes_session(statement)
         self._host.on_loop(load_dictionaries(self._trial, self._replicas), _HOOK_SECONDS)
         self._host.on_loop(self._trial.starting(self.statement, statement), _HOOK_SECONDS)
@@ -152,6 +154,10 @@ class _Observer(StatementObserver):
         assert self.statement is not None
         if self._trial.faults.is_armed_for(self.statement):
             self._host.on_loop(self._trial.faults.started(self.statement), _HOOK_SECONDS)
+
+    def rewritten(self, statement: Parsed) -> Parsed:
+        assert self.statement is not None
+        return self._trial.results.altered(self.statement, statement, self._host.server.views)
 
     def executed(self) -> None:
         assert self.statement is not None

@@ -8,21 +8,23 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 
 import numpy as np
 import pyarrow as pa
 
-from clickhouse_sim.faults.catalog import Fault, Kind
+from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.sql.statements import Parsed
 from clickhouse_sim.testing.replica_set import ReplicaSet
+from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.model.balancer import move_on
 from clickhouse_sim.verify.backends.model.effects import REPLICATION_TABLES, effects_of, tables_named
 from clickhouse_sim.verify.backends.model.firing import Faults
 from clickhouse_sim.verify.backends.model.lag import Copy, Lag, identity
 from clickhouse_sim.verify.backends.model.placement import Placement
+from clickhouse_sim.verify.backends.model.results import Results
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.schedule import Conditions, Staleness
 from clickhouse_sim.verify.history.statements import History, Statement, error_name, is_detach
@@ -58,12 +60,10 @@ _COORDINATOR_STEPS = {Point.BLOCK_NUMBER_ALLOCATED: "allocate a block number", P
 class Trial:
     """It records nothing before `start`, which creates `lag` and `faults`."""
 
-    def __init__(
-        self, options: Options, conditions: Conditions, places: Places | None, on_fault: Callable[[Fault], None]
-    ) -> None:
+    def __init__(self, options: Options, conditions: Conditions, places: Places | None, listener: Listener) -> None:
         self._options = options
         self._places = places
-        self._on_fault = on_fault
+        self._listener = listener
         self.conditions = conditions
         self._has_lag = any(injection.is_lag for injection in conditions.schedule)
         self.history = History(conditions.vocabulary)
@@ -71,6 +71,7 @@ class Trial:
         self.refreshable_views: list[str] = []
         self.dictionaries: dict[str, list[tuple[str, str]]] = {}  # by server, when the program started
         self.forwarded: dict[int, tuple[Sequence[Attempt], bool]] = {}  # by the id of a block on its way to a shard
+        self.results = Results(conditions, self.history)
         self.placement = Placement(conditions.usual_keys)
         self._last_points: dict[tuple[Attempt, str], Point] = {}  # on each server
         self._commits: Counter[str] = Counter()  # by ZooKeeper path
@@ -80,7 +81,7 @@ class Trial:
         self._replicas = replicas
         options = self._options
         self.lag = Lag(replicas, self.conditions.staleness, options.outage_attempts, options.outage_seconds)
-        self.faults = Faults(options, self.conditions, self.history, replicas, self.lag, self._places, self._on_fault)
+        self.faults = Faults(options, self.conditions, self.history, replicas, self.lag, self._places, self._listener)
         if self._has_lag:
             self.lag.begin()
         replicas.restarts = self.is_recording = True
@@ -117,6 +118,8 @@ class Trial:
         return statement
 
     async def starting(self, statement: Statement, parsed: Parsed) -> None:
+        if statement.kind & Kind.WRITE:
+            self._listener.on_write(statement)
         await self.faults.before(statement)
         if parsed.on_cluster:  # the DDL queue is executed in order
             await self.lag.execute_late_ddl(self._replicas.names)

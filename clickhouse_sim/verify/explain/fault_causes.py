@@ -1,0 +1,94 @@
+"""Explain wrong rows by a fault that few programs expect: a late request, another result, or their own end."""
+
+from __future__ import annotations
+
+from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.statements import Hit, Statement
+from clickhouse_sim.verify.report import Cause
+
+
+def unread_error(hit: Hit) -> Cause | None:
+    """Explain a statement that the program did not repeat, if its error came under status 200."""
+    if not hit.injection.fault.needs_sent_status:
+        return None
+    return Cause(
+        "error-under-200",
+        f"The program took HTTP status 200 for success, but {hit.place} failed after the status had been sent.",
+        "Read the whole response, and retry if it has the header X-ClickHouse-Exception-Code or the text "
+        "DB::Exception. For a write, you can instead turn send_progress_in_http_headers off.",
+    )
+
+
+def still_running(seen: Observation) -> Cause | None:
+    """Find a request that took effect after the program had read the tables, or after a later write."""
+    for hit in seen.hits:
+        first = hit.statement
+        if not (hit.injection.fault.is_late and first.error and first.ended):
+            continue
+        meanwhile = [other for other in seen.history.statements[first.number :] if other.started < first.ended]
+        decisive = [other for other in meanwhile if other.reads or not (other.is_read or other.shape == first.shape)]
+        if decisive:
+            return Cause(
+                "still-running",
+                f"The program got {first.error} for {hit.place}, but the server executed it only after "
+                f"{decisive[0].label}.",
+                "After an error, the request may still be running. Retry an insert unchanged with deduplication on, "
+                "without checking for its rows; a table that is not replicated first needs "
+                "non_replicated_deduplication_window. Give any other write a query_id, and end it with "
+                "KILL QUERY … SYNC before you check its effect or continue.",
+            )
+    return None
+
+
+def other_result(seen: Observation) -> Cause | None:
+    for hit in seen.hits:
+        fault = hit.injection.fault
+        if fault.is_in_result:
+            return Cause(
+                "partial-result",
+                f"The program got some rows of {hit.place} and then {hit.statement.error}.",
+                "Use the rows of a result only after all have arrived. After an error, discard them and read again.",
+            )
+        if fault.effect is Effect.CUT_RESULT:
+            return Cause(
+                "timeout-break",
+                f"With timeout_overflow_mode = 'break', a timeout ended {hit.place} early and without an error.",
+                "Set timeout_overflow_mode = 'throw', and handle TIMEOUT_EXCEEDED like other errors.",
+            )
+        if fault.effect is Effect.REORDER_RESULT:
+            return unordered_read(hit.statement)
+    return None
+
+
+def unordered_read(statement: Statement) -> Cause:
+    return Cause(
+        "unordered-read",
+        f"The program relies on an order of rows that its query does not determine. From {statement.label} on, "
+        "they came in another order, as they can after a merge or on another replica.",
+        "Give each query an ORDER BY that ends with a unique key.",
+    )
+
+
+def interrupted_program(seen: Observation, found: Cause) -> Cause | None:
+    """Explain a restart from a checkpoint that was incomplete, or that a shutdown had advanced too far.
+
+    `found` is the cause that the statements alone suggest.
+    """
+    is_skipped = found.kind in ("dropped-in-outage", "early-checkpoint", "ignored-error", "skipped-insert")
+    for hit in seen.hits:
+        if change := hit.injection.change:
+            return Cause(
+                "torn-checkpoint",
+                f"After {hit.place}, the program was killed when it had changed its file {change.name!r}, but not "
+                "yet the next one. It restarted from that state.",
+                "Keep the whole checkpoint in one file, and replace that by renaming. A batch that is sent again "
+                "after a restart must have the same rows and token.",
+            )
+        if is_skipped and hit.injection.fault.effect is Effect.STOP_PROGRAM and seen.exit.has_used_state:
+            return Cause(
+                "early-checkpoint",
+                f"The program got SIGTERM during {hit.place}. Its restart skipped rows that were not stored.",
+                "Record progress only for acknowledged statements, also in a signal handler or a finally block.",
+            )
+    return None

@@ -1,0 +1,63 @@
+"""A changed query returns only what ClickHouse may return for the original one."""
+
+import pyarrow as pa
+import pytest
+
+from clickhouse_sim.faults.results import cut_short, has_limit, may_break, with_ties_ordered
+from clickhouse_sim.sql.context import Context
+from clickhouse_sim.sql.select import TableName
+from clickhouse_sim.sql.statements import parse_script
+
+TABLES = {TableName("default", "t"): pa.table({"id": [1, 2, 3, 4], "day": [1, 1, 2, 2]})}
+
+
+def parsed(sql):
+    (statement,) = parse_script(sql, Context())
+    return statement
+
+
+def first_column(statement):
+    return [row[0] for row in statement.steps[0].run(TABLES).rows]
+
+
+@pytest.mark.parametrize(
+    ("sql", "expected"),
+    [
+        ("SELECT id FROM t", [4, 3, 2, 1]),
+        ("SELECT * FROM t ORDER BY day", [2, 1, 4, 3]),
+        ("SELECT id FROM t ORDER BY day LIMIT 1 BY day", [2, 4]),
+        ("SELECT DISTINCT day FROM t", [2, 1]),
+        ("SELECT sum(id) FROM (SELECT id FROM t LIMIT 1)", [4]),
+        ("SELECT count() FROM t", [4]),
+        ("SELECT sum(id) FROM t GROUP BY ALL", [10]),
+        ("SELECT sum(id) FROM t GROUP BY day ORDER BY 1", [3, 7]),
+        ("SELECT id FROM t ORDER BY ALL LIMIT 2", [1, 2]),
+        ("SELECT day FROM t ORDER BY day LIMIT 1 WITH TIES", [1, 1]),
+        ("SELECT id FROM (SELECT id FROM t ORDER BY id) LIMIT 2", [1, 2]),
+        ("WITH a AS (SELECT id FROM t ORDER BY id), b AS (SELECT * FROM a) SELECT id FROM b", [1, 2, 3, 4]),
+        ("SELECT number FROM system.numbers LIMIT 2", [0, 1]),
+    ],
+)
+def test_only_an_open_order_is_reversed(sql, expected):
+    assert first_column(with_ties_ordered(parsed(sql), (), is_reversed=True)) == expected
+
+
+@pytest.mark.parametrize(("rows", "expected"), [(0, []), (1, [2])])
+def test_a_short_result_is_a_prefix(rows, expected):
+    assert first_column(cut_short(parsed("SELECT id FROM t ORDER BY id LIMIT 1, 2"), rows)) == expected
+
+
+@pytest.mark.parametrize(
+    ("rest", "expected"),
+    [
+        ("WHERE ' LIMIT ' != ''", (False, False)),
+        ("ORDER BY day OFFSET 1 ROW FETCH FIRST 2 ROWS ONLY", (True, False)),
+        ("SETTINGS limit = 2", (True, False)),
+        ("SETTINGS timeout_overflow_mode = 'break'", (False, False)),
+        ("SETTINGS timeout_overflow_mode = 'break', max_execution_time = 0.5", (False, True)),
+    ],
+)
+@pytest.mark.parametrize("head", ["", "INSERT INTO u"])
+def test_the_queries_with_an_open_result_are_recognized(head, rest, expected):
+    statement = parsed(f"{head} SELECT id FROM t {rest}")
+    assert (has_limit(statement), may_break(statement)) == expected

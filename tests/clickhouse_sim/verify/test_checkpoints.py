@@ -1,0 +1,106 @@
+"""Loaders whose checkpoint is wrong only after SIGTERM, or after a kill between two of its files."""
+
+import json
+
+import pytest
+
+from clickhouse_sim.verify.run import checkpoints
+from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, STAGING, failures, finding
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
+
+STATE = f"""{PIPELINE}
+import pathlib, signal
+os.chdir(os.environ["CHSIM_STATE_DIR"])
+def load(name): return int(pathlib.Path(name).read_text()) if os.path.exists(name) else 0
+def write(name, number): pathlib.Path(name).write_text(str(number))
+def save(name, number): write("new", number); os.replace("new", name)
+stop = []
+"""
+STOPS = """
+signal.signal(signal.SIGTERM, lambda *_: stop.append(1))
+for n in range(load("offset"), 2):
+    is_stored = False
+    while not (stop or is_stored):
+        try: once(values("events", [n])); is_stored = True
+        except OSError: pass
+    if {saves}: save("offset", n + 1)
+    if stop: break
+while {is_daemon} and not stop: time.sleep(0.01)
+"""
+FILES = """
+for n in range(load("offset"), 3):
+    put("events", n, insert_deduplication_token=load({token!r}))
+    for name in {names}: {save}(name, n + 1)
+"""
+TORN = ("lost", "torn-checkpoint")
+IN_CHECKPOINT = "--faults kill-program-in-checkpoint"
+
+
+@pytest.mark.parametrize(
+    ("saves", "options", "expected"),
+    [
+        ("True", "", ("lost", "early-checkpoint")),
+        ("is_stored", "", PASSED),
+        ("is_stored", "--until-idle 1 --position 1", PASSED),
+    ],
+)
+def test_a_shutdown_in_an_outage_must_not_save_the_offset(verify, saves, options, expected):
+    program = STATE + STOPS.format(saves=saves, is_daemon=bool(options))
+    assert finding(verify(f"--faults stop-program-in-outage {options}", program, STAGING)) == expected
+
+
+def test_a_shutdown_must_not_save_the_position_of_the_reader(verify):
+    program = "signal.signal(signal.SIGTERM, lambda *_: sys.exit(save('offset', 2)))\n"
+    program += "for n in range(load('offset'), 2): put('events', n)"
+    assert finding(verify("--faults stop-program", STATE + program, STAGING)) == ("lost", "early-checkpoint")
+
+
+def test_a_job_that_finishes_despite_the_signal_is_not_started_again(verify):
+    program = "signal.signal(signal.SIGTERM, signal.SIG_IGN); put('events', 1, deduplicate_insert='disable')"
+    assert finding(verify("--faults stop-program", STATE + program, STAGING)) == PASSED
+
+
+@pytest.mark.parametrize(
+    ("token", "names", "save", "expected"),
+    [
+        ("batch", ["offset", "batch"], "write", TORN),
+        ("batch", ["log", "stats", "offset", "batch"], "save", TORN),
+        ("offset", ["log", "offset", "stats"], "write", PASSED),
+        ("offset", ["offset"], "save", ("inconclusive", "not-fired")),
+    ],
+)
+def test_the_program_is_killed_between_its_files(verify, token, names, save, expected):
+    program = STATE + FILES.format(token=token, names=names, save=save)
+    result = verify(f"{IN_CHECKPOINT} --position 1", program, STAGING)
+    assert finding(result) == expected
+    if expected == TORN:
+        (run,) = failures(result)
+        assert "'offset'" in run["cause"]["explanation"]
+
+
+def test_a_kill_whose_change_does_not_come_is_a_gap(verify, tmp_path):
+    program = f"runs = open({str(tmp_path / 'runs')!r}, 'a'); runs.write('x'); put('events', 1)\n"
+    program += "if runs.tell() < 3: save('a', 1); save('b', 1)"
+    assert finding(verify(IN_CHECKPOINT, STATE + program, STAGING)) == ("inconclusive", "not-fired")
+
+
+def test_these_faults_run_by_default(verify):
+    program = STATE + FILES.format(token="batch", names=["offset", "batch"], save="save")
+    report = json.loads(verify("--schedule kill-program-in-checkpoint@statement:2", program, STAGING).stdout)
+    planned = {cells["fault"] for cells in report["coverage"] if cells["inserts"] == [1, 2, 3]}
+    assert report["verdict"] == "lost"
+    assert planned >= {"kill-program-in-checkpoint", "stop-program", "stop-program-in-outage"}
+
+
+def test_files_that_cannot_be_watched_are_a_gap(verify, monkeypatch):
+    monkeypatch.delattr(checkpoints.fcntl, "F_SETSIG")
+    result = verify("--statement 1 --delay 0.01 --split 1/50", f"{STATE}put('events', 1); save('offset', 1)", STAGING)
+    assert (result.exit_code, "inotify" in failures(result)[0]["cause"]["explanation"]) == (3, True)
+
+
+@pytest.mark.parametrize(
+    "schedule", ["lost-request@statement:1+1", "kill-program-in-checkpoint@insert:1", "short-result@statement:1"]
+)
+def test_a_place_that_the_fault_cannot_have_is_a_usage_error(verify, schedule):
+    assert verify(f"--schedule {schedule}", f"{STATE}put('events', 1)", STAGING).exit_code == 2

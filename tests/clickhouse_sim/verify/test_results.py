@@ -1,0 +1,57 @@
+"""Loaders that rely on more than ClickHouse guarantees about a successful result."""
+
+import pytest
+
+from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, STAGING, finding
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
+
+SCHEMA = f"""{STAGING}
+CREATE VIEW sorted AS SELECT * FROM stage ORDER BY id;
+INSERT INTO stage SELECT number, 'equal' FROM numbers(6)
+"""
+UNORDERED, BROKEN = ("lost", "unordered-read"), ("lost", "timeout-break")
+PAGES = """
+for offset in (0, 2, 4):
+    page = f"{} LIMIT 2 OFFSET {{offset}}"
+    {}
+"""
+READ, COPY = "put('events', *run(page).split())", "run('INSERT INTO events (id) ' + page)"
+
+
+@pytest.mark.parametrize(
+    ("select", "step", "expected"),
+    [
+        ("SELECT id FROM stage ORDER BY name", READ, UNORDERED),
+        ("SELECT id FROM stage", COPY, UNORDERED),
+        ("SELECT id FROM stage ORDER BY name, id", READ, PASSED),
+        ("SELECT id FROM sorted", COPY, PASSED),
+    ],
+)
+def test_pages_need_a_total_order(verify, select, step, expected):
+    assert finding(verify("--faults reordered-result", PIPELINE + PAGES.format(select, step), SCHEMA)) == expected
+
+
+@pytest.mark.parametrize(("order", "expected"), [("", UNORDERED), ("ORDER BY id", PASSED)])
+def test_a_read_that_a_restart_repeats_can_have_another_order(verify, order, expected):
+    program = f"""{PIPELINE}
+ids = run("SELECT id FROM stage {order}").split()
+for start in (0, 3): once(values("events", ids[start : start + 3]), insert_deduplication_token=start)
+"""
+    assert finding(verify("--faults lost-request --position 2 --restart", program, SCHEMA)) == expected
+
+
+@pytest.mark.parametrize(
+    ("program", "mode", "faults", "expected"),
+    [
+        ("put('events', *read())", "break", "short-result", BROKEN),
+        ("run(COPY, **LIMITS)", "break", "empty-result", BROKEN),
+        ("while len(ids := read()) < 6: pass\nput('events', *ids)", "break", "short-result,empty-result", PASSED),
+        ("put('events', *read())", "throw", "timeout-exceeded", PASSED),
+        ("put('events', *read())", "throw", "short-result", ("inconclusive", "not-fired")),
+    ],
+)
+def test_a_timeout_can_end_a_query_without_an_error(verify, program, mode, faults, expected):
+    prelude = f"{PIPELINE}LIMITS = dict(max_execution_time=60, timeout_overflow_mode={mode!r})\n"
+    prelude += "def read(): return run('SELECT id FROM stage ORDER BY id', **LIMITS).split()\n"
+    assert finding(verify(f"--faults {faults}", prelude + program, SCHEMA)) == expected
