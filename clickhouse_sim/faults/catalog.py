@@ -78,6 +78,7 @@ class Fault:
     needs_retry: bool = False
     is_default: bool = True
     rows: int = 0
+    pause_share: float = 0.0  # it fires after this share of the program's pause before its next statement
 
     @property
     def points(self) -> tuple[Point, ...]:
@@ -213,6 +214,11 @@ def _kill_program(name: str, point: Point, when: str, statements: Kind = Kind.NO
     )
 
 
+def _stop_program(name: str, when: str, pause_share: float = 0.0) -> Fault:
+    description = f"The program gets SIGTERM {when}, and is restarted"
+    return Fault(name, _AFTER, Effect.STOP_PROGRAM, description, Kind.ANY, is_default=False, pause_share=pause_share)
+
+
 _BEFORE, _MIDWAY, _AFTER = Point.INSERT_RECEIVED, Point.BETWEEN_PARTITIONS, Point.BEFORE_RESPONSE
 _DEADLOCK_AVOIDED = errors.error_class(473, "DEADLOCK_AVOIDED")
 _IN_KEEPER = Kind.SYSTEM | Kind.DDL | Kind.CHANGE
@@ -323,7 +329,7 @@ FAULTS = {
             "reordered-result",
             None,
             Effect.REORDER_RESULT,
-            "Rows that tie in ORDER BY change their order before a query with LIMIT",
+            "Rows that tie in ORDER BY change their order before a query with LIMIT or row_number",
             Kind.READ | Kind.WRITE,
         ),
         _fail("too-many-queries", _BEFORE, errors.TooManySimultaneousQueries, Kind.ANY),
@@ -434,14 +440,9 @@ FAULTS = {
             Kind.WRITE,
             is_default=False,
         ),
-        Fault(
-            "stop-program",
-            _AFTER,
-            Effect.STOP_PROGRAM,
-            "The program gets SIGTERM during a statement that succeeds, and is restarted",
-            Kind.ANY,
-            is_default=False,
-        ),
+        _stop_program("stop-program", "during a statement that succeeds"),
+        _stop_program("stop-program-early-in-pause", "early in its pause between two statements", 0.25),
+        _stop_program("stop-program-late-in-pause", "late in its pause between two statements", 0.7),
         Fault(
             "stop-program-in-outage",
             _BEFORE,

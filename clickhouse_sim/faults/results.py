@@ -8,12 +8,15 @@ from dataclasses import replace
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.insert import InsertSelect
+from clickhouse_sim.sql.query.distributed import TIE_BREAK
+from clickhouse_sim.sql.query.server_functions import own_nodes
 from clickhouse_sim.sql.query_settings import amount
 from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.statements import Parsed
 from replica.sql_engine.syntax import Node, children, name_parts, parse, parse_expressions, settings_of, to_sql, walk
 
 _LIMITS = ("limit_length", "limit_offset", "limit_by")
+_NUMBERING = ("row_number", "ntile")
 
 
 def queries(statement: Parsed) -> Iterator[tuple[str, Context]]:
@@ -27,10 +30,10 @@ def queries(statement: Parsed) -> Iterator[tuple[str, Context]]:
 
 
 def has_limit(statement: Parsed) -> bool:
-    """Return True if the order of rows decides which of them the statement selects."""
-    texts = [sql for sql, _ in queries(statement) if " LIMIT " in sql or " OFFSET " in sql]
+    """Return True if the order of rows decides which of them the statement selects, or how it numbers them."""
+    texts = [sql for sql, _ in queries(statement) if any(word in sql for word in (" LIMIT ", " OFFSET ", " OVER "))]
     is_set = any(context.is_on("limit") or context.is_on("offset") for _, context in queries(statement))
-    return is_set or any(select.keys() & _LIMITS for sql in texts for select in _selects(parse(sql)))
+    return is_set or any(_order_dependent(select) for sql in texts for select in _selects(parse(sql)))
 
 
 def may_break(statement: Parsed) -> bool:
@@ -62,21 +65,40 @@ def with_ties_ordered(statement: Parsed, sorted_views: Collection[str], *, is_re
 
     In ClickHouse, their order depends on parts and threads. Rows from a sorted subquery or view keep their order.
     """
-    sorting = parse(f"SELECT 1 ORDER BY rowNumberInAllBlocks() {'DESC' if is_reversed else 'ASC'}")
+    sorting = parse(f"SELECT 1 ORDER BY rowNumberInAllBlocks() AS {TIE_BREAK} {'DESC' if is_reversed else 'ASC'}")
     tie_break = children(sorting, "list_of_selects")[0]["order_by"]
 
     def order(tree: Node) -> None:
-        outermost = list(_outermost(tree))
-        limited = [select for select in _selects(tree) if select.keys() & _LIMITS]
-        for select in [select for select in limited or outermost if _has_open_order(select, tree, sorted_views)]:
-            select["order_by"] = {**tie_break, "children": [*children(select, "order_by"), *tie_break["children"]]}
+        places = [(select, sort) for select in _selects(tree) for sort in _order_dependent(select)]
+        places = places or [(select, select) for select in _outermost(tree)]
+        for sort in [sort for select, sort in places if _has_open_order(sort, select, tree, sorted_views)]:
+            sort["order_by"] = {**tie_break, "children": [*children(sort, "order_by"), *tie_break["children"]]}
 
     return _rewritten(statement, order)
 
 
-def _has_open_order(select: Node, tree: Node, sorted_views: Collection[str]) -> bool:
-    keys = children(select, "order_by")
-    if select.get("order_by_all") or select.get("limit_with_ties") or any(key.get("with_fill") for key in keys):
+def _order_dependent(select: Node) -> list[Node]:
+    """Return the SELECT if it has a limit, and the windows in which it numbers rows.
+
+    Each such call gets its own copy of a named window, because functions such as rank must still see the ties.
+    """
+    found = [select] if select.keys() & _LIMITS else []
+    for call in own_nodes(select):
+        if call.get("is_window_function") and call["name"].lower() in _NUMBERING:
+            window = call.get("window_definition") or {"parent_window_name": call.pop("window_name")}
+            named = {element["name"]: element["definition"] for element in children(select, "window")}
+            while parent := named.pop(window.get("parent_window_name"), None):
+                del window["parent_window_name"]
+                window = parent | window
+            call["window_definition"] = window
+            found.append(window)
+    return found
+
+
+def _has_open_order(sort: Node, select: Node, tree: Node, sorted_views: Collection[str]) -> bool:
+    """`sort` is the SELECT or one of its windows."""
+    keys = children(sort, "order_by")
+    if sort.get("order_by_all") or sort.get("limit_with_ties") or any(key.get("with_fill") for key in keys):
         return False
     sources = list(walk(select.get("tables", {})))
     tables = {name_parts(node)[-1] for node in sources if node["type"] in ("TableIdentifier", "Function")}

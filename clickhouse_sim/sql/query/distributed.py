@@ -22,6 +22,7 @@ from replica.protocol.quoting import backquote, string_literal
 from replica.sql_engine.syntax import Node, children, string_node, to_sql
 
 SHARD_NUM = "_shard_num"
+TIE_BREAK = "_chsim_tie_break"  # the alias of a row number that only orders ties, so that any numbering is right
 
 _OF_INDEX = re.compile(r"indexHint|has(Any|All)?Tokens?\w*|hasPhrase")
 _OF_STREAM = re.compile(r"rowNumberIn\w+|block(Number|Size)|running\w+|neighbor")
@@ -109,7 +110,8 @@ class DistributedSelect:
                     "on each server"
                 )
         for call in own_calls(select, lambda node: len(self.gatherer.chosen) > 1 and _is_call(node, _OF_STREAM)):
-            raise NotImplementedInModel(f"{call['name']} is not supported for several shards: {USE_A_SUBQUERY}")
+            if call.get("alias") != TIE_BREAK:
+                raise NotImplementedInModel(f"{call['name']} is not supported for several shards: {USE_A_SUBQUERY}")
         behind = distributed_table(target, first)
         if behind and len(behind.shards) > 1 and needs_shards(select, but_read_clauses=True):
             raise NotImplementedInModel(

@@ -80,15 +80,15 @@ def interrupted_program(seen: Observation, found: Cause) -> Cause | None:
         if change := hit.injection.change:
             return Cause(
                 "torn-checkpoint",
-                f"After {hit.place}, the program was killed when it had changed its file {change.name!r}, but not "
-                "yet the next one. It restarted from that state.",
-                "Keep the whole checkpoint in one file, and replace that by renaming. A batch that is sent again "
-                "after a restart must have the same rows and token.",
+                f"After {hit.place}, the program was killed between a change of its file {change.name!r} and its "
+                "next change. It restarted from that state.",
+                "Save the whole checkpoint in one step: rename one file, or commit one transaction. A batch that is "
+                "sent again after a restart must have the same rows and token.",
             )
         if is_skipped and hit.injection.fault.effect is Effect.STOP_PROGRAM and seen.exit.has_used_state:
             return Cause(
                 "early-checkpoint",
-                f"The program got SIGTERM during {hit.place}. Its restart skipped rows that were not stored.",
+                f"The program got SIGTERM at {hit.place}. Its restart skipped rows that were not stored.",
                 "Record progress only for acknowledged statements, also in a signal handler or a finally block.",
             )
     return None

@@ -20,7 +20,7 @@ _ENTRY = re.compile(r"([^@]+)(?:@(insert(?=:)|statement(?=:)|recovery$)(?::([1-9
 
 @dataclass(frozen=True, slots=True)
 class FileChange:
-    """The program wrote, replaced or removed a file. It is the `occurrence`-th change of its `kind` since a write."""
+    """The program wrote to, replaced or removed a file. It is the `occurrence`-th of its `kind` since a write."""
 
     name: str
     kind: int
@@ -44,6 +44,7 @@ class Injection:
     kind: Kind = Kind.INSERT
     skip: int = 0  # how often the insert passes the fault's point first, or the number of changes before `change`
     change: FileChange | None = None  # the one after which the program is killed
+    seconds: float = 0.0  # from the response to SIGTERM
     is_by_chance: bool = False
     is_recovery: bool = False  # it fires after another fault, at the first statement that only this run has
 

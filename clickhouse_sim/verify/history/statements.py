@@ -62,7 +62,7 @@ class Statement:
     is_http: bool = False
     sends_status_early: bool = False  # it asked for progress in HTTP headers
     has_result: bool = False
-    has_limit: bool = False
+    has_limit: bool = False  # or it numbers its rows
     may_break: bool = False  # a timeout ends its query without an error
     is_reordered: bool = False  # its rows came in reverse, as far as its ORDER BY allows
     is_streamed: bool = False  # HTTP status 200 was sent before its last row
@@ -211,6 +211,14 @@ class History:
 
     def is_concurrent(self) -> bool:
         return any(one.ended is None or one.ended > other.started for one, other in pairwise(self.statements))
+
+    def pauses(self) -> dict[tuple[str, int], float]:
+        """Return the seconds from the end of each statement to the next one, by shape and occurrence."""
+        return {
+            (statement.shape, occurrence): following.started - statement.ended
+            for (statement, occurrence), (following, _) in pairwise(self.occurrences())
+            if statement.ended is not None
+        }
 
     def may_be_stale(self) -> bool:
         """Return True if lag may have changed what a statement did, so that a run without lag can end differently."""

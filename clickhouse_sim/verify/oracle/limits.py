@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 
 from clickhouse_sim.verify.history.observation import Observation
@@ -14,6 +15,7 @@ from clickhouse_sim.verify.report import Cause
 from replica.protocol.plurals import counted
 
 _NAMED = 3
+_ORDER_DEPENDENT = re.compile(r"\b(any|argM|groupArray|(first|last|nth)_value|lag|lead|rowNumber|running)\w* \(")
 
 
 def gaps(clean: Observation, again: Tables, options: Options, clock: Clock) -> list[Cause]:
@@ -54,6 +56,13 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
         yield "the program is started again after an error, but never killed (--restart kills it)"
     else:
         yield "no kill leaves a file half-written, or comes between file changes before the first write"
+        yield "SIGTERM comes during a statement, or in a pause of 10 ms or more between two (pace the input)"
+    if any(
+        _ORDER_DEPENDENT.search(statement.without_literals)
+        for statement in clean.history.statements
+        if statement.reads
+    ):
+        yield "the order of rows does not matter to functions such as any, argMax and groupArray"
     if not is_sequential(clean):
         yield "concurrent statements and flushes interleave as they did in these runs"
     needed = {tables.shown(name) for statement in clean.history.statements for name in statement.reads}

@@ -42,6 +42,7 @@ _AT_EVERY_BOUNDARY = (
     "timeout-exceeded-midway",
 )
 _SHARD_DRAWS = 10  # a random choice of two shards stays the same so often once in 1,024 verifications
+_SHORTEST_PAUSE_SECONDS = 0.01  # a timer cannot aim at a shorter one
 _MOST_FAULTS = 4
 _DRAWS = 4  # for each random schedule, since some are equal
 _SHARE_WITH_LAG = _SHARE_AT_A_RETRY = _SHARE_IN_RECOVERY = 0.4
@@ -61,6 +62,7 @@ class Plan:
         self._usual_shapes = {statement.shape for statement in again.history.statements}
         self._has_new_keys = clean.sharding_keys != again.sharding_keys
         self._has_stable_files = _file_changes(clean) == _file_changes(again) and not self._clean.is_concurrent()
+        self._pauses = (clean.history.pauses(), again.history.pauses())
         self._has_shards = len(clean.topology.shards) > 1
         self._check("--position", options.positions, "--statement", options.statements)
         kills = clean.exit.has_used_state if options.restart is None else options.restart
@@ -134,6 +136,8 @@ class Plan:
             )
             if _applies(fault, statement) and (statement.number in self._options.statements or not is_redundant):
                 cells.append(self._at_statement(fault, statement))
+        if fault.pause_share:
+            return [cell for cell in map(self._in_pause, cells) if cell.seconds]
         return cells
 
     def _selection(self, fault: Fault) -> list[Injection]:
@@ -172,7 +176,7 @@ class Plan:
                     entry = self._at_statement(fault, statement)
                 else:
                     entry = self._at_insert(fault, (attempts or statement.attempts)[0])
-            schedule.append(entry)
+            schedule.append(self._in_pause(entry) if fault.pause_share and entry.statement else entry)
         return tuple(schedule)
 
     def _given_checkpoint(self, entry: Injection) -> Injection:
@@ -235,6 +239,12 @@ class Plan:
         return Injection(
             fault, 0, statement.number, statement.shape, occurrence, statement.kind, is_by_chance=is_poll
         )
+
+    def _in_pause(self, cell: Injection) -> Injection:
+        statement = self._clean.statements[cell.statement - 1]
+        place = (statement.shape, self._occurrences[statement])
+        pause = min((pauses[place] for pauses in self._pauses if place in pauses), default=0.0)
+        return replace(cell, seconds=pause * cell.fault.pause_share if pause >= _SHORTEST_PAUSE_SECONDS else 0.0)
 
     def _in_checkpoint(self, fault: Fault, write: Statement) -> Iterator[Injection]:
         for skip, change in enumerate(() if write.error else write.file_changes):

@@ -10,7 +10,8 @@ import fcntl
 import os
 import re
 import signal
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -19,7 +20,8 @@ from inotify_simple import INotify, flags
 
 from clickhouse_sim.verify.history.schedule import FileChange
 
-_CHANGES = flags.CLOSE_WRITE | flags.MOVED_TO | flags.DELETE
+_MOST_ALIKE = 16  # changes of files whose names differ only in numbers; each takes a run
+_CHANGES = flags.MODIFY | flags.CLOSE_WRITE | flags.MOVED_TO | flags.DELETE
 _GENERATED = re.compile(r"[^\W_]*\d[^\W_]*")
 
 
@@ -31,6 +33,7 @@ class CheckpointWatch:
             raise OSError("inotify needs Linux")
         self._folder = folder
         self._inotify = INotify(nonblocking=True)
+        self._watches: set[int] = set()
         self._group = 0
         self.remaining = 0  # the changes until the kill
 
@@ -40,26 +43,37 @@ class CheckpointWatch:
     def changes(self) -> list[FileChange]:
         """Return the changes since the last call that another one followed. A kill after the last adds nothing.
 
-        A file that is written and then renamed is one change. Of names that differ only in numbers, the first counts.
+        A file that is opened, written and then renamed is one change. In a file that stays open, each write is one.
         """
-        events = self._inotify.read(timeout=0)
-        self._watch(_CHANGES | flags.MOVED_FROM)
-        counts = dict.fromkeys((flags.CLOSE_WRITE, flags.MOVED_TO, flags.DELETE), 0)
+        events = [event for event in self._inotify.read(timeout=0) if event.name]
+        # Equal events in a row are merged. A watch on each file puts one without a name between them.
+        self._watch(_CHANGES | flags.MOVED_FROM | flags.OPEN, lambda name: True)
+        opened = {event.name for event in events if event.mask & flags.OPEN}
+        counts: Counter[tuple[int, str]] = Counter()
         changes: list[FileChange] = []
         for event in events:
             if kind := event.mask & _CHANGES:
-                counts[kind] += 1
-                changes.append(FileChange(event.name, kind, counts[kind]))
-            elif changes and (changes[-1].name, changes[-1].kind) == (event.name, flags.CLOSE_WRITE):
+                counts[key := (kind, _shape(event.name) if kind == flags.MODIFY else "")] += 1
+                if kind != flags.MODIFY or event.name not in opened:
+                    changes.append(FileChange(event.name, kind, counts[key]))
+            elif event.mask & flags.MOVED_FROM and changes and changes[-1].name == event.name:
                 changes.pop()
-        firsts: dict[tuple[str, int], FileChange] = {}
+        alike: Counter[str] = Counter()
+        firsts = []
         for change in changes[:-1]:
-            firsts.setdefault((_GENERATED.sub("", change.name), change.kind), change)
-        return list(firsts.values())
+            alike[shape := _shape(change.name)] += 1
+            if alike[shape] <= _MOST_ALIKE:
+                firsts.append(change)
+        return firsts
 
     def arm(self, change: FileChange, group: int) -> None:
         """Kill a process group at that change from now. Earlier ones of its kind stop the group until `step`."""
-        self._watch(change.kind)
+        for watch in self._watches:
+            with suppress(OSError):  # its file has been removed
+                self._inotify.rm_watch(watch)
+        self._watches.clear()
+        watched = _shape(change.name) if change.kind == flags.MODIFY else ""
+        self._watch(change.kind, lambda name: _shape(name) == watched)
         self._inotify.read(timeout=0)
         self._group = group
         fcntl.fcntl(self._inotify, fcntl.F_SETOWN, -group)
@@ -84,10 +98,16 @@ class CheckpointWatch:
         fcntl.fcntl(self._inotify, fcntl.F_SETSIG, signal.SIGKILL if changes == 1 else signal.SIGSTOP)
         fcntl.fcntl(self._inotify, fcntl.F_SETFL, os.O_NONBLOCK | (os.O_ASYNC if changes else 0))
 
-    def _watch(self, mask: int) -> None:
-        for folder, _, _ in os.walk(self._folder):
-            with suppress(FileNotFoundError, PermissionError):
-                self._inotify.add_watch(folder, mask)
+    def _watch(self, mask: int, is_wanted: Callable[[str], bool]) -> None:
+        """An empty name stands for a folder, whose watch reports all its files."""
+        for folder, _, files in os.walk(self._folder):
+            for name in filter(is_wanted, ("", *files)):
+                with suppress(FileNotFoundError, PermissionError):
+                    self._watches.add(self._inotify.add_watch(os.path.join(folder, name), mask | flags.DONT_FOLLOW))
+
+
+def _shape(name: str) -> str:
+    return _GENERATED.sub("*", name)
 
 
 def _is_stopped(process: psutil.Process) -> bool:

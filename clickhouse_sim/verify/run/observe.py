@@ -82,7 +82,7 @@ class _Supervisor:
         elif injection.fault.effect is Effect.KILL_PROGRAM:
             self._program.kill_and_restart()
         elif injection.fault.effect is Effect.STOP_PROGRAM:
-            self._program.stop_and_restart()
+            self._program.stop_and_restart(injection.seconds)
 
     def _should_restart(self) -> bool:
         """A start is futile if it fails without meeting a fault. Before the last one, replicas catch up."""

@@ -127,12 +127,22 @@ class Program:
                 self._was_killed = True
                 self._current.kill()
 
-    def stop_and_restart(self) -> None:
-        """As `kill_and_restart`, with SIGTERM. A program that is still running at the timeout is killed."""
-        with self._killing:
-            if self._current is not None:
-                self._current.is_interrupted = True
-                self._current.terminate()
+    def stop_and_restart(self, seconds: float) -> None:
+        """As `kill_and_restart`, with SIGTERM after `seconds`. A program that runs until the timeout is killed."""
+        start = self._current
+
+        def interrupt() -> None:
+            with self._killing:
+                if start is not None and start is self._current:
+                    start.is_interrupted = True
+                    start.terminate()
+
+        if not seconds:
+            interrupt()
+            return
+        timer = threading.Timer(seconds, interrupt)
+        timer.daemon = True
+        timer.start()
 
     def file_changes(self) -> list[FileChange]:
         """See `CheckpointWatch.changes`. This and `kill_after` need `watches_files`."""

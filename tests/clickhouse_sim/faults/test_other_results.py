@@ -28,6 +28,12 @@ def first_column(statement):
         ("SELECT id FROM t ORDER BY day LIMIT 1 BY day", [2, 4]),
         ("SELECT DISTINCT day FROM t", [2, 1]),
         ("SELECT sum(id) FROM (SELECT id FROM t LIMIT 1)", [4]),
+        ("SELECT row_number() OVER (ORDER BY day) FROM t ORDER BY id", [2, 1, 4, 3]),
+        ("SELECT id FROM t QUALIFY ROW_NUMBER() OVER (PARTITION BY day) = 1 ORDER BY id LIMIT 9", [2, 4]),
+        (
+            "SELECT 10 * rank() OVER w + row_number() OVER w FROM t WINDOW w AS (ORDER BY day) ORDER BY id",
+            [12, 11, 34, 33],
+        ),
         ("SELECT count() FROM t", [4]),
         ("SELECT sum(id) FROM t GROUP BY ALL", [10]),
         ("SELECT sum(id) FROM t GROUP BY day ORDER BY 1", [3, 7]),

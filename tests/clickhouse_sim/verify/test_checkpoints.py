@@ -56,6 +56,39 @@ def test_a_shutdown_must_not_save_the_position_of_the_reader(verify):
     assert finding(verify("--faults stop-program", STATE + program, STAGING)) == ("lost", "early-checkpoint")
 
 
+def test_a_shutdown_between_statements_must_flush_the_buffer(verify):
+    program = """
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+if not load("offset"):
+    put("events", 1)
+    if signal.sigpending(): sys.exit()
+    if not signal.sigtimedwait([signal.SIGTERM], 2): put("events", 2)
+    save("offset", 2)
+"""
+    (run,) = failures(
+        verify("--faults stop-program,stop-program-late-in-pause --position 1", STATE + program, STAGING)
+    )
+    assert (run["fault"], run["verdict"], run["cause"]["kind"]) == (
+        "stop-program-late-in-pause",
+        "lost",
+        "early-checkpoint",
+    )
+
+
+@pytest.mark.parametrize(("between", "expected"), [("db.commit()", TORN), ("pass", PASSED)])
+def test_the_program_is_killed_between_two_commits_to_an_open_file(verify, between, expected):
+    program = f"""
+import sqlite3
+db = sqlite3.connect("state.db")
+db.executescript("PRAGMA journal_mode = WAL; CREATE TABLE IF NOT EXISTS t AS SELECT 0 AS n, 0 AS batch")
+while (row := db.execute("SELECT * FROM t").fetchall()[0])[0] < 2:
+    put("events", row[0], insert_deduplication_token=row[1])
+    db.execute("UPDATE t SET n = n + 1"); {between}
+    db.execute("UPDATE t SET batch = batch + 1"); db.commit()
+"""
+    assert finding(verify(f"{IN_CHECKPOINT} --position 1", STATE + program, STAGING)) == expected
+
+
 def test_a_job_that_finishes_despite_the_signal_is_not_started_again(verify):
     program = "signal.signal(signal.SIGTERM, signal.SIG_IGN); put('events', 1, deduplicate_insert='disable')"
     assert finding(verify("--faults stop-program", STATE + program, STAGING)) == PASSED

@@ -55,3 +55,20 @@ def test_a_timeout_can_end_a_query_without_an_error(verify, program, mode, fault
     prelude = f"{PIPELINE}LIMITS = dict(max_execution_time=60, timeout_overflow_mode={mode!r})\n"
     prelude += "def read(): return run('SELECT id FROM stage ORDER BY id', **LIMITS).split()\n"
     assert finding(verify(f"--faults {faults}", prelude + program, SCHEMA)) == expected
+
+
+@pytest.mark.parametrize(("order", "expected"), [("name", UNORDERED), ("id", PASSED)])
+def test_the_ties_of_several_shards_are_reversed(verify, order, expected):
+    schema = STAGING + "CREATE TABLE wide AS stage ENGINE = Distributed(default, default, stage, id);"
+    schema += "INSERT INTO wide SELECT number, 'equal' FROM numbers(6)"
+    program = PIPELINE + PAGES.format(f"SELECT id FROM wide ORDER BY {order}", READ)
+    assert finding(verify("--faults reordered-result --shards 2 --replicas 1", program, schema)) == expected
+
+
+def test_a_short_result_without_an_order_need_not_have_the_first_rows(verify):
+    program = f"""{PIPELINE}
+last, limits = -1, dict(max_execution_time=60, timeout_overflow_mode="break")
+while ids := run(f"SELECT id FROM stage WHERE id > {{last}}", **limits).split():
+    put("events", *ids); last = max(ids)
+"""
+    assert finding(verify("--faults short-result --statement 1", program, SCHEMA)) == BROKEN

@@ -24,8 +24,8 @@ class Results:
         """Return what to execute in place of the statement. This runs in the client's thread."""
         hits = self._history.hits
         if statement.fault and (fault := FAULTS[statement.fault]).effect is Effect.CUT_RESULT:
-            return cut_short(parsed, fault.rows)
-        if self._is_reordering and statement.has_limit:
+            parsed, is_reversed = cut_short(parsed, fault.rows), True  # any row may be the first to be read
+        elif self._is_reordering and statement.has_limit:
             is_reversed = sum(hit.injection.fault.effect is Effect.REORDER_RESULT for hit in hits) % 2 == 1
         elif self._reorders_repeats and self._is_repeated(statement, parsed) and hits:
             is_reversed = True
