@@ -17,7 +17,8 @@ class Tried:
     """One run of some cells, of which `fired` were reached.
 
     If it is right, it shows that for the cells of `shown`, and `equivalent` ones need no run. At those of `gave_up`,
-    only a restart that the user has not declared made it right. `entry` describes the run as that of some cells.
+    only a restart that the user has not declared made it right. At `doubtful` ones, that is so after several faults
+    in one start, which may have used up a budget of retries. `entry` describes the run as that of some cells.
     """
 
     cells: Schedule
@@ -28,6 +29,7 @@ class Tried:
     shown: Schedule = ()
     equivalent: Schedule = ()
     gave_up: Schedule = ()
+    doubtful: Schedule = ()
     is_finished: bool = True
 
 
@@ -78,6 +80,8 @@ def _decisions(
             yield Decision(tuple(cell for cell in tried.shown if cell not in tried.gave_up), right)
         elif tried.shown:
             yield Decision(tried.shown, right, run=tried.entry(tried.shown, right, ""))
+        elif tried.doubtful:
+            yield from _decisions(run_cells(tried.doubtful[:1]), run_cells, known_gaps)
         return
     if len(tried.fired) > 1 and not (tried.is_finished and tried.gap in known_gaps):
         for part in _parts(tried.fired, is_whole):

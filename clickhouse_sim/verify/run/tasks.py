@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
-from itertools import combinations
+from itertools import combinations, pairwise
 
 from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.verify.coverage import NO_RESTART, Verdict
@@ -102,18 +102,27 @@ class Worker:
         if judgement.gap == NOT_FIRED.gap and all(cell.is_by_chance for cell in cells) and not self._is_exact:
             return Tried(cells, (), Verdict.EXACTLY_ONCE, "", entry, equivalent=cells)
         if judgement.passed:
-            exits = [fired[len(lag) + hits - 1] for hits in seen.history.exits if self._options.restart is None]
-            gave_up = tuple(cell for cell in dict.fromkeys(exits) if self._must_finish(cell, judgement))
+            gave_up, doubtful = self._exits(seen, judgement, fired)
             applied = [cell for cell in hit if cell not in seen.history.missed]
-            kept = {*unmasked(hit, seen.history.repeated), *applied[-1:]}
+            kept = {*unmasked(hit, seen.history.repeated), *applied[-1:]}.difference(doubtful)
             shown = (*lag, *filter(kept.__contains__, applied))
             outwaited = tuple(cell for cell in seen.history.outwaited if cell not in hit)
-            return Tried(cells, fired, judgement.verdict, "", entry, shown, outwaited, gave_up)
+            return Tried(cells, fired, judgement.verdict, "", entry, shown, outwaited, gave_up, doubtful)
         gap, is_finished = judgement.gap, judgement.gap not in _UNFINISHED
         is_left_unfinished = self._options.restart is False and not is_finished
         if is_left_unfinished and not self._must_finish((fired or cells)[-1], judgement):
             gap = NO_RESTART
         return Tried(cells, fired, judgement.verdict, gap, entry, is_finished=is_finished)
+
+    def _exits(self, seen: Observation, judgement: Judgement, fired: Schedule) -> tuple[Schedule, Schedule]:
+        """Return the cells at which the program gave up after one fault, and those at which it did after several."""
+        is_doubtful: dict[Injection, bool] = {}
+        for earlier, hits in pairwise([0, *seen.history.exits]) if self._options.restart is None else ():
+            cell = seen.hits[hits - 1].injection if hits else fired[0]
+            if self._must_finish(cell, judgement):
+                is_doubtful.setdefault(cell, hits - earlier > 1 and not self._task.is_combination)
+        doubtful = tuple(filter(is_doubtful.get, is_doubtful))
+        return tuple(cell for cell in is_doubtful if cell not in doubtful), doubtful
 
     def _must_finish(self, cell: Injection, judgement: Judgement) -> bool:
         """Return True if an exit at this cell is a gap unless the user has said that the program is restarted."""

@@ -109,6 +109,14 @@ def test_giving_up_at_an_insert_is_a_gap_that_says_what_a_restart_leaves(verify,
     assert all("A restart left the right rows" in run["cause"]["explanation"] for run in failures(result))
 
 
+@pytest.mark.parametrize(("step", "gaps"), [("once", []), ("(exiting if n == 3 else once)", [4])])
+def test_a_sweep_that_uses_up_the_retries_of_a_job_is_no_gap(verify, step, gaps):
+    program = "def exiting(text): ignoring(text, sys.exit)\n"
+    program += f"attempts(lambda: [{step}(values('events', [n])) for n in range(6)], limit=3)"
+    result = default(verify, program, options="--faults too-many-parts")
+    assert (result.exit_code, [run["position"] for run in failures(result)]) == (3 if gaps else 0, gaps)
+
+
 def test_no_restart_does_not_accept_an_exit_at_an_insert(verify):
     program = "put('events', 1); once(values('events', [2]))"
     result = default(verify, program, options="--faults lost-response --no-restart")
