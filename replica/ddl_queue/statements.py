@@ -15,12 +15,14 @@ class Prepared:
 
     `replicated_table` is the database and table whose log passes the statement on, so that one replica of each shard
     runs it (DDLWorker.cpp, `taskShouldBeExecutedOnLeader`). `altered_table` is one that each host changes itself.
+    With `prefers_initiator`, the other replicas leave the statement to its initiator for a moment.
     """
 
     cluster: str
     run: Callable[[], Awaitable[None]]
     replicated_table: tuple[str, str] | None = None
     altered_table: tuple[str, str] | None = None
+    prefers_initiator: bool = True
 
 
 class Statements(Protocol):

@@ -161,7 +161,7 @@ class Worker:
         delay = _INITIATOR_FIRST_SECONDS - age if entry.initiator in set(hosts) - {self._host.id} else 0
         table = partial(self._host.replicated_table, *prepared.replicated_table)
         execution = ShardExecution(session, task.shard(hosts), self._host.id, table, partial(_executed, prepared))
-        return await execution.run(delay)
+        return await execution.run(delay if prepared.prefers_initiator else 0)
 
     async def _wait_until_writable(self, database: str, name: str) -> None:
         """After a crash, a replica is read-only until its old session expires. A failure would be final."""

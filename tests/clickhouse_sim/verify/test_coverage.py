@@ -158,7 +158,8 @@ def test_a_row_that_is_stored_twice_in_every_run_gets_a_warning(verify):
     assert (verdict.startswith("PASSED"), "exactly once" in result.stdout) == (True, False)
 
 
-def test_a_lagging_replica_may_execute_an_alter_on_cluster(verify):
+def test_a_lagging_replica_may_execute_an_alter_on_cluster(verify, monkeypatch):
+    monkeypatch.setattr("replica.ddl_queue.worker._INITIATOR_FIRST_SECONDS", 3600)  # a client would time out
     program = "put('stage', 1, insert_quorum=2); put('stage', 2); run('SYSTEM SYNC REPLICA {} stage')\n"
     program += "run('ALTER TABLE events ON CLUSTER default REPLACE PARTITION tuple() FROM stage')"
     assert finding(default(verify, program.format(""), options="--faults lag")) == ("lost", "stale-read")

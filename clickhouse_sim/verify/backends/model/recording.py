@@ -339,7 +339,7 @@ class _ObservedDdlQueue(DdlQueue):
         prepared = await dispatched.prepare(task, entry, _StatementServers(dispatched.servers, statement))
         if statement.ended is not None and any(isinstance(each, SyncReplica) for each in statement.commands):
             return replace(prepared, run=lambda: asyncio.sleep(0))  # it changes nothing, and no client waits for it
-        return prepared
+        return replace(prepared, prefers_initiator=False)  # the trial has chosen the order
 
     async def enqueue(self, command: EnqueueDdl) -> dict[str, Any]:
         if not (statement := _statement()):
