@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 
 from clickhouse_sim.sql.context import Context
@@ -16,7 +16,7 @@ from clickhouse_sim.sql.statements import Parsed
 from replica.sql_engine.syntax import Node, children, name_parts, parse, parse_expressions, settings_of, to_sql, walk
 
 _LIMITS = ("limit_length", "limit_offset", "limit_by")
-_NUMBERING = ("row_number", "ntile")
+_BY_POSITION = ("row_number", "ntile", "lag", "lead")
 
 
 def queries(statement: Parsed) -> Iterator[tuple[str, Context]]:
@@ -60,10 +60,10 @@ def cut_short(statement: Parsed, rows: int) -> Parsed:
     return _rewritten(statement, cut)
 
 
-def with_ties_ordered(statement: Parsed, sorted_views: Collection[str], *, is_reversed: bool) -> Parsed:
+def with_ties_ordered(statement: Parsed, views: Mapping[str, str], *, is_reversed: bool) -> Parsed:
     """Put rows that tie in ORDER BY, or all without one, into the order in which they are read, or its reverse.
 
-    In ClickHouse, their order depends on parts and threads. Rows from a sorted subquery or view keep their order.
+    In ClickHouse, their order depends on parts and threads. `views` has the SELECT of each view by its name.
     """
     sorting = parse(f"SELECT 1 ORDER BY rowNumberInAllBlocks() AS {TIE_BREAK} {'DESC' if is_reversed else 'ASC'}")
     tie_break = children(sorting, "list_of_selects")[0]["order_by"]
@@ -71,44 +71,61 @@ def with_ties_ordered(statement: Parsed, sorted_views: Collection[str], *, is_re
     def order(tree: Node) -> None:
         places = [(select, sort) for select in _selects(tree) for sort in _order_dependent(select)]
         places = places or [(select, select) for select in _outermost(tree)]
-        for sort in [sort for select, sort in places if _has_open_order(sort, select, tree, sorted_views)]:
+        for sort in filter(None, [_open_sort(sort, select, tree, views) for select, sort in places]):
             sort["order_by"] = {**tie_break, "children": [*children(sort, "order_by"), *tie_break["children"]]}
 
     return _rewritten(statement, order)
 
 
 def _order_dependent(select: Node) -> list[Node]:
-    """Return the SELECT if it has a limit, and the windows in which it numbers rows.
+    """Return the SELECT if it has a limit, and the windows in which the position of a row matters.
 
-    Each such call gets its own copy of a named window, because functions such as rank must still see the ties.
+    Each call gets its own copy of a named window, because functions such as rank must still see the ties.
     """
     found = [select] if select.keys() & _LIMITS else []
     for call in own_nodes(select):
-        if call.get("is_window_function") and call["name"].lower() in _NUMBERING:
+        if call.get("is_window_function") and "rank" not in call["name"].lower():
             window = call.get("window_definition") or {"parent_window_name": call.pop("window_name")}
             named = {element["name"]: element["definition"] for element in children(select, "window")}
             while parent := named.pop(window.get("parent_window_name"), None):
                 del window["parent_window_name"]
                 window = parent | window
             call["window_definition"] = window
-            found.append(window)
+            if call["name"].lower() in _BY_POSITION or window.get("frame_type") == "ROWS":
+                found.append(window)
     return found
 
 
-def _has_open_order(sort: Node, select: Node, tree: Node, sorted_views: Collection[str]) -> bool:
-    """`sort` is the SELECT or one of its windows."""
-    keys = children(sort, "order_by")
-    if sort.get("order_by_all") or sort.get("limit_with_ties") or any(key.get("with_fill") for key in keys):
-        return False
-    sources = list(walk(select.get("tables", {})))
-    tables = {name_parts(node)[-1] for node in sources if node["type"] in ("TableIdentifier", "Function")}
-    if not tables - {"numbers", "one"}:
-        return False
-    for common in reversed([node for node in walk(tree) if node["type"] == "WithElement"]):
-        if common["name"] in tables:
-            sources += walk(common)
-            tables.update(name_parts(node)[-1] for node in sources if node["type"] == "TableIdentifier")
-    return bool(keys) or (tables.isdisjoint(sorted_views) and not any("order_by" in node for node in sources))
+def _open_sort(sort: Node, select: Node, tree: Node, views: Mapping[str, str]) -> Node | None:
+    """Return the node whose ORDER BY leaves the order of `sort` open, if any. `sort` is the SELECT or its window.
+
+    Only a SELECT that neither groups nor joins keeps the order of its source.
+    """
+    if keys := children(sort, "order_by"):
+        is_fixed = sort.get("order_by_all") or sort.get("limit_with_ties") or any(k.get("with_fill") for k in keys)
+        return None if is_fixed else sort
+    tables = [element["table_expression"] for element in children(select, "tables") if "table_expression" in element]
+    if len(tables) > 1 or select.get("group_by") or select.get("group_by_all"):
+        return sort
+    if not tables:
+        return None
+    source = tables[0].get("subquery")
+    if source is None:
+        name = name_parts(tables[0].get("table_function") or tables[0]["database_and_table_name"])[-1]
+        if name == "numbers":
+            return None
+        commons = (node for node in walk(tree) if node["type"] == "WithElement" and node["name"] == name)
+        source = next((common for common in commons if select not in _selects(common)), None)
+        if source is None:
+            return None if name in views and "order_by" in (_only_select(parse(views[name])) or {}) else sort
+    inner = _only_select(source)
+    return _open_sort(inner, inner, tree, views) if inner else sort
+
+
+def _only_select(source: Node) -> Node | None:
+    """Return the SELECT of a subquery, unless it is a UNION."""
+    branches = list(_outermost(next(node for node in walk(source) if "list_of_selects" in node)))
+    return branches[0] if len(branches) == 1 else None
 
 
 def _selects(tree: Node) -> list[Node]:

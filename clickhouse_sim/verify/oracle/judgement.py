@@ -44,7 +44,7 @@ def inconclusive(kind: str, explanation: str, remedy: str, found: Sequence[Diffe
 
 NOT_FIRED = inconclusive(
     "not-fired",
-    "The fault did not fire, because the program's statements differed from those without faults.",
+    "The fault did not fire, because the program's statements or files differed from those without faults.",
     "Make the program send the same batches in the same order in every run.",
 )
 

@@ -15,7 +15,7 @@ from clickhouse_sim.verify.report import Cause
 from replica.protocol.plurals import counted
 
 _NAMED = 3
-_ORDER_DEPENDENT = re.compile(r"\b(any|argM|groupArray|(first|last|nth)_value|lag|lead|rowNumber|running)\w* \(")
+_ORDER_DEPENDENT = re.compile(r"\b(?:any|argM|groupArray|\w+_value|\w+InFrame|rowNumber|running|neighbor)\w*(?= \()")
 
 
 def gaps(clean: Observation, again: Tables, options: Options, clock: Clock) -> list[Cause]:
@@ -47,6 +47,8 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
     limit = f"{counted(options.outage_attempts, 'attempt')} or {options.outage_seconds:g} s"
     yield f"a statement fails once, or throughout an outage; no outage or lag is longer than {limit}"
     yield "a retry or restart comes soon: in the same minute, and before its ids expire (--faults late-retry)"
+    if "overtaken-request" not in options.faults:
+        yield "an abandoned request takes effect right after its retry at the latest (--faults overtaken-request)"
     if "lost-disk" not in options.faults:
         queued = ", even while rows wait in a send queue" if any(each.is_queued for each in clean.attempts) else ""
         yield f"no server loses its disk or power{queued}"
@@ -57,12 +59,9 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
     else:
         yield "no kill leaves a file half-written, or comes between file changes before the first write"
         yield "SIGTERM comes during a statement, or in a pause of 10 ms or more between two (pace the input)"
-    if any(
-        _ORDER_DEPENDENT.search(statement.without_literals)
-        for statement in clean.history.statements
-        if statement.reads
-    ):
-        yield "the order of rows does not matter to functions such as any, argMax and groupArray"
+    reads = " ".join({statement.shape for statement in clean.history.statements if statement.reads})
+    if functions := sorted(set(_ORDER_DEPENDENT.findall(reads))):
+        yield f"the order in which rows are read does not matter to {listed(functions)}"
     if not is_sequential(clean):
         yield "concurrent statements and flushes interleave as they did in these runs"
     needed = {tables.shown(name) for statement in clean.history.statements for name in statement.reads}

@@ -11,7 +11,7 @@ import os
 import re
 import signal
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -33,7 +33,8 @@ class CheckpointWatch:
             raise OSError("inotify needs Linux")
         self._folder = folder
         self._inotify = INotify(nonblocking=True)
-        self._watches: set[int] = set()
+        self._file_watches: list[int] = []
+        self._awaited = (0, "")
         self._group = 0
         self.remaining = 0  # the changes until the kill
 
@@ -46,14 +47,13 @@ class CheckpointWatch:
         A file that is opened, written and then renamed is one change. In a file that stays open, each write is one.
         """
         events = [event for event in self._inotify.read(timeout=0) if event.name]
-        # Equal events in a row are merged. A watch on each file puts one without a name between them.
-        self._watch(_CHANGES | flags.MOVED_FROM | flags.OPEN, lambda name: True)
+        self._watch(_CHANGES | flags.MOVED_FROM | flags.OPEN)
         opened = {event.name for event in events if event.mask & flags.OPEN}
         counts: Counter[tuple[int, str]] = Counter()
         changes: list[FileChange] = []
         for event in events:
             if kind := event.mask & _CHANGES:
-                counts[key := (kind, _shape(event.name) if kind == flags.MODIFY else "")] += 1
+                counts[key := _series(event.name, kind)] += 1
                 if kind != flags.MODIFY or event.name not in opened:
                     changes.append(FileChange(event.name, kind, counts[key]))
             elif event.mask & flags.MOVED_FROM and changes and changes[-1].name == event.name:
@@ -67,15 +67,10 @@ class CheckpointWatch:
         return firsts
 
     def arm(self, change: FileChange, group: int) -> None:
-        """Kill a process group at that change from now. Earlier ones of its kind stop the group until `step`."""
-        for watch in self._watches:
-            with suppress(OSError):  # its file has been removed
-                self._inotify.rm_watch(watch)
-        self._watches.clear()
-        watched = _shape(change.name) if change.kind == flags.MODIFY else ""
-        self._watch(change.kind, lambda name: _shape(name) == watched)
+        """Halt a process group at that change from now. Earlier ones of its kind stop the group until `step`."""
+        self._watch(change.kind)
         self._inotify.read(timeout=0)
-        self._group = group
+        self._group, self._awaited = group, _series(change.name, change.kind)
         fcntl.fcntl(self._inotify, fcntl.F_SETOWN, -group)
         self._expect(change.occurrence)
 
@@ -84,26 +79,42 @@ class CheckpointWatch:
 
     def step(self, processes: Sequence[psutil.Process]) -> bool:
         """Let a stopped program continue. Return True once it has made the change."""
-        if self.remaining > 1 and not any(map(_is_stopped, processes)):
-            return False
-        events = [event for event in self._inotify.read(timeout=0) if event.mask & _CHANGES or self.remaining == 1]
-        self._expect(max(0, self.remaining - len(events)))
-        if self.remaining:
-            with suppress(ProcessLookupError):
-                os.killpg(self._group, signal.SIGCONT)
+        if self._kills:
+            self._expect(0 if self._inotify.read(timeout=0) else 1)
+        elif any(map(_is_stopped, processes)):
+            events = [_series(event.name, event.mask & _CHANGES) for event in self._inotify.read(timeout=0)]
+            self._expect(max(0, self.remaining - events.count(self._awaited)))
+            if self.remaining:
+                with suppress(ProcessLookupError):
+                    os.killpg(self._group, signal.SIGCONT)
         return not self.remaining
+
+    @property
+    def _kills(self) -> bool:
+        """True if the next event is the change. Unlike SIGSTOP, SIGKILL halts all threads at once."""
+        return self.remaining == 1 and self._awaited[0] != flags.MODIFY
 
     def _expect(self, changes: int) -> None:
         self.remaining = changes
-        fcntl.fcntl(self._inotify, fcntl.F_SETSIG, signal.SIGKILL if changes == 1 else signal.SIGSTOP)
+        fcntl.fcntl(self._inotify, fcntl.F_SETSIG, signal.SIGKILL if self._kills else signal.SIGSTOP)
         fcntl.fcntl(self._inotify, fcntl.F_SETFL, os.O_NONBLOCK | (os.O_ASYNC if changes else 0))
 
-    def _watch(self, mask: int, is_wanted: Callable[[str], bool]) -> None:
-        """An empty name stands for a folder, whose watch reports all its files."""
+    def _watch(self, mask: int) -> None:
+        """Equal events in a row are merged. A watch on each file puts one without a name between its writes."""
+        while self._file_watches:
+            with suppress(OSError):  # the file has been removed
+                self._inotify.rm_watch(self._file_watches.pop())
         for folder, _, files in os.walk(self._folder):
-            for name in filter(is_wanted, ("", *files)):
-                with suppress(FileNotFoundError, PermissionError):
-                    self._watches.add(self._inotify.add_watch(os.path.join(folder, name), mask | flags.DONT_FOLLOW))
+            with suppress(FileNotFoundError, PermissionError):
+                self._inotify.add_watch(folder, mask)
+                for name in files if mask & flags.MODIFY else ():
+                    watch = self._inotify.add_watch(os.path.join(folder, name), flags.MODIFY | flags.DONT_FOLLOW)
+                    self._file_watches.append(watch)
+
+
+def _series(name: str, kind: int) -> tuple[int, str]:
+    """Changes are counted by their kind, and writes also by their file."""
+    return kind, _shape(name) if kind == flags.MODIFY else ""
 
 
 def _shape(name: str) -> str:

@@ -34,6 +34,12 @@ def first_column(statement):
             "SELECT 10 * rank() OVER w + row_number() OVER w FROM t WINDOW w AS (ORDER BY day) ORDER BY id",
             [12, 11, 34, 33],
         ),
+        ("SELECT sum(id) OVER (ORDER BY day ROWS UNBOUNDED PRECEDING) FROM t ORDER BY id", [3, 2, 10, 7]),
+        ("SELECT sum(id) OVER (ORDER BY day) FROM t ORDER BY id", [3, 3, 10, 10]),
+        ("SELECT id FROM (SELECT * FROM t ORDER BY day) LIMIT 3", [2, 1, 4]),
+        ("SELECT id FROM (SELECT id FROM t ORDER BY id UNION ALL SELECT 9 WHERE 0) LIMIT 2", [4, 3]),
+        ("SELECT toUInt8(id) AS n FROM (SELECT id FROM t ORDER BY id) GROUP BY n LIMIT 2", [4, 3]),
+        ("WITH t AS (SELECT id FROM default.t) SELECT id FROM t LIMIT 2", [4, 3]),
         ("SELECT count() FROM t", [4]),
         ("SELECT sum(id) FROM t GROUP BY ALL", [10]),
         ("SELECT sum(id) FROM t GROUP BY day ORDER BY 1", [3, 7]),
@@ -45,7 +51,7 @@ def first_column(statement):
     ],
 )
 def test_only_an_open_order_is_reversed(sql, expected):
-    assert first_column(with_ties_ordered(parsed(sql), (), is_reversed=True)) == expected
+    assert first_column(with_ties_ordered(parsed(sql), {}, is_reversed=True)) == expected
 
 
 @pytest.mark.parametrize(("rows", "expected"), [(0, []), (1, [2])])

@@ -1,5 +1,7 @@
 """Loaders that rely on more than ClickHouse guarantees about a successful result."""
 
+import json
+
 import pytest
 
 from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, STAGING, finding
@@ -63,6 +65,12 @@ def test_the_ties_of_several_shards_are_reversed(verify, order, expected):
     schema += "INSERT INTO wide SELECT number, 'equal' FROM numbers(6)"
     program = PIPELINE + PAGES.format(f"SELECT id FROM wide ORDER BY {order}", READ)
     assert finding(verify("--faults reordered-result --shards 2 --replicas 1", program, schema)) == expected
+
+
+def test_a_function_whose_order_no_fault_changes_is_a_stated_assumption(verify):
+    program = f"{PIPELINE}put('events', run('SELECT argMax(id, id) FROM stage'))"
+    assumed = json.loads(verify("--faults lag", program, SCHEMA).stdout)["assumed"]
+    assert "the order in which rows are read does not matter to argMax" in assumed
 
 
 def test_a_short_result_without_an_order_need_not_have_the_first_rows(verify):

@@ -31,10 +31,9 @@ class Results:
             is_reversed = True
         else:
             return parsed
-        plain_views = (view for view in list(views) if isinstance(view, CreatePlainView))
-        sorted_views = [view.table for view in plain_views if "ORDER BY" in view.select]
+        selects = {view.table: view.select for view in list(views) if isinstance(view, CreatePlainView)}
         statement.is_reordered = is_reversed
-        return with_ties_ordered(parsed, sorted_views, is_reversed=is_reversed)
+        return with_ties_ordered(parsed, selects, is_reversed=is_reversed)
 
     def _is_repeated(self, statement: Statement, parsed: Parsed) -> bool:
         """Return True if the program has already received rows of tables for this query."""
