@@ -11,8 +11,10 @@ from clickhouse_sim.sql.insert import InsertSelect
 from clickhouse_sim.sql.query.distributed import TIE_BREAK
 from clickhouse_sim.sql.query.server_functions import own_nodes
 from clickhouse_sim.sql.query_settings import amount
+from clickhouse_sim.sql.references import TableName, references
 from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.statements import Parsed
+from replica.sql_engine.guard import CLUSTER_FUNCTIONS
 from replica.sql_engine.syntax import Node, children, name_parts, parse, parse_expressions, settings_of, to_sql, walk
 
 _LIMITS = ("limit_length", "limit_offset", "limit_by")
@@ -60,7 +62,7 @@ def cut_short(statement: Parsed, rows: int) -> Parsed:
     return _rewritten(statement, cut)
 
 
-def with_ties_ordered(statement: Parsed, views: Mapping[str, str], *, is_reversed: bool) -> Parsed:
+def with_ties_ordered(statement: Parsed, views: Mapping[TableName, str], *, is_reversed: bool) -> Parsed:
     """Put rows that tie in ORDER BY, or all without one, into the order in which they are read, or its reverse.
 
     In ClickHouse, their order depends on parts and threads. `views` has the SELECT of each view by its name.
@@ -69,12 +71,26 @@ def with_ties_ordered(statement: Parsed, views: Mapping[str, str], *, is_reverse
     tie_break = children(sorting, "list_of_selects")[0]["order_by"]
 
     def order(tree: Node) -> None:
+        _expand_sorted_views(tree, views, statement.context.database)
         places = [(select, sort) for select in _selects(tree) for sort in _order_dependent(select)]
-        places = places or [(select, select) for select in _outermost(tree)]
-        for sort in filter(None, [_open_sort(sort, select, tree, views) for select, sort in places]):
+        if not places:
+            places = [(select := _as_one_select(tree), select)]
+        for sort in filter(None, [_open_sort(sort, select, tree) for select, sort in places]):
             sort["order_by"] = {**tie_break, "children": [*children(sort, "order_by"), *tie_break["children"]]}
 
     return _rewritten(statement, order)
+
+
+def _expand_sorted_views(tree: Node, views: Mapping[TableName, str], database: str) -> None:
+    """Replace each view that has an ORDER BY with its query, so that its ties can be reached."""
+    for reference in list(references(tree, database)):
+        table = reference.table_expression
+        if reference.name in views and table and table.keys() == {"type", "database_and_table_name"}:
+            (subquery,) = parse_expressions(f"({views[reference.name]})")
+            others = {name: select for name, select in views.items() if name != reference.name}
+            _expand_sorted_views(subquery, others, reference.name.database)
+            if any("order_by" in select for select in _selects(subquery)):
+                reference.replace(subquery, reference.name.table)
 
 
 def _order_dependent(select: Node) -> list[Node]:
@@ -96,7 +112,7 @@ def _order_dependent(select: Node) -> list[Node]:
     return found
 
 
-def _open_sort(sort: Node, select: Node, tree: Node, views: Mapping[str, str]) -> Node | None:
+def _open_sort(sort: Node, select: Node, tree: Node) -> Node | None:
     """Return the node whose ORDER BY leaves the order of `sort` open, if any. `sort` is the SELECT or its window.
 
     Only a SELECT that neither groups nor joins keeps the order of its source.
@@ -112,20 +128,30 @@ def _open_sort(sort: Node, select: Node, tree: Node, views: Mapping[str, str]) -
     source = tables[0].get("subquery")
     if source is None:
         name = name_parts(tables[0].get("table_function") or tables[0]["database_and_table_name"])[-1]
-        if name == "numbers":
-            return None
+        if name == "numbers" or ("table_function" in tables[0] and name.lower() not in ("merge", *CLUSTER_FUNCTIONS)):
+            return None  # generated rows, or a parameterized view that may be sorted
         commons = (node for node in walk(tree) if node["type"] == "WithElement" and node["name"] == name)
         source = next((common for common in commons if select not in _selects(common)), None)
         if source is None:
-            return None if name in views and "order_by" in (_only_select(parse(views[name])) or {}) else sort
+            return sort
     inner = _only_select(source)
-    return _open_sort(inner, inner, tree, views) if inner else sort
+    return _open_sort(inner, inner, tree) if inner else sort
 
 
 def _only_select(source: Node) -> Node | None:
     """Return the SELECT of a subquery, unless it is a UNION."""
     branches = list(_outermost(next(node for node in walk(source) if "list_of_selects" in node)))
     return branches[0] if len(branches) == 1 else None
+
+
+def _as_one_select(tree: Node) -> Node:
+    """Put a UNION into a subquery, in place, because its branches also arrive in any order."""
+    if select := _only_select(tree):
+        return select
+    outer = parse(f"SELECT * FROM ({to_sql(tree)})")
+    tree.clear()
+    tree.update(outer)
+    return next(_outermost(tree))
 
 
 def _selects(tree: Node) -> list[Node]:

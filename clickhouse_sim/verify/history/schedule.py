@@ -75,6 +75,14 @@ class Staleness(Enum):
     ALL_WRITES = auto()
 
 
+class Reversal(Enum):
+    """The reads that return the rows that tie in their ORDER BY in reverse."""
+
+    NONE = auto()
+    BEFORE_FAULT = auto()
+    REPEATED = auto()  # after a fault
+
+
 @dataclass(frozen=True, slots=True)
 class Conditions:
     """With `next_second`, a fault waits for the clock to advance, so that a timestamp in a retry has changed.
@@ -82,8 +90,7 @@ class Conditions:
     Without `deduplicates`, every block is stored. A daemon gets at least `backoff` seconds for a retry.
     With `flushes_at_once`, an asynchronous insert that the program waits for does not wait for others to join it.
     The servers that the program does not begin on load the dictionaries of `preloaded` as soon as they exist.
-    See `History` for `vocabulary` and `only_created`, `Placement` for `usual_keys`, and `Results` for
-    `reorders_repeats`.
+    See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
     """
 
     schedule: Schedule = ()
@@ -92,7 +99,7 @@ class Conditions:
     next_second: bool = False
     flushes_at_once: bool = False
     deduplicates: bool = True
-    reorders_repeats: bool = True
+    reversal: Reversal = Reversal.REPEATED
     is_concurrent: bool = False  # statements overlap
     backoff: float = 0.0
     vocabulary: Set[str] | None = None

@@ -28,7 +28,7 @@ class Judgement:
     error_logs: Sequence[str] = ()  # tables that were not compared
     start_logs: Sequence[str] = ()  # tables that may have rows from each start
     is_due_to_lag: bool = False  # the run ends better if replicas do not lag
-    is_due_to_order: bool = False  # it ends better if a repeated read returns its rows in the same order
+    is_due_to_order: bool = False  # it ends better if reads return their rows in the usual order
 
     @property
     def passed(self) -> bool:

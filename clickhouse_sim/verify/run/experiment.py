@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.schedule import Conditions, Schedule, Staleness
+from clickhouse_sim.verify.history.schedule import Conditions, Reversal, Schedule, Staleness
 from clickhouse_sim.verify.oracle.comparison import Keys
 from clickhouse_sim.verify.oracle.judgement import Judgement, judge_fault
 from clickhouse_sim.verify.oracle.keys import attempt_columns
@@ -42,15 +42,22 @@ class Experiment:
     no_failover: str = ""
 
     def outcome(self, schedule: Schedule) -> Outcome:
-        """A wrong run is repeated with the usual order of rows, to find out if that is the cause."""
+        """Try each order of rows that can change the result, or that shows whether the order is the cause."""
         seen, judgement = self._with_lag(schedule)
+        if judgement.passed and len(schedule) == 1 and _restarts_after_a_read(seen):
+            reordered, in_reverse = self._with_order(seen, Reversal.BEFORE_FAULT)
+            if in_reverse.verdict.exit_code == 1:
+                return reordered, replace(in_reverse, is_due_to_order=True)
         if judgement.verdict.exit_code != 1 or judgement.is_due_to_lag or not seen.history.reordered():
             return seen, judgement
-        ordered = self.observe(replace(seen.conditions, reorders_repeats=False))
-        in_order = judge_fault(ordered, self.clean, self._compared_columns(ordered))
+        ordered, in_order = self._with_order(seen, Reversal.NONE)
         if in_order.verdict.exit_code == 1:
             return ordered, in_order
         return seen, replace(judgement, is_due_to_order=True)
+
+    def _with_order(self, seen: Observation, reversal: Reversal) -> Outcome:
+        again = self.observe(replace(seen.conditions, reversal=reversal))
+        return again, judge_fault(again, self.clean, self._compared_columns(again))
 
     def _with_lag(self, schedule: Schedule) -> Outcome:
         """Try each degree of lag that can change the result. Lag can cause a failure, but it can also hide one."""
@@ -90,6 +97,12 @@ class Experiment:
                 "If it must not change, add it to --key."
             )
         return compared
+
+
+def _restarts_after_a_read(seen: Observation) -> bool:
+    """Return True if the program may have resumed from a position in a result."""
+    earlier = seen.history.statements[: seen.hits[0].statement.number - 1] if seen.hits else []
+    return seen.exit.restarts > 0 and any(statement.is_read and statement.reads for statement in earlier)
 
 
 def _may_read_older_writes(seen: Observation) -> bool:

@@ -9,6 +9,10 @@ from clickhouse_sim.sql.select import TableName
 from clickhouse_sim.sql.statements import parse_script
 
 TABLES = {TableName("default", "t"): pa.table({"id": [1, 2, 3, 4], "day": [1, 1, 2, 2]})}
+VIEWS = {
+    TableName("default", "by_day"): "SELECT * FROM t ORDER BY day",
+    TableName("default", "v"): "SELECT * FROM by_day",
+}
 
 
 def parsed(sql):
@@ -40,6 +44,8 @@ def first_column(statement):
         ("SELECT id FROM (SELECT id FROM t ORDER BY id UNION ALL SELECT 9 WHERE 0) LIMIT 2", [4, 3]),
         ("SELECT toUInt8(id) AS n FROM (SELECT id FROM t ORDER BY id) GROUP BY n LIMIT 2", [4, 3]),
         ("WITH t AS (SELECT id FROM default.t) SELECT id FROM t LIMIT 2", [4, 3]),
+        ("SELECT id FROM t ORDER BY id UNION ALL SELECT 9 WHERE 0", [4, 3, 2, 1]),
+        ("SELECT v.id FROM v WHERE id > 0", [2, 1, 4, 3]),
         ("SELECT count() FROM t", [4]),
         ("SELECT sum(id) FROM t GROUP BY ALL", [10]),
         ("SELECT sum(id) FROM t GROUP BY day ORDER BY 1", [3, 7]),
@@ -51,7 +57,7 @@ def first_column(statement):
     ],
 )
 def test_only_an_open_order_is_reversed(sql, expected):
-    assert first_column(with_ties_ordered(parsed(sql), {}, is_reversed=True)) == expected
+    assert first_column(with_ties_ordered(parsed(sql), VIEWS, is_reversed=True)) == expected
 
 
 @pytest.mark.parametrize(("rows", "expected"), [(0, []), (1, [2])])

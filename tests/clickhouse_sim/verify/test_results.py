@@ -67,6 +67,16 @@ def test_the_ties_of_several_shards_are_reversed(verify, order, expected):
     assert finding(verify("--faults reordered-result --shards 2 --replicas 1", program, schema)) == expected
 
 
+@pytest.mark.parametrize(("order", "expected"), [("", UNORDERED), ("ORDER BY id", PASSED)])
+def test_a_restart_after_the_last_key_needs_sorted_rows(verify, order, expected):
+    program = f"""{PIPELINE}
+os.chdir(os.environ["CHSIM_STATE_DIR"])
+for key in run(f"SELECT id FROM stage WHERE id > {{max(os.listdir(), default=-1)}} {order}").split():
+    put("events", key); open(key, "w")
+"""
+    assert finding(verify("--faults kill-program-before-insert --position 2", program, SCHEMA)) == expected
+
+
 def test_a_function_whose_order_no_fault_changes_is_a_stated_assumption(verify):
     program = f"{PIPELINE}put('events', run('SELECT argMax(id, id) FROM stage'))"
     assumed = json.loads(verify("--faults lag", program, SCHEMA).stdout)["assumed"]

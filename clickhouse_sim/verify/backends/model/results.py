@@ -4,19 +4,22 @@ from __future__ import annotations
 
 from clickhouse_sim.faults.catalog import FAULTS, Effect
 from clickhouse_sim.faults.results import cut_short, queries, with_ties_ordered
+from clickhouse_sim.sql.select import Query, TableName
 from clickhouse_sim.sql.statements import Parsed
-from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.schedule import Conditions, Reversal
 from clickhouse_sim.verify.history.statements import History, Statement
 from replica.api.commands import CreatePlainView
 from replica.engines.views import Views
 
+_CATALOGS = ("system", "information_schema", "INFORMATION_SCHEMA")
+
 
 class Results:
-    """Each `reordered-result` reverses the ties. After any other fault, a read that is repeated has them reversed."""
+    """Each `reordered-result` reverses the ties. Under other faults, the `Reversal` of the run decides."""
 
     def __init__(self, conditions: Conditions, history: History) -> None:
         self._history = history
-        self._reorders_repeats = conditions.reorders_repeats
+        self._reversal = conditions.reversal
         self._is_reordering = any(due.fault.effect is Effect.REORDER_RESULT for due in conditions.schedule)
         self._first_reads: dict[str, Statement] = {}
 
@@ -27,19 +30,21 @@ class Results:
             parsed, is_reversed = cut_short(parsed, fault.rows), True  # any row may be the first to be read
         elif self._is_reordering and statement.has_limit:
             is_reversed = sum(hit.injection.fault.effect is Effect.REORDER_RESULT for hit in hits) % 2 == 1
-        elif self._reorders_repeats and self._is_repeated(statement, parsed) and hits:
+        elif self._is_reversed(statement, parsed):
             is_reversed = True
         else:
             return parsed
-        selects = {view.table: view.select for view in list(views) if isinstance(view, CreatePlainView)}
+        plain_views = [view for view in list(views) if isinstance(view, CreatePlainView)]
+        selects = {TableName(view.database, view.table): view.select for view in plain_views}
         statement.is_reordered = is_reversed
         return with_ties_ordered(parsed, selects, is_reversed=is_reversed)
 
-    def _is_repeated(self, statement: Statement, parsed: Parsed) -> bool:
-        """Return True if the program has already received rows of tables for this query."""
-        for sql, _ in queries(parsed) if statement.is_read else ():
-            first = self._first_reads.get(sql)
+    def _is_reversed(self, statement: Statement, parsed: Parsed) -> bool:
+        for query in (step for step in parsed.steps if isinstance(step, Query) and any(queries(parsed))):
+            if self._reversal is Reversal.BEFORE_FAULT:
+                return not self._history.hits and any(name.database not in _CATALOGS for name in query.tables)
+            first = self._first_reads.get(query.sql)
             if first and first.has_result:
-                return bool(first.reads)
-            self._first_reads[sql] = statement
+                return self._reversal is Reversal.REPEATED and bool(first.reads and self._history.hits)
+            self._first_reads[query.sql] = statement
         return False
