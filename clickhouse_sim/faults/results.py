@@ -72,10 +72,13 @@ def with_ties_ordered(statement: Parsed, views: Mapping[TableName, str], *, is_r
 
     def order(tree: Node) -> None:
         _expand_sorted_views(tree, views, statement.context.database)
+        outermost = _as_one_select(tree)
         places = [(select, sort) for select in _selects(tree) for sort in _order_dependent(select)]
-        if not places:
-            places = [(select := _as_one_select(tree), select)]
-        for sort in filter(None, [_open_sort(sort, select, tree) for select, sort in places]):
+        sorts = [_open_sort(sort, select, tree) for select, sort in places]
+        last = _open_sort(outermost, outermost, tree)
+        if last and not (places and "order_by" in last):  # a second reversal would restore the order of its ties
+            sorts.append(last)
+        for sort in {id(sort): sort for sort in sorts if sort}.values():
             sort["order_by"] = {**tie_break, "children": [*children(sort, "order_by"), *tie_break["children"]]}
 
     return _rewritten(statement, order)
@@ -89,7 +92,7 @@ def _expand_sorted_views(tree: Node, views: Mapping[TableName, str], database: s
             (subquery,) = parse_expressions(f"({views[reference.name]})")
             others = {name: select for name, select in views.items() if name != reference.name}
             _expand_sorted_views(subquery, others, reference.name.database)
-            if any("order_by" in select for select in _selects(subquery)):
+            if any("order_by" in node for node in walk(subquery)):
                 reference.replace(subquery, reference.name.table)
 
 
@@ -115,13 +118,14 @@ def _order_dependent(select: Node) -> list[Node]:
 def _open_sort(sort: Node, select: Node, tree: Node) -> Node | None:
     """Return the node whose ORDER BY leaves the order of `sort` open, if any. `sort` is the SELECT or its window.
 
-    Only a SELECT that neither groups nor joins keeps the order of its source.
+    Only a SELECT that does not group, join or partition keeps the order of its source.
     """
     if keys := children(sort, "order_by"):
         is_fixed = sort.get("order_by_all") or sort.get("limit_with_ties") or any(k.get("with_fill") for k in keys)
         return None if is_fixed else sort
     tables = [element["table_expression"] for element in children(select, "tables") if "table_expression" in element]
-    if len(tables) > 1 or select.get("group_by") or select.get("group_by_all"):
+    is_partitioned = sort is select and any("partition_by" in node for node in own_nodes(select))
+    if len(tables) > 1 or is_partitioned or select.get("group_by") or select.get("group_by_all"):
         return sort
     if not tables:
         return None

@@ -64,8 +64,8 @@ def other_result(seen: Observation) -> Cause | None:
 def unordered_read(statement: Statement) -> Cause:
     return Cause(
         "unordered-read",
-        f"The program relies on an order of rows that its query does not determine. From {statement.label} on, "
-        "they came in another order, as they can after a merge or on another replica.",
+        f"The program relies on an order of rows that its SQL does not determine. In {statement.label} or another "
+        "query, they came in another order, as they can after a merge or on another replica.",
         "Give each query an ORDER BY that ends with a unique key.",
     )
 

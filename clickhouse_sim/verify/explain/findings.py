@@ -24,6 +24,7 @@ from clickhouse_sim.verify.explain.statement_causes import (
     repeated_update,
     stale_cause,
     started_over,
+    unreplicated_source,
 )
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.oracle.dropped_inserts import dropped_inserts, unconfirmed_loss
@@ -68,6 +69,8 @@ def _of_wrong_rows(seen: Observation, clean: Observation, found: Sequence[Differ
     duplicated = {difference.table for difference in found if difference.duplicated}
     if moved := cause_in_other_shard(seen, clean, tables | seen.staging_tables()):
         return moved
+    if lost and (local := unreplicated_source(seen, clean)):
+        return local
     repeated = repeated_statement(seen, clean, is_changed=any(difference.changed for difference in found))
     loss, local = _loss(seen, clean, found), missed_local_write(seen)
     causes: list[Cause | None]

@@ -376,6 +376,20 @@ def _local_table(seen: Observation) -> Cause | None:
     return None
 
 
+def unreplicated_source(seen: Observation, clean: Observation) -> Cause | None:
+    """Find a read of a table that the schema or the setup filled on another server only."""
+    usual = {(statement.replica, name) for statement in clean.history.statements for name in statement.reads}
+    sources = {name for _, name in usual} - clean.tables_written(clean.attempts)
+    for reader in seen.history.statements if len(seen.topology.shards) == 1 else ():
+        for name in sorted(reader.reads & sources & clean.tables.contents.keys()):
+            is_on_one_server = 1 in clean.tables.contents[name].copies.get("", Counter()).values()
+            if is_on_one_server and len(reader.servers) == 1 and (reader.replica, name) not in usual:
+                why = f"{_first(reader)} read {name} on {reader.replica}. It is not replicated, and its rows are"
+                remedy = "Use a replicated engine. If the program never changes servers, use --routing sticky."
+                return Cause("local-table", f"{why} on another server.", remedy)
+    return None
+
+
 def missed_local_write(seen: Observation) -> Cause | None:
     """Find a read of a dictionary or local table on a server that an earlier reload or insert did not reach."""
     statements = seen.history.statements

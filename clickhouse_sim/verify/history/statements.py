@@ -225,7 +225,9 @@ class History:
         return any(statement.stale or statement.has_subquery or statement.refusal for statement in self.statements)
 
     def reordered(self) -> Statement | None:
-        return next((statement for statement in self.statements if statement.is_reordered), None)
+        """Return the first read with reversed ties, preferably one without any ORDER BY."""
+        reads = (statement for statement in self.statements if statement.is_reordered)
+        return min(reads, key=lambda read: "ORDER BY" in read.without_literals.upper(), default=None)
 
     def occurrences(self) -> Iterator[tuple[Statement, int]]:
         """Yield each statement with its number among those of its shape."""

@@ -46,6 +46,8 @@ def first_column(statement):
         ("WITH t AS (SELECT id FROM default.t) SELECT id FROM t LIMIT 2", [4, 3]),
         ("SELECT id FROM t ORDER BY id UNION ALL SELECT 9 WHERE 0", [4, 3, 2, 1]),
         ("SELECT v.id FROM v WHERE id > 0", [2, 1, 4, 3]),
+        ("SELECT id, sum(id) OVER (PARTITION BY day) FROM (SELECT * FROM t ORDER BY id)", [4, 3, 2, 1]),
+        ("SELECT day FROM (SELECT *, row_number() OVER (PARTITION BY day) AS n FROM t) WHERE n = 1", [2, 1]),
         ("SELECT count() FROM t", [4]),
         ("SELECT sum(id) FROM t GROUP BY ALL", [10]),
         ("SELECT sum(id) FROM t GROUP BY day ORDER BY 1", [3, 7]),

@@ -77,6 +77,13 @@ for key in run(f"SELECT id FROM stage WHERE id > {{max(os.listdir(), default=-1)
     assert finding(verify("--faults kill-program-before-insert --position 2", program, SCHEMA)) == expected
 
 
+@pytest.mark.parametrize(("routing", "expected"), [("failover", ("lost", "local-table")), ("sticky", PASSED)])
+def test_a_source_that_is_not_replicated_is_empty_after_a_failover(verify, routing, expected):
+    schema = f"{STAGING}CREATE TABLE source (id UInt64) ORDER BY id; INSERT INTO source VALUES (1)"
+    program = f"{PIPELINE}for key in run('SELECT id FROM source').split(): put('events', key)"
+    assert finding(verify(f"--faults lost-request --routing {routing}", program, schema)) == expected
+
+
 def test_a_function_whose_order_no_fault_changes_is_a_stated_assumption(verify):
     program = f"{PIPELINE}put('events', run('SELECT argMax(id, id) FROM stage'))"
     assumed = json.loads(verify("--faults lag", program, SCHEMA).stdout)["assumed"]
