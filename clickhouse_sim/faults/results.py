@@ -14,10 +14,10 @@ from clickhouse_sim.sql.query_settings import amount
 from clickhouse_sim.sql.references import TableName, references
 from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.statements import Parsed
-from replica.sql_engine.guard import CLUSTER_FUNCTIONS
 from replica.sql_engine.syntax import Node, children, name_parts, parse, parse_expressions, settings_of, to_sql, walk
 
 _LIMITS = ("limit_length", "limit_offset", "limit_by")
+_SEQUENCES = ("numbers", "generate_series", "generateSeries", "values")
 _BY_POSITION = ("row_number", "ntile", "lag", "lead")
 
 
@@ -31,11 +31,15 @@ def queries(statement: Parsed) -> Iterator[tuple[str, Context]]:
             yield step.fill_select, statement.context
 
 
-def has_limit(statement: Parsed) -> bool:
+def has_limit(statement: Parsed, views: Mapping[TableName, str]) -> bool:
     """Return True if the order of rows decides which of them the statement selects, or how it numbers them."""
-    texts = [sql for sql, _ in queries(statement) if any(word in sql for word in (" LIMIT ", " OFFSET ", " OVER "))]
-    is_set = any(context.is_on("limit") or context.is_on("offset") for _, context in queries(statement))
-    return is_set or any(_order_dependent(select) for sql in texts for select in _selects(parse(sql)))
+    for sql, context in queries(statement):
+        if context.is_on("limit") or context.is_on("offset"):
+            return True
+        if views or any(word in sql for word in (" LIMIT ", " OFFSET ", " OVER ")):
+            _expand_views(tree := parse(sql), views, context.database)
+            return any(map(_order_dependent, _selects(tree)))
+    return False
 
 
 def may_break(statement: Parsed) -> bool:
@@ -71,7 +75,7 @@ def with_ties_ordered(statement: Parsed, views: Mapping[TableName, str], *, is_r
     tie_break = children(sorting, "list_of_selects")[0]["order_by"]
 
     def order(tree: Node) -> None:
-        _expand_sorted_views(tree, views, statement.context.database)
+        _expand_views(tree, views, statement.context.database)
         outermost = _as_one_select(tree)
         places = [(select, sort) for select in _selects(tree) for sort in _order_dependent(select)]
         sorts = [_open_sort(sort, select, tree) for select, sort in places]
@@ -84,16 +88,26 @@ def with_ties_ordered(statement: Parsed, views: Mapping[TableName, str], *, is_r
     return _rewritten(statement, order)
 
 
-def _expand_sorted_views(tree: Node, views: Mapping[TableName, str], database: str) -> None:
-    """Replace each view that has an ORDER BY with its query, so that its ties can be reached."""
+def _expand_views(tree: Node, views: Mapping[TableName, str], database: str) -> None:
+    """Replace each view that sorts, limits or numbers its rows with its query, so that its ties can be reached."""
     for reference in list(references(tree, database)):
-        table = reference.table_expression
-        if reference.name in views and table and table.keys() == {"type", "database_and_table_name"}:
-            (subquery,) = parse_expressions(f"({views[reference.name]})")
-            others = {name: select for name, select in views.items() if name != reference.name}
-            _expand_sorted_views(subquery, others, reference.name.database)
-            if any("order_by" in node for node in walk(subquery)):
-                reference.replace(subquery, reference.name.table)
+        if reference.name not in views or not reference.table_expression or reference.is_remote:
+            continue
+        (subquery,) = parse_expressions(f"({views[reference.name]})")
+        _bind_parameters(subquery, reference.node)
+        others = {name: select for name, select in views.items() if name != reference.name}
+        _expand_views(subquery, others, reference.name.database)
+        if any("order_by" in select or _order_dependent(select) for select in _selects(subquery)):
+            reference.replace(subquery, reference.name.table)
+
+
+def _bind_parameters(view: Node, call: Node) -> None:
+    pairs = (children(assignment, "arguments") for assignment in children(call, "arguments"))
+    values = {pair[0].get("name"): to_sql(pair[1]) for pair in pairs if len(pair) == 2}
+    for node in [node for node in walk(view) if node["type"] == "QueryParameter" and node["name"] in values]:
+        if node["param_type"] != "Identifier":
+            (cast,) = parse_expressions(f"CAST({values[node['name']]} AS {node.pop('param_type')})")
+            node.update(cast)
 
 
 def _order_dependent(select: Node) -> list[Node]:
@@ -132,8 +146,8 @@ def _open_sort(sort: Node, select: Node, tree: Node) -> Node | None:
     source = tables[0].get("subquery")
     if source is None:
         name = name_parts(tables[0].get("table_function") or tables[0]["database_and_table_name"])[-1]
-        if name == "numbers" or ("table_function" in tables[0] and name.lower() not in ("merge", *CLUSTER_FUNCTIONS)):
-            return None  # generated rows, or a parameterized view that may be sorted
+        if name in _SEQUENCES:
+            return None
         commons = (node for node in walk(tree) if node["type"] == "WithElement" and node["name"] == name)
         source = next((common for common in commons if select not in _selects(common)), None)
         if source is None:

@@ -66,7 +66,7 @@ def unordered_read(statement: Statement) -> Cause:
         "unordered-read",
         f"The program relies on an order of rows that its SQL does not determine. In {statement.label} or another "
         "query, they came in another order, as they can after a merge or on another replica.",
-        "Give each query an ORDER BY that ends with a unique key.",
+        "Give each query and each window (OVER) an ORDER BY that ends with a unique key, also in views.",
     )
 
 

@@ -80,4 +80,4 @@ def test_a_short_result_is_a_prefix(rows, expected):
 @pytest.mark.parametrize("head", ["", "INSERT INTO u"])
 def test_the_queries_with_an_open_result_are_recognized(head, rest, expected):
     statement = parsed(f"{head} SELECT id FROM t {rest}")
-    assert (has_limit(statement), may_break(statement)) == expected
+    assert (has_limit(statement, {}), may_break(statement)) == expected

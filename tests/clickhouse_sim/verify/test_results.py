@@ -84,6 +84,13 @@ def test_a_source_that_is_not_replicated_is_empty_after_a_failover(verify, routi
     assert finding(verify(f"--faults lost-request --routing {routing}", program, schema)) == expected
 
 
+@pytest.mark.parametrize(("order", "cause"), [("name", "unordered-read"), ("name, id", None)])
+def test_a_parameterized_view_that_pages_needs_a_total_order(verify, order, cause):
+    view = f"CREATE VIEW page AS SELECT id FROM stage ORDER BY {order} LIMIT 3 OFFSET {{start:UInt8}}"
+    program = PIPELINE + "for n in (0, 3): put('events', *run(f'SELECT id FROM page(start = {n})').split())"
+    assert finding(verify("--faults reordered-result", program, f"{SCHEMA};{view}"))[1] == cause
+
+
 def test_a_function_whose_order_no_fault_changes_is_a_stated_assumption(verify):
     program = f"{PIPELINE}put('events', run('SELECT argMax(id, id) FROM stage'))"
     assumed = json.loads(verify("--faults lag", program, SCHEMA).stdout)["assumed"]

@@ -31,6 +31,7 @@ from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.testing.replica_host import ReplicaHost
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends.model.placement import routes
+from clickhouse_sim.verify.backends.model.results import view_queries
 from clickhouse_sim.verify.backends.model.trial import Trial
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.statements import NO_RESPONSE, Statement, error_name
@@ -144,7 +145,8 @@ class _Observer(StatementObserver):
         contexts = [each.context for each in queries if isinstance(each, Query)]
         self.statement.may_skip_shards = any(each.is_on("skip_unavailable_shards", default=True) for each in contexts)
         self.statement.skips_shards = any(each.is_on("skip_unavailable_shards") for each in contexts)
-        self.statement.has_limit, self.statement.may_break = has_limit(statement), may_break(statement)
+        self.statement.has_limit = has_limit(statement, view_queries(self._host.server.views))
+        self.statement.may_break = may_break(statement)
         self.statement.changes_session = _changes_session(statement)
         self._host.on_loop(load_dictionaries(self._trial, self._replicas), _HOOK_SECONDS)
         self._host.on_loop(self._trial.starting(self.statement, statement), _HOOK_SECONDS)

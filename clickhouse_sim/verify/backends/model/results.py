@@ -14,6 +14,11 @@ from replica.engines.views import Views
 _CATALOGS = ("system", "information_schema", "INFORMATION_SCHEMA")
 
 
+def view_queries(views: Views) -> dict[TableName, str]:
+    plain_views = [view for view in list(views) if isinstance(view, CreatePlainView)]
+    return {TableName(view.database, view.table): view.select for view in plain_views}
+
+
 class Results:
     """Each `reordered-result` reverses the ties. Under other faults, the `Reversal` of the run decides."""
 
@@ -34,10 +39,8 @@ class Results:
             is_reversed = True
         else:
             return parsed
-        plain_views = [view for view in list(views) if isinstance(view, CreatePlainView)]
-        selects = {TableName(view.database, view.table): view.select for view in plain_views}
         statement.is_reordered = is_reversed
-        return with_ties_ordered(parsed, selects, is_reversed=is_reversed)
+        return with_ties_ordered(parsed, view_queries(views), is_reversed=is_reversed)
 
     def _is_reversed(self, statement: Statement, parsed: Parsed) -> bool:
         for query in (step for step in parsed.steps if isinstance(step, Query) and any(queries(parsed))):
