@@ -11,7 +11,7 @@ from clickhouse_sim.sql.insert import InsertSelect
 from clickhouse_sim.sql.query.distributed import TIE_BREAK
 from clickhouse_sim.sql.query.server_functions import own_nodes
 from clickhouse_sim.sql.query_settings import amount
-from clickhouse_sim.sql.references import TableName, references
+from clickhouse_sim.sql.references import Reference, TableName, identifier, references
 from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.statements import Parsed
 from replica.sql_engine.syntax import Node, children, name_parts, parse, parse_expressions, settings_of, to_sql, walk
@@ -98,7 +98,27 @@ def _expand_views(tree: Node, views: Mapping[TableName, str], database: str) -> 
         others = {name: select for name, select in views.items() if name != reference.name}
         _expand_views(subquery, others, reference.name.database)
         if any("order_by" in select or _order_dependent(select) for select in _selects(subquery)):
-            reference.replace(subquery, reference.name.table)
+            alias = reference.node.get("alias", reference.name.table)
+            _use_alias(reference, alias)
+            reference.replace(subquery, alias)
+
+
+def _use_alias(view: Reference, alias: str) -> None:
+    """A subquery has only its alias, so replace `db.view.` and `view.` in the names of its columns."""
+    nodes = list(own_nodes(view.select))
+    if any(node is not view.node and _is_table_called(node, view.name.table) for node in nodes):
+        return  # in a self-join, the name belongs to the other side
+    for node in (node for node in nodes if node.get("type") == "Identifier"):
+        parts = name_parts(node)
+        if parts[:2] == [view.name.database, view.name.table]:
+            node.update(identifier(alias, *parts[2:]))
+        elif parts[0] == view.name.table and parts[1:]:
+            node.update(identifier(alias, *parts[1:]))
+
+
+def _is_table_called(node: Node, name: str) -> bool:
+    is_table = node.get("type") in ("TableIdentifier", "Subquery")
+    return is_table and node.get("alias", node.get("name", "").rpartition(".")[2]) == name
 
 
 def _bind_parameters(view: Node, call: Node) -> None:
