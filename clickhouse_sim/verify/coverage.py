@@ -72,7 +72,7 @@ class Cells:
 
 def waived(table: Sequence[Cells], accepted: Collection[str]) -> set[str]:
     """Return the gaps that do not count. `--no-restart` cannot pass a program that survives no failure at all."""
-    survived = any(cells.fault not in ("", "lag") and not cells.gap for cells in table)
+    survived = any(cells.fault not in ("", "lag", "reordered-result") and not cells.gap for cells in table)
     return {gap for gap in accepted if survived or gap != NO_RESTART}
 
 

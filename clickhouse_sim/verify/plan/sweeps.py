@@ -110,14 +110,15 @@ def unmasked(fired: Schedule, repeated: Sequence[tuple[int, Place]]) -> Schedule
     """Return the cells whose damage no later fault can have repaired.
 
     `repeated` has each write that the program sent again, with the number of faults until then. A fault is masked
-    if a later one made the program go back over its place, and further than the fault itself did.
+    if a later one made the program go back over its place, and further than the fault itself did. A late request
+    does its damage after the program has gone back, so any later return masks it.
     """
     earliest = [_NOWHERE] * (len(fired) + 1)
     for faults, place in repeated:
         earliest[faults] = min(earliest[faults], place)
     kept, later = [], _NOWHERE
     for cell, own in zip(reversed(fired), reversed(earliest), strict=False):
-        if later > cell.place or later >= own:
+        if later > cell.place or (later >= own and not cell.fault.is_late):
             kept.append(cell)
         later = min(later, own)
     return tuple(reversed(kept))

@@ -30,6 +30,7 @@ SURVIVED = Cells("lost-request", RIGHT, inserts=(1,))
         ([Cells("outage", OPEN, "timeout"), Cells("lag", LOST)], [], LOST),
         ([SURVIVED, Cells("outage", LOST, "timeout")], ["timeout", ""], LOST),
         ([SURVIVED, Cells("outage", Verdict.GAVE_UP, "no-restart")], ["no-restart"], RIGHT),
+        ([Cells("reordered-result", RIGHT), Cells("outage", OPEN, "no-restart")], ["no-restart"], OPEN),
         ([Cells("lag", RIGHT), Cells("outage", Verdict.GAVE_UP, "no-restart")], ["no-restart"], Verdict.GAVE_UP),
     ],
 )
@@ -102,6 +103,13 @@ def test_wrong_rows_under_two_faults_count_but_a_gap_under_many_does_not():
 def test_a_later_restart_masks_what_it_may_have_repaired(repeated, kept):
     places = [(faults, (place, place)) for faults, place in repeated]
     assert [cell.position for cell in unmasked(cells(3), places)] == kept
+
+
+@pytest.mark.parametrize(("resumed_at", "kept"), [((1, 2, 3), [1, 2, 3]), ((1, 1, 1), [3])])
+def test_any_later_restart_masks_a_late_request(resumed_at, kept):
+    late = tuple(Injection(FAULTS["late-request"], place, place) for place in (1, 2, 3))
+    places = [(faults, (place, place)) for faults, place in enumerate(resumed_at, start=1)]
+    assert [cell.position for cell in unmasked(late, places)] == kept
 
 
 def send(history, item, time=0):
