@@ -579,9 +579,10 @@ def kinds_in(paths):
 
 
 def test_every_cause_of_wrong_rows_has_a_case():
-    """Those that need shards have their case and remedy in test_shards.py."""
+    """Those of shards, results and checkpoint files have their case and remedy in files of their own."""
     kinds = kinds_in(
         [*(VERIFY / "explain").glob("*.py"), VERIFY / "oracle/dropped_inserts.py", VERIFY / "oracle/shards.py"]
     ) - {"gave-up"}
-    with_shards = kinds & kinds_in([ROOT / "tests/clickhouse_sim/verify/test_shards.py"])
-    assert kinds == {each.kind for each in CASES} | with_shards
+    topics = ("shards", "results", "checkpoints")
+    elsewhere = kinds & kinds_in([ROOT / f"tests/clickhouse_sim/verify/test_{topic}.py" for topic in topics])
+    assert kinds == {each.kind for each in CASES} | elsewhere

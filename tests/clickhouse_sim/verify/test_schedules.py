@@ -174,7 +174,7 @@ def test_a_copy_beside_an_uncertain_part_does_not_pass_unless_the_table_is_fille
     options = "--faults session-lost-before-commit --position 1 --routing sticky"
     result = verify(options, PIPELINE + "put('stage', 1); run(COPY)", STAGING)
     assert finding(result) == ("inconclusive", "safer-model")
-    assert "empty default.stage and fill it again" in failures(result)[0]["cause"]["remedy"]
+    assert "TRUNCATE default.stage and fill it again" in failures(result)[0]["cause"]["remedy"]
     fixed = "attempts(lambda: (once('TRUNCATE stage'), once(values('stage', [1])))); run(COPY)"
     assert finding(verify(options, PIPELINE + fixed, STAGING)) == PASSED
 
