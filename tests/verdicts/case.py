@@ -34,6 +34,7 @@ class Case:
             "scope": parts["scope"] == "step" and not reads,
             "resend": parts["retry"] in ("exit", "ignore")
             or (parts["resend"] == "missing" and flow not in ("direct", *_STAGED)),
+            "result": flow != "missing-ids",
             "wait": not reads,
             "copy": flow != "staging",
             "truncate": flow not in _STAGED,

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
+from tests.verdicts.loader import BrokenOff
 from tests.verdicts.tables import Settings
 
 OUTAGE_ATTEMPTS = 10
@@ -13,6 +15,7 @@ OUTAGE_ATTEMPTS = 10
 
 class Sees(StrEnum):
     CLOSED = "a closed connection"
+    CUT = "half of its result"
     TIMEOUT = "its own timeout"
     ERROR = "error"
     ERROR_UNDER_200 = "status 200 with error"
@@ -64,6 +67,10 @@ class Statement:
     def form(self) -> str:
         return self.sql.partition(" VALUES ")[0]
 
+    @property
+    def rows(self) -> set[str]:
+        return set(re.findall(r"\(.*?\)", self.sql.partition(" VALUES ")[2]))
+
 
 def faults_of(statement: Statement, is_partitioned: bool, can_be_killed: bool) -> Iterator[Fault]:
     """Yield every single fault of a correct statement."""
@@ -75,6 +82,7 @@ def faults_of(statement: Statement, is_partitioned: bool, can_be_killed: bool) -
 
     seen = {
         (Sees.CLOSED, 0): anywhere + later,
+        (Sees.CUT, 0): [Effect.FULL] if statement.sql.startswith("SELECT") else [],
         (Sees.PROXY, 502): anywhere,
         (Sees.PROXY, 503): anywhere,
         (Sees.PROXY, 504): anywhere + later,
@@ -112,12 +120,15 @@ def faults_of(statement: Statement, is_partitioned: bool, can_be_killed: bool) -
                 yield replace(fault, attempts=OUTAGE_ATTEMPTS)
 
 
-def response_to(fault: Fault) -> tuple[int, str]:
+def response_to(fault: Fault, result: str) -> tuple[int, str]:
     """Return the status and the body, or raise what a socket raises. Statuses follow exceptionCodeToHTTPStatus."""
     error = f"Code: {fault.code}. DB::Exception: Injected."
     match fault.sees:
         case Sees.CLOSED:
             raise ConnectionResetError
+        case Sees.CUT:
+            lines = result.splitlines(keepends=True)
+            raise BrokenOff("".join(lines[: (len(lines) + 1) // 2]))
         case Sees.TIMEOUT:
             raise TimeoutError
         case Sees.DEATH:

@@ -36,6 +36,7 @@ PARTS = {
         "trust-timeouts",
     ),
     "progress": ("off", "off", "off", "read-body", "read-status"),  # with progress headers, how errors are found
+    "result": (*["whole"] * 3, "partial"),  # partial also uses the rows of a response that breaks off
     "resend": (*["same"] * 3, "reordered", "halves", "halves-on-241", "missing"),  # a batch after an error
     "token": ("none", "none", "rows", "rows", "batch", "job", "attempt", "file"),  # what the token identifies
     "middle": (*["same"] * 6, "halves", "unchecked", "new-token", "no-deduplication"),  # the path of one batch
@@ -86,6 +87,10 @@ class Failed(Exception):
         self.status, self.is_timeout = status, is_timeout
         number = text.partition("Code: ")[2].partition(".")[0]
         self.code = int(number) if number.isdigit() else None
+
+
+class BrokenOff(ConnectionError):
+    """The argument is the part of the body that arrived."""
 
 
 class GaveUp(Exception):
@@ -246,6 +251,8 @@ class Program:
         try:
             status, body = self.transport.send(sql, settings, timeout)
         except OSError as error:
+            if isinstance(error, BrokenOff) and self.parts["result"] == "partial":
+                return error.args[0]
             raise Failed(repr(error), is_timeout=isinstance(error, TimeoutError)) from None
         if status != 200 or (self.parts["progress"] == "read-body" and "DB::Exception" in body):
             raise Failed(body, status)
@@ -287,6 +294,16 @@ def numbers_in(body):
     return [int(line) for line in body.splitlines() if line.isdigit()]
 
 
+def without_chunks(rest):
+    body = ""
+    while not rest.startswith("0\r\n"):
+        size, separator, rest = rest.partition("\r\n")
+        if not separator:
+            raise BrokenOff(body)
+        body, rest = body + rest[: int(size, 16)], rest[int(size, 16) + 2 :]
+    return body
+
+
 class Http:
     """The transport of a process that `chsim verify` has started."""
 
@@ -305,15 +322,16 @@ class Http:
         try:
             connection.settimeout(timeout)
             connection.connect((os.environ["CLICKHOUSE_HOST"].encode(), int(os.environ["CLICKHOUSE_PORT"])))
-            connection.sendall(f"POST /?{query} HTTP/1.0\r\nContent-Length: {len(sql)}\r\n\r\n{sql}".encode())
+            headers = f"Host: localhost\r\nConnection: close\r\nContent-Length: {len(sql)}"
+            connection.sendall(f"POST /?{query} HTTP/1.1\r\n{headers}\r\n\r\n{sql}".encode())
             while received := connection.recv(65536):
                 response += received
         finally:
             connection.close()
-        head, separator, body = response.decode().partition("\r\n\r\n")
+        head, separator, body = response.decode("latin-1").partition("\r\n\r\n")
         if not separator:
             raise ConnectionError("closed without a response")
-        return int(head.split()[1]), body
+        return int(head.split()[1]), without_chunks(body) if "chunked" in head else body
 
     def load(self, name):
         try:

@@ -71,6 +71,7 @@ class Run:
         self.gave_up_at_insert = False
         self._replica = self._failures = self._refusals = self._ids = self._idle_polls = 0
         self._held: tuple[Statement, int] | None = None
+        self._resent: set[str] = set()
         self.has_finished = any(self._start() for _ in range(_MAX_STARTS))
 
     def __str__(self) -> str:
@@ -115,18 +116,19 @@ class Run:
             if self._refusals >= OUTAGE_ATTEMPTS:  # retrying for this long is waiting
                 self.tables.catch_up()
             return 400, str(error)
-        if self._held:
-            held = self._held[0]
-            if held.sql == sql if fault.effect is Effect.AFTER_RETRY else held.form == statement.form:
+        if self._held and self._held[0].form == statement.form:
+            self._resent |= statement.rows  # a retry may split or reorder them
+            if fault.effect is Effect.AFTER_NEXT or self._held[0].rows <= self._resent:
                 self._release()
         return 200, body
 
     def _fail(self, statement: Statement, fault: Fault) -> tuple[int, str]:
         if self._failures:
             fault = replace(fault, effect=Effect.NONE)
+        result = ""
         if fault.effect in (Effect.PART, Effect.FULL):
             partly = fault.effect is Effect.PART
-            self.tables.execute(statement.sql, statement.settings, self._replica, partly, waits=False)
+            result = self.tables.execute(statement.sql, statement.settings, self._replica, partly, waits=False)
         elif fault.effect is not Effect.NONE:
             self._held = statement, self._replica
         if self._lag is not None:
@@ -134,7 +136,7 @@ class Run:
         self._failures += 1
         if fault.sees is not Sees.DEATH:
             self._replica = (self._replica + 1) % len(REPLICAS)
-        return response_to(fault)
+        return response_to(fault, result)
 
     def _release(self) -> None:
         if self._held:

@@ -39,6 +39,8 @@ SAFE, UNSAFE, UNFINISHED = "flow=direct", "flow=direct,token=attempt", "flow=dir
         ("flow=update-set", "flow=update-append", "UPDATE"),
         ("flow=exchange,scope=job,truncate=cluster", "truncate=around", "error 159 and part of the effect"),
         ("flow=replace,wait=sync-all", "wait=none", "missing"),
+        ("flow=replace,wait=sync-all,resend=reordered,token=rows", "token=none", "extra"),
+        ("flow=missing-ids,wait=quorum3,token=rows", "result=partial", "half of its result"),
         ("flow=missing-ids,wait=quorum3,token=rows,daemon=polling", "token=attempt", "extra"),
     ],
 )
