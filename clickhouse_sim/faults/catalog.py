@@ -124,6 +124,11 @@ class Fault:
         return self.is_late or (self.effect is Effect.DELAY and self.is_before)
 
     @property
+    def outlasts_client(self) -> bool:
+        """True if the request is still running when its client gives up."""
+        return self.is_late or self.effect is Effect.DELAY
+
+    @property
     def needs_sent_status(self) -> bool:
         return self.error is ErrorAfterHeaders
 

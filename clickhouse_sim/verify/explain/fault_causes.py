@@ -36,7 +36,7 @@ def still_running(seen: Observation) -> Cause | None:
                 "After an error, the request may still be running. Retry an insert unchanged with deduplication on, "
                 "without checking for its rows; a table that is not replicated first needs "
                 "non_replicated_deduplication_window. Give any other write a query_id, and end it with "
-                "KILL QUERY … SYNC before you check its effect or continue.",
+                "KILL QUERY ON CLUSTER … SYNC before you check its effect or continue: only its own server knows it.",
             )
     return None
 

@@ -12,6 +12,8 @@ from clickhouse_sim.faults.catalog import Effect, Fault, Kind, fault_named
 from clickhouse_sim.verify.options import BadOptions
 from replica.api.errors import BadArguments
 
+MOST_FILE_CHANGES = 16  # after one write, of files whose names differ only in numbers; each takes a run
+
 Place = tuple[int, int]
 """The number of a statement in the run without faults, and that of one of its inserts or 0."""
 
@@ -90,12 +92,16 @@ class Conditions:
     Without `deduplicates`, every block is stored. A daemon gets at least `backoff` seconds for a retry.
     With `flushes_at_once`, an asynchronous insert that the program waits for does not wait for others to join it.
     The servers that the program does not begin on load the dictionaries of `preloaded` as soon as they exist.
+    With `leaves_requests`, the load balancer also moves on when the program gives up on a request that still runs.
+    With `releases_early`, a late request is executed after any statement of its shape, and not only after its retry.
     See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
     """
 
     schedule: Schedule = ()
     staleness: Staleness = Staleness.NONE
     routing: str = "sticky"
+    leaves_requests: bool = False
+    releases_early: bool = False
     next_second: bool = False
     flushes_at_once: bool = False
     deduplicates: bool = True
@@ -106,6 +112,10 @@ class Conditions:
     only_created: Set[str] = frozenset()
     usual_keys: Set[int] = frozenset()
     preloaded: Set[str] = frozenset()
+
+    @property
+    def fails_over(self) -> bool:
+        return self.routing in ("failover", "failover-in-shard")
 
 
 def parse_schedule(text: str) -> Schedule:

@@ -59,11 +59,14 @@ class Statement:
     started: float = field(default_factory=time.monotonic)
     ended: float | None = None
     kind: Kind = Kind.NONE  # until it is parsed
+    usual_number: int = 0  # its number in the run without faults, if it is recognized
+    is_overtaken: bool = False  # it was held, and a statement of its shape ended before its retry
     is_http: bool = False
     sends_status_early: bool = False  # it asked for progress in HTTP headers
     has_result: bool = False
     has_limit: bool = False  # or it numbers its rows
     may_break: bool = False  # a timeout ends its query without an error
+    is_rewritten: bool = False  # verify has changed its query
     is_reordered: bool = False  # its rows came in reverse, as far as its ORDER BY allows
     is_streamed: bool = False  # HTTP status 200 was sent before its last row
     uses_keeper: bool = False
@@ -174,7 +177,7 @@ class History:
         self.repeated: list[tuple[int, Place]] = []  # each write that was sent again, after so many hits
         self.exits: list[int] = []  # the number of hits before each exit with an error
         self.outwaited: list[Injection] = []  # the delays that the program waited for, or would have
-        self.missed: list[Injection] = []  # the hits whose change of a file did not come
+        self.missed: list[Injection] = []  # the hits whose pause or change of a file did not come
         self.trimmed: set[str] = set()  # the tables that got more ids than their window holds
         self.no_failover = ""  # why the load balancer stayed on its replica after a fault
         self.vocabulary = vocabulary
@@ -228,6 +231,11 @@ class History:
         """Return the first read with reversed ties, preferably one without any ORDER BY."""
         reads = (statement for statement in self.statements if statement.is_reordered)
         return min(reads, key=lambda read: "ORDER BY" in read.without_literals.upper(), default=None)
+
+    def refused_rewrite(self) -> Statement | None:
+        """Return the first rewritten query that failed by itself. With throwIf, the program asks for that."""
+        refused = (statement for statement in self.statements if statement.is_rewritten and statement.refusal)
+        return next((statement for statement in refused if "THROW_IF" not in statement.error), None)
 
     def occurrences(self) -> Iterator[tuple[Statement, int]]:
         """Yield each statement with its number among those of its shape."""

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 
 from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.schedule import MOST_FILE_CHANGES
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.clock_values import Clock, clock_partitions
@@ -22,8 +23,8 @@ def gaps(clean: Observation, again: Tables, options: Options, clock: Clock) -> l
     key = None if options.shards or options.clickhouse_config else untested_key(clean, again)
     causes = [key, skipping_read(clean), *scattered_versions(clean), *clock_partitions(clean, clock)]
     if clean.exit.has_used_state and clean.exit.is_unwatched and options.restart is not False and not options.faults:
-        why = "The program could not be killed between two changes of its files, because inotify is not available."
-        causes.append(Cause("not-fired", why, "Use Linux, and raise fs.inotify.max_user_instances if it is used up."))
+        why = "The program could not be killed between two changes of its files, because inotify cannot follow them."
+        causes.append(Cause("not-fired", why, "Use Linux, and raise the limits under fs.inotify."))
     return [cause for cause in causes if cause]
 
 
@@ -48,7 +49,7 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
     yield f"a statement fails once, or throughout an outage; no outage or lag is longer than {limit}"
     yield "a retry or restart comes soon: in the same minute, and before its ids expire (--faults late-retry)"
     if "overtaken-request" not in options.faults:
-        yield "a late request ends right after its retry, which reaches the same server (see overtaken-request)"
+        yield "a late request ends right after its retry (--faults overtaken-request)"
     if "lost-disk" not in options.faults:
         queued = ", even while rows wait in a send queue" if any(each.is_queued for each in clean.attempts) else ""
         yield f"no server loses its disk or power{queued}"
@@ -58,6 +59,8 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
         yield "the program is started again after an error, but never killed (--restart kills it)"
     else:
         yield "no kill leaves a file half-written, or comes between file changes before the first write"
+        if any(len(statement.file_changes) >= MOST_FILE_CHANGES for statement in clean.history.statements):
+            yield f"after a write, kills at the first {MOST_FILE_CHANGES} changes of a file stand for the later ones"
         yield "SIGTERM comes during a statement, or in a pause of 10 ms or more between two (pace the input)"
     reads = " ".join({statement.shape for statement in clean.history.statements if statement.reads})
     if functions := sorted(set(_ORDER_DEPENDENT.findall(reads))):

@@ -244,7 +244,8 @@ class Plan:
         statement = self._clean.statements[cell.statement - 1]
         place = (statement.shape, self._occurrences[statement])
         pause = min((pauses[place] for pauses in self._pauses if place in pauses), default=0.0)
-        return replace(cell, seconds=pause * cell.fault.pause_share if pause >= _SHORTEST_PAUSE_SECONDS else 0.0)
+        seconds = pause * cell.fault.pause_share if pause >= _SHORTEST_PAUSE_SECONDS else 0.0
+        return replace(cell, seconds=seconds, is_by_chance=True)
 
     def _in_checkpoint(self, fault: Fault, write: Statement) -> Iterator[Injection]:
         for skip, change in enumerate(() if write.error else write.file_changes):

@@ -18,9 +18,8 @@ from pathlib import Path
 import psutil
 from inotify_simple import INotify, flags
 
-from clickhouse_sim.verify.history.schedule import FileChange
+from clickhouse_sim.verify.history.schedule import MOST_FILE_CHANGES, FileChange
 
-_MOST_ALIKE = 16  # changes of files whose names differ only in numbers; each takes a run
 _CHANGES = flags.MODIFY | flags.CLOSE_WRITE | flags.MOVED_TO | flags.DELETE
 _GENERATED = re.compile(r"[^\W_]*\d[^\W_]*")
 
@@ -37,6 +36,7 @@ class CheckpointWatch:
         self._awaited = (0, "")
         self._group = 0
         self.remaining = 0  # the changes until the kill
+        self.is_incomplete = False  # the system has refused a watch, or dropped events
 
     def close(self) -> None:
         self._inotify.close()
@@ -46,7 +46,9 @@ class CheckpointWatch:
 
         A file that is opened, written and then renamed is one change. In a file that stays open, each write is one.
         """
-        events = [event for event in self._inotify.read(timeout=0) if event.name]
+        events = self._inotify.read(timeout=0)
+        self.is_incomplete |= any(event.mask & flags.Q_OVERFLOW for event in events)
+        events = [event for event in events if event.name]
         self._watch(_CHANGES | flags.MOVED_FROM | flags.OPEN)
         opened = {event.name for event in events if event.mask & flags.OPEN}
         counts: Counter[tuple[int, str]] = Counter()
@@ -62,7 +64,7 @@ class CheckpointWatch:
         firsts = []
         for change in changes[:-1]:
             alike[shape := _shape(change.name)] += 1
-            if alike[shape] <= _MOST_ALIKE:
+            if alike[shape] <= MOST_FILE_CHANGES:
                 firsts.append(change)
         return firsts
 
@@ -105,11 +107,13 @@ class CheckpointWatch:
             with suppress(OSError):  # the file has been removed
                 self._inotify.rm_watch(self._file_watches.pop())
         for folder, _, files in os.walk(self._folder):
-            with suppress(FileNotFoundError, PermissionError):
+            try:
                 self._inotify.add_watch(folder, mask)
                 for name in files if mask & flags.MODIFY else ():
                     watch = self._inotify.add_watch(os.path.join(folder, name), flags.MODIFY | flags.DONT_FOLLOW)
                     self._file_watches.append(watch)
+            except OSError as error:
+                self.is_incomplete |= not isinstance(error, FileNotFoundError | PermissionError)
 
 
 def _series(name: str, kind: int) -> tuple[int, str]:

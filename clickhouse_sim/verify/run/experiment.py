@@ -1,4 +1,4 @@
-"""Judge one schedule. The program runs again where more lag, no lag or more patience can change the result."""
+"""Judge one schedule. The program runs again where the order of rows, its server, lag or patience can matter."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions, Reversal, Schedule, Staleness
 from clickhouse_sim.verify.oracle.comparison import Keys
-from clickhouse_sim.verify.oracle.judgement import Judgement, judge_fault
+from clickhouse_sim.verify.oracle.judgement import Judgement, inconclusive, judge_fault
 from clickhouse_sim.verify.oracle.keys import attempt_columns
 from clickhouse_sim.verify.run.daemon import retries
 
@@ -42,50 +42,80 @@ class Experiment:
     no_failover: str = ""
 
     def outcome(self, schedule: Schedule) -> Outcome:
+        """A query that fails only in the form that verify gave it is a gap, and not the program's mistake."""
+        seen, judgement = self._in_each_order(schedule)
+        if not (refused := seen.history.refused_rewrite()):
+            return seen, judgement
+        others = tuple(cell for cell in schedule if not cell.fault.changes_result)
+        plain, as_written = self._judge(replace(seen.conditions, schedule=others, reversal=Reversal.NONE))
+        if any(statement.error == refused.error for statement in plain.history.statements):
+            return seen, judgement
+        if as_written.verdict.exit_code == 1:
+            return plain, as_written
+        why = f"verify could not reorder or shorten the result of {refused.label}: that gave {refused.error}."
+        return seen, inconclusive("not-fired", why, "Simplify the query, or check it by hand and accept the gap.")
+
+    def _in_each_order(self, schedule: Schedule) -> Outcome:
         """Try each order of rows that can change the result, or that shows whether the order is the cause."""
-        seen, judgement = self._with_lag(schedule)
+        seen, judgement = self._with_abandoned_requests(replace(self.conditions, schedule=schedule))
         if judgement.passed and len(schedule) == 1 and _restarts_after_a_read(seen):
-            reordered, in_reverse = self._with_order(seen, Reversal.BEFORE_FAULT)
-            if in_reverse.verdict.exit_code == 1:
+            reordered, in_reverse = self._judge(replace(seen.conditions, reversal=Reversal.BEFORE_FAULT))
+            if in_reverse.verdict.exit_code == 1 or reordered.history.refused_rewrite():
                 return reordered, replace(in_reverse, is_due_to_order=True)
         if judgement.verdict.exit_code != 1 or judgement.is_due_to_lag or not seen.history.reordered():
             return seen, judgement
-        ordered, in_order = self._with_order(seen, Reversal.NONE)
+        ordered, in_order = self._judge(replace(seen.conditions, reversal=Reversal.NONE))
         if in_order.verdict.exit_code == 1:
             return ordered, in_order
         return seen, replace(judgement, is_due_to_order=True)
 
-    def _with_order(self, seen: Observation, reversal: Reversal) -> Outcome:
-        again = self.observe(replace(seen.conditions, reversal=reversal))
-        return again, judge_fault(again, self.clean, self._compared_columns(again))
+    def _with_abandoned_requests(self, conditions: Conditions) -> Outcome:
+        """Vary what follows if the program gives up on a running request, and return the worst run.
 
-    def _with_lag(self, schedule: Schedule) -> Outcome:
+        The program continues on that server, which alone has the query id and the session, or on the next one. A late
+        request is executed after its retry, or before it if other batches come first.
+        """
+        seen, _ = worst = self._with_lag(conditions)
+        running = {hit.injection for hit in seen.hits if hit.injection.fault.outlasts_client}
+        variants = []
+        if conditions.fails_over and running.difference(seen.history.outwaited):
+            variants.append(replace(conditions, leaves_requests=True))
+        if any(hit.statement.is_overtaken and hit.injection.fault.is_late for hit in seen.hits):
+            variants.append(replace(conditions, leaves_requests=True, releases_early=True))
+        while variants and worst[1].verdict.exit_code != 1:
+            worst = max(worst, self._with_lag(variants.pop(0)), key=_rank)
+        return worst
+
+    def _with_lag(self, conditions: Conditions) -> Outcome:
         """Try each degree of lag that can change the result. Lag can cause a failure, but it can also hide one."""
-        has_lag = any(each.is_lag for each in schedule)
-        seen, judgement = self._run(schedule, Staleness.ALL_WRITES if has_lag else Staleness.LAST_WRITE)
+        has_lag = any(cell.is_lag for cell in conditions.schedule)
+        seen, judgement = self._run(conditions, Staleness.ALL_WRITES if has_lag else Staleness.LAST_WRITE)
         if judgement.passed and not has_lag and _may_read_older_writes(seen):
-            seen, judgement = self._run(schedule, Staleness.ALL_WRITES)
+            seen, judgement = self._run(conditions, Staleness.ALL_WRITES)
         if not seen.history.may_be_stale() or (judgement.passed and not (seen.hits or seen.history.exits)):
             return seen, judgement
-        fresh, without_lag = self._run(schedule, Staleness.NONE)
+        fresh, without_lag = self._run(conditions, Staleness.NONE)
         if without_lag.verdict.severity >= max(1, judgement.verdict.severity):
             return fresh, without_lag
         return seen, replace(judgement, is_due_to_lag=not (judgement.passed and fresh.history.exits))
 
-    def _run(self, schedule: Schedule, staleness: Staleness) -> Outcome:
+    def _run(self, conditions: Conditions, staleness: Staleness) -> Outcome:
         usual = self.patience
-        seen = self.observe(replace(self.conditions, schedule=schedule, staleness=staleness, backoff=usual.backoff))
-        self.no_failover = self.no_failover or seen.history.no_failover
-        judgement = judge_fault(seen, self.clean, self._compared_columns(seen))
+        seen, judgement = self._judge(replace(conditions, staleness=staleness, backoff=usual.backoff))
         passed = judgement.passed
         if usual.backoff or passed in usual.waited_in_vain or not _may_be_backing_off(seen):
             return seen, judgement
         self.patience = replace(usual, backoff=self.longest_backoff)
-        seen, judgement = self._run(schedule, staleness)
+        seen, judgement = self._run(conditions, staleness)
         if _may_be_backing_off(seen) and judgement.passed == passed:
             self.notes.append(f"The daemon did not repeat a failed statement within {self.longest_backoff:.0f} s.")
             self.patience = replace(usual, waited_in_vain=usual.waited_in_vain | {passed})
         return seen, judgement
+
+    def _judge(self, conditions: Conditions) -> Outcome:
+        seen = self.observe(conditions)
+        self.no_failover = self.no_failover or seen.history.no_failover
+        return seen, judge_fault(seen, self.clean, self._compared_columns(seen))
 
     def _compared_columns(self, seen: Observation) -> Keys:
         """Return the columns to compare in this run, and note those that are left out."""
@@ -97,6 +127,12 @@ class Experiment:
                 "If it must not change, add it to --key."
             )
         return compared
+
+
+def _rank(outcome: Outcome) -> tuple[int, int, int]:
+    """Of two right runs, that with more restarts and repetitions decides fewer cells."""
+    seen, judgement = outcome
+    return judgement.verdict.severity, len(seen.history.exits), len(seen.history.repeated)
 
 
 def _restarts_after_a_read(seen: Observation) -> bool:

@@ -76,13 +76,17 @@ class _Supervisor:
 
     def on_fault(self, injection: Injection) -> None:
         self._program.extend()
+        missed = self._history.missed
         if injection.change:
-            self._history.missed.append(injection)
-            self._program.kill_after(injection.change, lambda: self._history.missed.remove(injection))
+            missed.append(injection)
+            self._program.kill_after(injection.change, lambda: missed.remove(injection))
+        elif injection.seconds:
+            missed.append(injection)
+            self._program.stop_after(injection.seconds, lambda: missed.remove(injection))
         elif injection.fault.effect is Effect.KILL_PROGRAM:
             self._program.kill_and_restart()
         elif injection.fault.effect is Effect.STOP_PROGRAM:
-            self._program.stop_and_restart(injection.seconds)
+            self._program.stop_and_restart()
 
     def _should_restart(self) -> bool:
         """A start is futile if it fails without meeting a fault. Before the last one, replicas catch up."""

@@ -105,8 +105,9 @@ class Program:
                     break
                 restarts += 1
             with self._killing:
-                exit = replace(exit, is_unwatched=self._watch is None)
-                self.last_changes, self._watch = self.file_changes(), None
+                self.last_changes = self.file_changes()
+                exit = replace(exit, is_unwatched=self._watch is None or self._watch.is_incomplete)
+                self._watch = None
             exit = replace(exit, has_used_state=not watcher.state.exists() or bool(state.changed()))
             return replace(exit, seconds=time.monotonic() - started, output=_tail(output), restarts=restarts)
 
@@ -127,19 +128,23 @@ class Program:
                 self._was_killed = True
                 self._current.kill()
 
-    def stop_and_restart(self, seconds: float) -> None:
-        """As `kill_and_restart`, with SIGTERM after `seconds`. A program that runs until the timeout is killed."""
+    def stop_and_restart(self) -> None:
+        """As `kill_and_restart`, with SIGTERM. A program that runs until the timeout is killed."""
+        with self._killing:
+            if self._current is not None:
+                self._current.is_interrupted = True
+                self._current.terminate()
+
+    def stop_after(self, seconds: float, on_stop: Callable[[], None]) -> None:
+        """Stop and restart the program after that time, unless this start has ended or had SIGTERM by then."""
         start = self._current
 
         def interrupt() -> None:
             with self._killing:
-                if start is not None and start is self._current:
-                    start.is_interrupted = True
-                    start.terminate()
+                if start is not None and start is self._current and not start.is_terminated:
+                    on_stop()
+                    self.stop_and_restart()
 
-        if not seconds:
-            interrupt()
-            return
         timer = threading.Timer(seconds, interrupt)
         timer.daemon = True
         timer.start()

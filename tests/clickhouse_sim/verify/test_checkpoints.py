@@ -1,9 +1,12 @@
 """Loaders whose checkpoint is wrong only after SIGTERM, or after a kill between two of its files."""
 
+import errno
 import json
+from unittest.mock import Mock
 
 import pytest
 
+from clickhouse_sim.verify.history.statements import History
 from clickhouse_sim.verify.run import checkpoints
 from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, STAGING, failures, finding
 
@@ -118,6 +121,17 @@ def test_a_kill_whose_change_does_not_come_is_a_gap(verify, tmp_path):
     assert finding(verify(IN_CHECKPOINT, STATE + program, STAGING)) == ("inconclusive", "not-fired")
 
 
+def test_a_signal_whose_pause_does_not_come_has_not_fired(verify, monkeypatch):
+    monkeypatch.setattr(History, "pauses", lambda history: {(history.statements[0].shape, 1): 3600})
+    result = verify("--schedule stop-program-late-in-pause@insert:1", f"{STATE}put('events', 1)", STAGING)
+    assert finding(result) == ("inconclusive", "not-fired")
+
+
+def test_a_pass_states_that_it_left_out_later_changes(verify):
+    program = f"{STATE}put('events', 1)\nfor n in range(20): save('offset', n)"
+    assert "the first 16 changes" in verify("--faults lost-request", program, STAGING).stdout
+
+
 def test_these_faults_run_by_default(verify):
     program = STATE + FILES.format(token="batch", names=["offset", "batch"], save="save")
     report = json.loads(verify("--schedule kill-program-in-checkpoint@statement:2", program, STAGING).stdout)
@@ -126,8 +140,12 @@ def test_these_faults_run_by_default(verify):
     assert planned >= {"kill-program-in-checkpoint", "stop-program", "stop-program-in-outage"}
 
 
-def test_files_that_cannot_be_watched_are_a_gap(verify, monkeypatch):
-    monkeypatch.delattr(checkpoints.fcntl, "F_SETSIG")
+@pytest.mark.parametrize("has_inotify", [False, True])
+def test_files_that_cannot_be_watched_are_a_gap(verify, monkeypatch, has_inotify):
+    if has_inotify:
+        monkeypatch.setattr(checkpoints.INotify, "add_watch", Mock(side_effect=OSError(errno.ENOSPC, "No space")))
+    else:
+        monkeypatch.delattr(checkpoints.fcntl, "F_SETSIG")
     result = verify("--statement 1 --delay 0.01 --split 1/50", f"{STATE}put('events', 1); save('offset', 1)", STAGING)
     assert (result.exit_code, "inotify" in failures(result)[0]["cause"]["explanation"]) == (3, True)
 

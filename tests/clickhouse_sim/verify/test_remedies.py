@@ -52,6 +52,7 @@ run("INSERT INTO events SELECT number + 1 AS n, dictGet(names, 'name', n) FROM n
 APPENDS = """
 run("INSERT INTO events SELECT number + 1, 'n' FROM numbers(4) ORDER BY ALL")
 def append():
+    once("SYSTEM SYNC REPLICA events")
     if once("SELECT max(name) FROM events") != "n": return
     try: once("ALTER TABLE events UPDATE name = name || toString(id) WHERE 1", query_id={!r}, mutations_sync=2)
     except OSError: {}; raise
@@ -542,10 +543,10 @@ CASES = [
     ),
     Case(
         "still-running",
-        "--faults proxy-504-late --statement 3",
+        "--faults proxy-504-late --statement 4",
         APPENDS.format("", "0"),
-        "KILL QUERY",
-        APPENDS.format("append", "once(\"KILL QUERY WHERE query_id = 'append' SYNC\", kill_throw_if_noop=0)"),
+        "KILL QUERY ON CLUSTER",
+        APPENDS.format("append", "once(\"KILL QUERY ON CLUSTER default WHERE query_id = 'append' SYNC\")"),
     ),
 ]
 

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from clickhouse_sim.faults import results
 from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, STAGING, finding
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
@@ -104,3 +105,14 @@ while ids := run(f"SELECT id FROM stage WHERE id > {{last}}", **limits).split():
     put("events", *ids); last = max(ids)
 """
     assert finding(verify("--faults short-result --statement 1", program, SCHEMA)) == BROKEN
+
+
+@pytest.mark.parametrize("options", ["--faults reordered-result", "--faults lost-request --position 1 --restart"])
+def test_a_query_that_verify_has_broken_is_a_gap(verify, monkeypatch, options):
+    monkeypatch.setattr(results, "to_sql", lambda tree: "SELECT no_such_column")
+    program = f"""{PIPELINE}
+try: ids = once("SELECT id FROM stage ORDER BY id LIMIT 9").split()
+except OSError: sys.exit()
+once(values("events", ids))
+"""
+    assert finding(verify(options, program, SCHEMA)) == ("inconclusive", "not-fired")

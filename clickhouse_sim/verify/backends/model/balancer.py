@@ -6,17 +6,11 @@ from itertools import zip_longest
 
 from clickhouse_sim.testing.replica_set import ReplicaSet
 
-IN_SHARD = "failover-in-shard"
-
-
-def fails_over(routing: str) -> bool:
-    return routing in ("failover", IN_SHARD)
-
 
 def move_on(replicas: ReplicaSet, routing: str) -> None:
     """Choose the next running server. It is in another shard if possible, where a retry is not deduplicated."""
     shards = [each.replicas for each in replicas.topology.shards]
-    if routing == IN_SHARD:
+    if routing == "failover-in-shard":
         shards = [each for each in shards if replicas.primary in each]
     order = [name for names in zip_longest(*shards) for name in names if name]
     at = order.index(replicas.primary) + 1 if replicas.primary in order else 0

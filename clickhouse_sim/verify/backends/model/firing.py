@@ -15,7 +15,7 @@ from clickhouse_sim.sql.query_settings import amount
 from clickhouse_sim.sql.request import Client
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends import Listener
-from clickhouse_sim.verify.backends.model.balancer import fails_over, move_on
+from clickhouse_sim.verify.backends.model.balancer import move_on
 from clickhouse_sim.verify.backends.model.lag import Lag
 from clickhouse_sim.verify.backends.model.late import LateRequests
 from clickhouse_sim.verify.history.attempts import Attempt
@@ -55,7 +55,7 @@ class Faults:
         self.hits = history.hits
         self.clients: dict[Statement, Client] = {}  # of the running statements
         self.late: set[Statement] = set()  # those that the other servers execute later
-        self.requests = LateRequests(options.delay, options.outage_seconds)
+        self.requests = LateRequests(conditions, options.delay, options.outage_seconds)
         self._uncounted: set[Statement] = set()
         self._pending = [each for each in conditions.schedule if not each.is_lag]
         self._armed: dict[Statement | Attempt, Injection] = {}
@@ -181,6 +181,7 @@ class Faults:
     def _follow(self, statement: Statement, attempt: Attempt | None) -> None:
         found = self._cursor.follow(statement, attempt) if self._cursor else None
         place, is_repeated = found or ((0, 0), False)  # that of the faults in a recovery
+        statement.usual_number = statement.usual_number or place[0]
         if not (self.hits or place in self._uncountable):
             return
         if is_repeated and not statement.is_read:
@@ -216,6 +217,7 @@ class Faults:
         self.hits.append(
             Hit(injection, statement, attempt, attempt.number if attempt else len(self._history.attempts), table)
         )
+        statement.usual_number = injection.statement
         self._mark(statement, fault, attempt, server)
         if fault.changes_result:
             return None  # see `Results`
@@ -223,14 +225,17 @@ class Faults:
         is_sent_later = attempt and attempt.is_queued and statement.ended is not None
         if not (is_sent_later or (attempt and fault.is_before and not fault.is_late)):
             await self._await_next_second(injection)
-        if is_error and not (fault.is_held or fault.is_silent or fault.effect is Effect.DELAY):
+        primary, stays = replicas.primary, fault.outlasts_client and not self._conditions.leaves_requests
+        if is_error and not (stays or fault.is_silent):
             await self._fail_over(statement)
         if fault.ends_program and self._conditions.is_concurrent and len(self.hits) == 1:
             await self._let_others_overtake()
         self._listener.on_fault(injection)
-        if fault.is_held or fault.effect is Effect.DELAY:
+        if fault.outlasts_client:
             if await (self._hold(statement, fault) if fault.is_held else self._delay(statement)):
                 self._skip_outwaited(injection)
+                if self._conditions.leaves_requests:
+                    replicas.primary = primary  # the program has seen no error
             return None
         if fault.is_silent:
             return None
@@ -264,7 +269,7 @@ class Faults:
         self._pending = [due for due in self._pending if due not in alike]
 
     async def _fail_over(self, statement: Statement) -> None:
-        if fails_over(self._conditions.routing) and statement.replica == self._replicas.primary:
+        if self._conditions.fails_over and statement.replica == self._replicas.primary:
             if reason := await self._why_single_server(statement.replica):
                 # Before the first insert, no rows can be stale.
                 self._history.no_failover = reason if self._history.attempts else ""
@@ -272,7 +277,7 @@ class Faults:
                 move_on(self._replicas, self._conditions.routing)
 
     async def _hold(self, statement: Statement, fault: Fault) -> bool:
-        """Return True if the program waited. It stays on its server, which alone knows the request's query id."""
+        """Return True if the program waited."""
 
         def fail() -> None:
             statement.error = "no response in time" if fault.effect is Effect.DELAY else error_name(fault.raised())

@@ -11,6 +11,7 @@ from dataclasses import replace
 from clickhouse_sim.faults.catalog import Fault
 from clickhouse_sim.faults.held_requests import await_release, lose_client
 from clickhouse_sim.sql.request import Client
+from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.statements import Statement
 
 _LOOKS_FOR_QUERIES = re.compile(r"\bprocess(es|list)\b", re.IGNORECASE)
@@ -22,7 +23,8 @@ class LateRequests:
     It is then executed before the program's next statement, so that the order is the same in every run.
     """
 
-    def __init__(self, delay: float, longest_hold: float) -> None:
+    def __init__(self, conditions: Conditions, delay: float, longest_hold: float) -> None:
+        self._conditions = conditions
         self._delay = delay
         self._longest_hold = longest_hold
         self._is_over = False
@@ -56,8 +58,16 @@ class LateRequests:
             self._released.discard(statement)
             return
         for first in self._awaiting_retry:
-            if first.shape == statement.shape or _LOOKS_FOR_QUERIES.search(statement.sql):
+            if first.shape == statement.shape and self._precedes_retry(statement, first):
+                first.is_overtaken = True
+            elif first.shape == statement.shape or _LOOKS_FOR_QUERIES.search(statement.sql):
                 self._released.add(first)
+
+    def _precedes_retry(self, statement: Statement, held: Statement) -> bool:
+        """Return True for an earlier batch of a program that has started over, or for that of another thread."""
+        if self._conditions.releases_early or statement.usual_number in (0, held.usual_number):
+            return False
+        return self._conditions.is_concurrent or statement.usual_number < held.usual_number
 
     def release(self) -> None:
         self._released |= self._awaiting_retry

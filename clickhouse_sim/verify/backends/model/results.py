@@ -39,7 +39,7 @@ class Results:
             is_reversed = True
         else:
             return parsed
-        statement.is_reordered = is_reversed
+        statement.is_rewritten, statement.is_reordered = True, is_reversed
         return with_ties_ordered(parsed, view_queries(views), is_reversed=is_reversed)
 
     def _is_reversed(self, statement: Statement, parsed: Parsed) -> bool:

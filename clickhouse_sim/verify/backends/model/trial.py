@@ -15,7 +15,7 @@ from dataclasses import replace
 import numpy as np
 import pyarrow as pa
 
-from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.faults.catalog import FAULTS, Kind
 from clickhouse_sim.sql.statements import Parsed
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends import Listener
@@ -217,7 +217,8 @@ class Trial:
             watch.cancel()
         if error is not None and not statement.error:  # the client of a late request already has its error
             statement.error = error_name(error)
-            statement.refusal = "" if isinstance(error, ConnectionDropped) or statement.fault else error.message
+            is_injected = statement.fault and not FAULTS[statement.fault].changes_result
+            statement.refusal = "" if isinstance(error, ConnectionDropped) or is_injected else error.message
         self.faults.ended(statement)
         await self.lag.ended(statement)
         statement.ended = time.monotonic()

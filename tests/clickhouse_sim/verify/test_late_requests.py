@@ -1,0 +1,62 @@
+"""Loaders that give up on a request while it still runs."""
+
+import pytest
+
+from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, STAGING, finding
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
+
+CHECKS = f"""{PIPELINE}
+def send(n, **settings): once(values("events", [n]), deduplicate_insert="disable", **settings)
+def is_stored(n):
+    run("SYSTEM SYNC REPLICA ON CLUSTER default events")
+    return run(f"SELECT count() FROM events WHERE id = {{n}}") != "0"
+"""
+STILL_RUNNING = ("duplicated", "still-running")
+
+
+@pytest.mark.parametrize(
+    ("clause", "routing", "expected"),
+    [("", "failover", STILL_RUNNING), ("", "sticky", PASSED), ("ON CLUSTER default", "failover", PASSED)],
+)
+def test_only_its_own_server_can_kill_a_request(verify, clause, routing, expected):
+    program = f"""{CHECKS}
+try: send(1, query_id="first")
+except OSError:
+    run("KILL QUERY {clause} WHERE query_id = 'first' SYNC", kill_throw_if_noop=0)
+    if not is_stored(1): send(1)
+"""
+    assert finding(verify(f"--faults late-request --routing {routing}", program, STAGING)) == expected
+
+
+def test_the_program_also_stays_on_the_server_that_has_its_query_id(verify):
+    program = f"""{PIPELINE}
+from urllib.error import HTTPError
+try: once(values("events", [1]), query_id="first")
+except OSError:
+    try: once(values("events", [1]), query_id="first")
+    except HTTPError: sys.exit()
+put("events", 2)
+"""
+    assert finding(verify("--faults late-request --position 1", program, STAGING))[0] == "lost"
+
+
+def test_a_program_that_waits_for_a_request_is_not_failed_over(verify):
+    program = f"{PIPELINE}put('stage', 1); run(COPY)"
+    assert finding(verify("--faults slow-request,slow-response --delay 0.01", program, STAGING)) == PASSED
+
+
+def test_an_earlier_batch_is_not_the_retry(verify):
+    program = f"{CHECKS}attempts(lambda: (put('events', 1), is_stored(2) or send(2)))"
+    assert finding(verify("--faults late-request --position 2", program, STAGING)) == STILL_RUNNING
+
+
+@pytest.mark.parametrize(("quorum", "expected"), [(2, ("lost", "stale-read")), (3, PASSED)])
+def test_a_late_request_can_also_end_before_its_retry(verify, quorum, expected):
+    """The retry is then a duplicate, and its server does not get the part."""
+    program = f"""{PIPELINE}
+once("TRUNCATE TABLE stage")
+for n in (1, 2): once(values("stage", [n]), insert_quorum={quorum})
+once(COPY)
+"""
+    assert finding(verify("--faults late-request --position 2 --restart", program, STAGING)) == expected
