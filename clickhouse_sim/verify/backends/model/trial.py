@@ -1,6 +1,6 @@
 """One run of the program: record its history, and pass each event to the run's lag and faults.
 
-The methods run on the cluster's event loop; `recording` calls them.
+The methods run on the cluster's event loop; `recording` and `adapters` call them.
 """
 
 from __future__ import annotations

@@ -1,0 +1,178 @@
+"""The fault points, peers, random choices and DDL queue of a server, as a trial controls them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Any, TypeVar
+
+import numpy as np
+import pyarrow as pa
+
+from clickhouse_sim.sql.ddl_statements import DispatchedStatements
+from clickhouse_sim.verify.backends.model.attribution import (
+    ATTEMPTS,
+    IS_READING,
+    IS_SENDING,
+    StatementServers,
+    current_origins,
+    current_statement,
+)
+from clickhouse_sim.verify.backends.model.trial import Trial
+from replica.api.commands import (
+    AwaitDdl,
+    BlockOutcome,
+    Command,
+    EnqueueDdl,
+    InsertOptions,
+    RowSource,
+    SyncReplica,
+)
+from replica.api.fault_points import Point
+from replica.ddl_queue.entry import DdlEntry
+from replica.ddl_queue.queue import DdlQueue
+from replica.ddl_queue.statements import Prepared, Statements
+from replica.distributed.connections import REPLICA_DRAW
+from replica.protocol.log_entry import LogEntry
+from replica.runtime.environment import Chance, Peer, Peers
+from replica.runtime.fault_points import FaultPoints, Sharding
+from replica.service.server import Server
+
+T = TypeVar("T")
+
+
+class ObservedPoints(FaultPoints):
+    def __init__(self, inner: FaultPoints, trial: Trial, replica: str, server: Server) -> None:
+        self._inner = inner
+        self._server = server
+        self._replica = replica
+        self._trial = trial
+
+    async def reach(self, point: Point, table: str, zookeeper_path: str = "") -> None:
+        await self._inner.reach(point, table, zookeeper_path)
+        copy = (self._replica, zookeeper_path or table)
+        if point is Point.BEFORE_QUEUE and any(
+            each.full_name == table for each in self._server.views.distributed.values()
+        ):
+            if self._trial.is_recording:
+                await self._trial.lag.sends.released.wait()
+        elif point in (Point.BEFORE_QUEUE, Point.BEFORE_ASSIGNMENT):
+            await self._trial.hold(point, copy)
+        elif point is Point.BEFORE_READ:
+            if statement := current_statement():
+                await self._trial.lag.reading(statement, copy, table)
+                if not statement.attempts or statement.attempts[0].options.row_source is not RowSource.DATA:
+                    self._trial.overtaking(statement, table)
+        elif point is Point.BEFORE_OPTIMIZE_WAIT:
+            await self._trial.lag.syncing(copy)
+        elif point is Point.BEFORE_WAIT:
+            if statement := current_statement():
+                await self._trial.awaiting(statement, copy)
+        elif not (
+            point in (Point.INSERT_RECEIVED, Point.BEFORE_RESPONSE) and any(each.origins for each in ATTEMPTS.get())
+        ):
+            await self._trial.reached(current_origins(), self._replica, point, table, zookeeper_path)
+
+    def placed(self, sharding: Sharding) -> np.ndarray:
+        return self._trial.placed(current_origins(), sharding)
+
+    def queued(self, file: str) -> None:
+        if self._trial.is_recording:
+            self._trial.lag.sends.queued(self._replica, file, attempts := current_origins())
+            for each in attempts:
+                each.is_queued = True
+
+    def sending(self, files: Sequence[str]) -> None:
+        IS_SENDING.set(True)
+        ATTEMPTS.set(self._trial.lag.sends.attempts_in(self._replica, files) if self._trial.is_recording else ())
+
+    def holds(self, zookeeper_path: str, entry: LogEntry) -> bool:
+        return self._trial.holds_queues and self._trial.lag.holds_entry((self._replica, zookeeper_path), entry)
+
+
+@dataclass(frozen=True, slots=True)
+class ObservedPeers(Peers):
+    inner: Peers
+    trial: Trial
+
+    def connect(self, name: str) -> Peer:
+        return _ObservedPeer(self.inner.connect(name), self.trial)
+
+
+@dataclass(frozen=True, slots=True)
+class _ObservedPeer:
+    """Lets the other server know which of the program's inserts a block comes from."""
+
+    inner: Peer
+    trial: Trial
+
+    async def execute(self, command: Command) -> list[dict[str, Any]]:
+        return await self.inner.execute(command)
+
+    async def scan(self, database: str, table: str, columns: list[str] | None = None) -> pa.Table:
+        return await self.inner.scan(database, table, columns)
+
+    async def insert(
+        self, database: str, table: str, options: InsertOptions, source_number: int, block: pa.Table
+    ) -> BlockOutcome:
+        self.trial.forwarded[id(block)] = (current_origins(), IS_SENDING.get())
+        try:
+            return await self.inner.insert(database, table, options, source_number, block)
+        finally:
+            del self.trial.forwarded[id(block)]
+
+
+@dataclass(frozen=True, slots=True)
+class OrderedReplicas:
+    """With `load_balancing = 'random'`, inserts go to a shard's first replica and reads to its last, which lags."""
+
+    inner: Chance
+
+    def choose(self, label: str, options: Sequence[T]) -> T:
+        if label == REPLICA_DRAW:
+            return options[-1 if IS_READING.get() else 0]
+        return self.inner.choose(label, options)
+
+
+class ObservedDdlQueue(DdlQueue):
+    """Lets the trial decide when each host executes a task, and attributes the work to the program's statement."""
+
+    def __init__(self, trial: Trial, name: str) -> None:
+        super().__init__()
+        self._trial = trial
+        self._name = name
+
+    def start(self, statements: Statements) -> None:
+        assert isinstance(statements, DispatchedStatements)
+        self._dispatched, self.shown = statements, statements.shown
+        super().start(self)
+
+    async def prepare(self, task: str, entry: DdlEntry) -> Prepared:
+        trial, dispatched = self._trial, self._dispatched
+        if not (trial.is_recording and (statement := await trial.lag.ddl.wait_for_turn(self._name, task))):
+            return await dispatched.prepare(task, entry)
+        prepared = await dispatched.prepare(task, entry, StatementServers(dispatched.servers, statement))
+        if statement.ended is not None and any(isinstance(each, SyncReplica) for each in statement.commands):
+            return replace(prepared, run=lambda: asyncio.sleep(0))  # it changes nothing, and no client waits for it
+        return replace(prepared, prefers_initiator=False)  # the trial has chosen the order
+
+    async def enqueue(self, command: EnqueueDdl) -> dict[str, Any]:
+        if not (statement := current_statement()):
+            return await super().enqueue(command)
+        async with self._trial.lag.ddl.registering:
+            queued = await super().enqueue(command)
+            self._trial.lag.ddl.statements[queued["task"]] = statement
+        await self._trial.distribute(statement, queued["task"], command.hosts)
+        return queued
+
+    async def statuses(self, command: AwaitDdl) -> list[dict[str, Any]]:
+        """The fault that holds a host reports the timeout itself, without the wait."""
+        if not current_statement():
+            return await super().statuses(command)
+        await self._trial.heal()
+        held = [each for each in command.hosts if self._trial.lag.ddl.is_held(each, command.task)]
+        rows = await super().statuses(
+            replace(command, hosts=tuple(each for each in command.hosts if each not in held))
+        )
+        return rows + [{"host": each, "state": "offline", "code": None, "message": None} for each in held]
