@@ -12,11 +12,10 @@ from typing import Any, TypeAlias
 
 import numpy as np
 from llvmlite import ir
-from numba import types
-from numba.extending import intrinsic
 
 from replica.hashing.chunks import Bits, Piece, State, WithNulls
-from replica.hashing.siphash_kernel import Word, Words, compiled, four_words
+from replica.hashing.jit import compiled, intrinsic, types
+from replica.hashing.siphash_kernel import Word, Words, four_words
 
 _WIDTHS = (1, 2, 4, 8, 16, 32)
 _STEPS = (1, 2, 4)

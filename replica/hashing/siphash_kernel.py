@@ -11,17 +11,15 @@ compiles its own. A shared temporary directory would let other users inject code
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
-
-import numba
 import numpy as np
+
+from replica.hashing.jit import compiled, njit
 
 Word = np.uint64
 Words = np.ndarray[tuple[int], np.dtype[np.uint64]]
 
 
-@numba.njit(forceinline=True)
+@njit(forceinline=True)
 def two_rounds(v0: Word, v1: Word, v2: Word, v3: Word, word: Word) -> tuple[Word, Word, Word, Word]:
     """The state after one word."""
     v3 ^= word
@@ -44,7 +42,7 @@ def two_rounds(v0: Word, v1: Word, v2: Word, v3: Word, word: Word) -> tuple[Word
     return v0, v1, v2, v3
 
 
-@numba.njit(forceinline=True)
+@njit(forceinline=True)
 def four_words(
     v0: Word, v1: Word, v2: Word, v3: Word, first: Word, second: Word, third: Word, fourth: Word
 ) -> tuple[Word, Word, Word, Word]:
@@ -53,14 +51,6 @@ def four_words(
     v0, v1, v2, v3 = two_rounds(v0, v1, v2, v3, second)
     v0, v1, v2, v3 = two_rounds(v0, v1, v2, v3, third)
     return two_rounds(v0, v1, v2, v3, fourth)
-
-
-def compiled(function: Callable[..., Any], signature: str) -> Any:
-    """The function as machine code, for these types alone."""
-    try:
-        return numba.njit(signature, cache=True)(function)
-    except (RuntimeError, OSError):
-        return numba.njit(signature)(function)
 
 
 def _compress(v0: Word, v1: Word, v2: Word, v3: Word, words: Words) -> tuple[Word, Word, Word, Word]:

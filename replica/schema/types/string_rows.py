@@ -7,11 +7,11 @@ wraparound, which prevents word-sized copies.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from typing import Any
+from collections.abc import Iterator
 
-import numba
 import numpy as np
+
+from replica.hashing.jit import compiled, njit
 
 _BATCH = 1 << 15  # rows whose bytes are still in the cache when they are hashed
 _AROUND = 10  # bytes of a row that are no characters, with that of NULL
@@ -21,7 +21,7 @@ _BYTE = np.uint64(1)
 _WORD = np.uint64(8)
 
 
-@numba.njit(inline="always")
+@njit(inline="always")
 def _store(target: np.ndarray, at: np.uint64, word: np.uint64) -> None:
     target[at] = np.uint8(word)
     target[at + np.uint64(1)] = np.uint8(word >> np.uint64(8))
@@ -33,7 +33,7 @@ def _store(target: np.ndarray, at: np.uint64, word: np.uint64) -> None:
     target[at + np.uint64(7)] = np.uint8(word >> np.uint64(56))
 
 
-@numba.njit(inline="always")
+@njit(inline="always")
 def _load(source: np.ndarray, at: np.uint64) -> np.uint64:
     return (
         np.uint64(source[at])
@@ -74,14 +74,6 @@ def _write(
         out[end] = np.uint8(0)
         end += _BYTE
     return end
-
-
-def compiled(function: Callable[..., Any]) -> Any:
-    """Compile on first use, and keep the code on disk if there is a writable place."""
-    try:
-        return numba.njit(cache=True)(function)
-    except (RuntimeError, OSError):
-        return numba.njit(function)
 
 
 _kernel = compiled(_write)

@@ -169,6 +169,14 @@ def run_python(code: str, folder: Path, **environment: str) -> str:
 LARGE = "from replica.hashing.siphash import siphash128; print(siphash128(bytes(100_000)))"
 
 
+@pytest.mark.slow
+def test_a_folder_called_coverage_does_not_break_the_kernel(tmp_path):
+    (tmp_path / "coverage").mkdir()
+    (tmp_path / "coverage" / "__init__.py").write_text("name = 'ours'")
+    printed = run_python(f"{LARGE}; import coverage; print(coverage.name)", tmp_path, PYTHONPATH=str(ROOT))
+    assert printed == f"{siphash128(bytes(100_000))}\nours\n"
+
+
 def test_small_hashes_and_imports_do_not_load_numba() -> None:
     code = """
 import sys, replica, replica.dedup.block_id, replica.dedup.siphash as s
