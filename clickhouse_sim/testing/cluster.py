@@ -291,6 +291,8 @@ class ThrowawayCluster:
         return [asyncio.create_task(serve_native(each, partial(route, name))) for name, each in sockets]
 
     async def _service(self, name: str | None) -> Service:
+        if self.replicas.before_request:
+            await self.replicas.before_request()
         host = await self.replicas.route(name)
         if host not in self._services:
             self._services[host] = Service(

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -62,6 +62,7 @@ class ReplicaSet:
         self.topology = topology or Topology.one_shard(names)
         self.primary = names[0]
         self.restarts = False
+        self.before_request: Callable[[], Awaitable[None]] | None = None  # of a client, before it takes its query id
         self.hosts: list[ReplicaHost] = []  # including those that have ended
         self._settings = settings
         self._configured = configured or ConfiguredNames()

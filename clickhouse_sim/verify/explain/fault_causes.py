@@ -32,7 +32,7 @@ def still_running(seen: Observation) -> Cause | None:
             return Cause(
                 "still-running",
                 f"The program got {first.error} for {hit.place}, but the server executed it only after "
-                f"{decisive[0].label}.",
+                f"{decisive[-1].label}.",
                 "After an error, the request may still be running. Retry an insert unchanged with deduplication on, "
                 "without checking for its rows; a table that is not replicated first needs "
                 "non_replicated_deduplication_window. Give any other write a query_id, and end it with "
@@ -86,9 +86,10 @@ def interrupted_program(seen: Observation, found: Cause) -> Cause | None:
                 "sent again after a restart must have the same rows and token.",
             )
         if is_skipped and hit.injection.fault.effect is Effect.STOP_PROGRAM and seen.exit.has_used_state:
+            when = "in its pause after" if hit.injection.seconds else "at"
             return Cause(
                 "early-checkpoint",
-                f"The program got SIGTERM at {hit.place}. Its restart skipped rows that were not stored.",
+                f"The program got SIGTERM {when} {hit.place}. Its restart skipped rows that were not stored.",
                 "Record progress only for acknowledged statements, also in a signal handler or a finally block.",
             )
     return None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Set
+from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
@@ -93,7 +93,7 @@ class Conditions:
     With `flushes_at_once`, an asynchronous insert that the program waits for does not wait for others to join it.
     The servers that the program does not begin on load the dictionaries of `preloaded` as soon as they exist.
     With `leaves_requests`, the load balancer also moves on when the program gives up on a request that still runs.
-    With `releases_early`, a late request is executed after any statement of its shape, and not only after its retry.
+    The late request at each place of `ends_after` is executed after so many `Statement.overtakers`.
     See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
     """
 
@@ -101,7 +101,7 @@ class Conditions:
     staleness: Staleness = Staleness.NONE
     routing: str = "sticky"
     leaves_requests: bool = False
-    releases_early: bool = False
+    ends_after: Mapping[Place, int] = field(default_factory=dict)
     next_second: bool = False
     flushes_at_once: bool = False
     deduplicates: bool = True

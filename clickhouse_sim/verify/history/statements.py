@@ -60,7 +60,7 @@ class Statement:
     ended: float | None = None
     kind: Kind = Kind.NONE  # until it is parsed
     usual_number: int = 0  # its number in the run without faults, if it is recognized
-    is_overtaken: bool = False  # it was held, and a statement of its shape ended before its retry
+    overtakers: int = 0  # the reads and the writes of other shapes that ended while it was late
     is_http: bool = False
     sends_status_early: bool = False  # it asked for progress in HTTP headers
     has_result: bool = False
@@ -79,6 +79,7 @@ class Statement:
     skips_shards: bool = False  # it, or a table that it reads, has skip_unavailable_shards
     may_skip_shards: bool = False  # it is a query that does not turn that setting off
     has_subquery: bool = False  # it is a mutation that reads other tables
+    kills_without_waiting: bool = False
     changes_session: bool = False  # SET, USE or a write to a temporary table
     inspects: set[str] = field(default_factory=set)  # the system tables about replication that it read
     commands: list[Command] = field(default_factory=list)

@@ -73,17 +73,17 @@ class Experiment:
         """Vary what follows if the program gives up on a running request, and return the worst run.
 
         The program continues on that server, which alone has the query id and the session, or on the next one. A late
-        request is executed after its retry, or before it if other batches come first.
+        request is executed after its retry, or right after the last check or cleanup before that.
         """
         seen, _ = worst = self._with_lag(conditions)
         running = {hit.injection for hit in seen.hits if hit.injection.fault.outlasts_client}
-        variants = []
-        if conditions.fails_over and running.difference(seen.history.outwaited):
-            variants.append(replace(conditions, leaves_requests=True))
-        if any(hit.statement.is_overtaken and hit.injection.fault.is_late for hit in seen.hits):
-            variants.append(replace(conditions, leaves_requests=True, releases_early=True))
-        while variants and worst[1].verdict.exit_code != 1:
-            worst = max(worst, self._with_lag(variants.pop(0)), key=_rank)
+        if worst[1].verdict.exit_code != 1 and conditions.fails_over and running.difference(seen.history.outwaited):
+            conditions = replace(conditions, leaves_requests=True)
+            seen, _ = moved = self._with_lag(conditions)
+            worst = max(worst, moved, key=_rank)
+        overtaken = {hit.injection.place: hit.statement.overtakers for hit in seen.hits if hit.statement.overtakers}
+        if worst[1].verdict.exit_code != 1 and overtaken:
+            worst = max(worst, self._with_lag(replace(conditions, ends_after=overtaken)), key=_rank)
         return worst
 
     def _with_lag(self, conditions: Conditions) -> Outcome:

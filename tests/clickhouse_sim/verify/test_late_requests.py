@@ -29,6 +29,29 @@ except OSError:
     assert finding(verify(f"--faults late-request --routing {routing}", program, STAGING)) == expected
 
 
+KILL = "run(\"KILL QUERY ON CLUSTER default WHERE query_id = 'first' {}\")"
+LOOK = "run(\"SELECT 1 FROM clusterAllReplicas(default, system.processes) WHERE query_id = 'first'\")"
+RESEND = "if not is_stored(1): send(1)"
+
+
+@pytest.mark.parametrize(
+    ("recovery", "expected"),
+    [
+        (f"if not is_stored(1): {KILL.format('SYNC')}; send(1)", STILL_RUNNING),
+        (f"{KILL.format('ASYNC')}\n{RESEND}", STILL_RUNNING),
+        (f"{KILL.format('ASYNC')}\nwhile {LOOK}: pass\n{RESEND}", PASSED),
+        (f"{LOOK}\n{RESEND}", STILL_RUNNING),
+        (f"while {LOOK}: pass\n{RESEND}", PASSED),
+        (f"if not is_stored(1) and not {LOOK}: send(1)", STILL_RUNNING),
+        ("is_stored(1) or send(1, query_id='first', replace_running_query=1)", STILL_RUNNING),
+        ("attempts(lambda: is_stored(1) or send(1, query_id='first'))", STILL_RUNNING),
+    ],
+)
+def test_a_request_must_have_ended_before_its_rows_are_counted(verify, recovery, expected):
+    program = f"{CHECKS}try: sys.exit(send(1, query_id='first'))\nexcept OSError: pass\n{recovery}"
+    assert finding(verify("--faults late-request --routing sticky", program, STAGING)) == expected
+
+
 def test_the_program_also_stays_on_the_server_that_has_its_query_id(verify):
     program = f"""{PIPELINE}
 from urllib.error import HTTPError

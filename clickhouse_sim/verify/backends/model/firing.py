@@ -55,7 +55,7 @@ class Faults:
         self.hits = history.hits
         self.clients: dict[Statement, Client] = {}  # of the running statements
         self.late: set[Statement] = set()  # those that the other servers execute later
-        self.requests = LateRequests(conditions, options.delay, options.outage_seconds)
+        self.requests = LateRequests(conditions, options)
         self._uncounted: set[Statement] = set()
         self._pending = [each for each in conditions.schedule if not each.is_lag]
         self._armed: dict[Statement | Attempt, Injection] = {}
@@ -232,7 +232,7 @@ class Faults:
             await self._let_others_overtake()
         self._listener.on_fault(injection)
         if fault.outlasts_client:
-            if await (self._hold(statement, fault) if fault.is_held else self._delay(statement)):
+            if await (self._hold(statement, injection) if fault.is_held else self._delay(statement)):
                 self._skip_outwaited(injection)
                 if self._conditions.leaves_requests:
                     replicas.primary = primary  # the program has seen no error
@@ -276,14 +276,15 @@ class Faults:
             else:
                 move_on(self._replicas, self._conditions.routing)
 
-    async def _hold(self, statement: Statement, fault: Fault) -> bool:
+    async def _hold(self, statement: Statement, injection: Injection) -> bool:
         """Return True if the program waited."""
+        fault = injection.fault
 
         def fail() -> None:
             statement.error = "no response in time" if fault.effect is Effect.DELAY else error_name(fault.raised())
             self._uncount(statement)
 
-        return not await self.requests.hold(statement, self.clients[statement], fault, fail)
+        return not await self.requests.hold(statement, self.clients[statement], injection, fail)
 
     async def _continue_outage(self, statement: Statement, point: Point, table: str, server: str) -> None:
         for (fault, affected), outage in list(self._outages.items()):

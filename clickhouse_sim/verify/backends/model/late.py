@@ -5,72 +5,96 @@ from __future__ import annotations
 import asyncio
 import math
 import re
+from collections import Counter
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 
-from clickhouse_sim.faults.catalog import Fault
+from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.faults.held_requests import await_release, lose_client
 from clickhouse_sim.sql.request import Client
-from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.schedule import Conditions, Injection
 from clickhouse_sim.verify.history.statements import Statement
+from clickhouse_sim.verify.options import Options
 
 _LOOKS_FOR_QUERIES = re.compile(r"\bprocess(es|list)\b", re.IGNORECASE)
 
 
+@dataclass(slots=True)
+class _Held:
+    statement: Statement
+    is_late: bool  # otherwise it is dropped
+    last_overtaker: int | None
+    is_released: bool = False
+    polls: Counter[str] = field(default_factory=Counter)  # by text
+    has_ended: asyncio.Event = field(default_factory=asyncio.Event)
+
+
 class LateRequests:
-    """A request is released when its retry has ended, when the program has looked for it, or when the run ends.
+    """A request is released after its retry, after the program has waited for as long as an outage, or at the end.
 
     It is then executed before the program's next statement, so that the order is the same in every run.
     """
 
-    def __init__(self, conditions: Conditions, delay: float, longest_hold: float) -> None:
+    def __init__(self, conditions: Conditions, options: Options) -> None:
         self._conditions = conditions
-        self._delay = delay
-        self._longest_hold = longest_hold
-        self._is_over = False
-        self._held: dict[Statement, asyncio.Event] = {}  # each is set when its statement has ended
-        self._awaiting_retry: set[Statement] = set()
-        self._released: set[Statement] = set()
+        self._options = options
+        self._is_over = self._has_executed = False
+        self._held: dict[Statement, _Held] = {}  # except for those that wait for the program's exit
 
-    async def hold(self, statement: Statement, client: Client, fault: Fault, on_failure: Callable[[], None]) -> bool:
+    async def hold(
+        self, statement: Statement, client: Client, cell: Injection, on_failure: Callable[[], None]
+    ) -> bool:
         """Return False if the program waited for the request. Otherwise call `on_failure` when it has left."""
-        if not await lose_client(fault, client, self._delay, lambda: self._is_over):
+        fault = cell.fault
+        if not await lose_client(fault, client, self._options.delay, lambda: self._is_over):
             return False
         on_failure()
-        self._held[statement] = asyncio.Event()
+        held, seconds = _Held(statement, fault.is_late, self._conditions.ends_after.get(cell.place)), math.inf
         if not fault.waits_for_exit:
-            self._awaiting_retry.add(statement)
-        seconds = math.inf if fault.waits_for_exit else self._longest_hold
-        held = replace(fault, is_late=True)  # one that is dropped also keeps its query id until then
-        await await_release(held, client, lambda: self._is_over or statement in self._released, seconds)
+            self._held[statement], seconds = held, self._options.outage_seconds
+        late = replace(fault, is_late=True)  # one that is dropped also keeps its query id until then
+        await await_release(late, client, lambda: self._is_over or held.is_released, seconds)
         if not fault.is_late:
             raise fault.raised()
         return True
 
-    async def execute_released(self) -> None:
-        for statement in list(self._released):
-            await self._held[statement].wait()
+    def has_late_request(self, server: str) -> bool:
+        return any(held.is_late and held.statement.replica == server for held in self._held.values())
+
+    async def execute_released(self) -> bool:
+        """Return True if a request has ended since the last call."""
+        for held in list(self._held.values()):
+            if held.is_released:
+                await held.has_ended.wait()
+        has_executed, self._has_executed = self._has_executed, False
+        return has_executed
 
     def ended(self, statement: Statement) -> None:
-        if has_ended := self._held.get(statement):
-            has_ended.set()
-            self._awaiting_retry.discard(statement)
-            self._released.discard(statement)
+        if own := self._held.pop(statement, None):
+            own.has_ended.set()
+            self._has_executed = True
             return
-        for first in self._awaiting_retry:
-            if first.shape == statement.shape and self._precedes_retry(statement, first):
-                first.is_overtaken = True
-            elif first.shape == statement.shape or _LOOKS_FOR_QUERIES.search(statement.sql):
-                self._released.add(first)
+        for held in self._held.values():
+            first, is_look = held.statement, _LOOKS_FOR_QUERIES.search(statement.sql)
+            if statement.shape == first.shape and not statement.refusal:
+                held.is_released |= self._is_retry(statement, first)
+                continue
+            if is_look or not self._conditions.is_concurrent:  # another thread may poll for something else
+                held.polls[statement.sql] += 1
+                held.is_released |= held.polls[statement.sql] >= self._options.outage_attempts
+            if held.is_late and statement.kind & (Kind.READ | Kind.WRITE) and not is_look:
+                first.overtakers += 1
+                held.is_released |= first.overtakers == held.last_overtaker
 
-    def _precedes_retry(self, statement: Statement, held: Statement) -> bool:
-        """Return True for an earlier batch of a program that has started over, or for that of another thread."""
-        if self._conditions.releases_early or statement.usual_number in (0, held.usual_number):
-            return False
-        return self._conditions.is_concurrent or statement.usual_number < held.usual_number
+    def _is_retry(self, statement: Statement, first: Statement) -> bool:
+        """Return False for an earlier batch of a program that has started over, and for that of another thread."""
+        if statement.usual_number in (0, first.usual_number):
+            return True
+        return statement.usual_number > first.usual_number and not self._conditions.is_concurrent
 
     def release(self) -> None:
-        self._released |= self._awaiting_retry
+        for held in self._held.values():
+            held.is_released = True
 
     def end(self) -> None:
         self._is_over = True

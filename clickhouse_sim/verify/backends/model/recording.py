@@ -15,6 +15,7 @@ from clickhouse_sim.faults.statements import kind_of
 from clickhouse_sim.sql.ddl.create import DerivedCreate
 from clickhouse_sim.sql.dispatch import is_read_only
 from clickhouse_sim.sql.insert import InsertSelect
+from clickhouse_sim.sql.kill_query import KillQueries
 from clickhouse_sim.sql.request import StatementObserver
 from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.servers import Servers
@@ -52,6 +53,7 @@ from replica.api.commands import (
     DescribeStorage,
     InsertOptions,
     InsertStatus,
+    KillQuery,
     RankReplicas,
 )
 from replica.api.errors import ClickHouseError
@@ -130,6 +132,8 @@ class _Observer(StatementObserver):
         self.statement.skips_shards = any(each.is_on("skip_unavailable_shards") for each in contexts)
         self.statement.has_limit = has_limit(statement, view_queries(self._host.server.views))
         self.statement.may_break = may_break(statement)
+        kills = [step for step in statement.steps if isinstance(step, KillQueries)]
+        self.statement.kills_without_waiting = any(not kill.sync for kill in kills)
         self.statement.changes_session = _changes_session(statement)
         self._host.on_loop(load_dictionaries(self._trial, self._replicas), _HOOK_SECONDS)
         self._host.on_loop(self._trial.starting(self.statement, statement), _HOOK_SECONDS)
@@ -297,6 +301,9 @@ class RecordingServer(Server):
             if isinstance(command, DescribeStorage) and statement.may_skip_shards:
                 table = self.views.distributed.get((command.database, command.table))
                 statement.skips_shards |= table is not None and table.engine.settings.skip_unavailable_shards
+            is_async_kill = isinstance(command, KillQuery) and statement.kills_without_waiting
+            if is_async_kill and self._trial.faults.requests.has_late_request(self._config.name):
+                return []  # a write that is past its last check for cancellation still commits
             await self._trial.executing(statement, self._config.name, command)
         return await super().execute(command)
 

@@ -109,7 +109,6 @@ class Trial:
     # --- statements ----------------------------------------------------------------------------------------------
 
     async def received(self, replica: str, sql: str) -> Statement:
-        await self.faults.requests.execute_released()
         statement = self.history.add(replica, sql)
         self.history.add_step(statement, PROGRAM, replica, statement.text)
         if self.conditions.routing == "round-robin":
