@@ -155,6 +155,6 @@ def _find_ends(data: Any, ends: np.ndarray) -> int:
 @cache
 def compiled(function: Callable[..., int]) -> Callable[..., int]:
     """Return a loop compiled with numba, which is slow to import."""
-    from replica.schema.types import string_rows
+    from replica.hashing import jit
 
-    return cast("Callable[..., int]", string_rows.compiled(function))
+    return cast("Callable[..., int]", jit.compiled(function))

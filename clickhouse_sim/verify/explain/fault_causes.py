@@ -6,6 +6,7 @@ from clickhouse_sim.faults.catalog import Effect
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.statements import Hit, Statement
 from clickhouse_sim.verify.report import Cause
+from replica.api.commands import SyncReplica
 
 
 def unread_error(hit: Hit) -> Cause | None:
@@ -20,14 +21,16 @@ def unread_error(hit: Hit) -> Cause | None:
     )
 
 
-def still_running(seen: Observation) -> Cause | None:
-    """Find a request that took effect after the program had read the tables, or after a later write."""
+def still_running(seen: Observation, *, after_sync: bool = False) -> Cause | None:
+    """Find a request that took effect after a read or a later write, or with `after_sync` after SYNC REPLICA."""
     for hit in seen.hits:
         first = hit.statement
         if not (hit.injection.fault.is_late and first.error and first.ended):
             continue
         meanwhile = [other for other in seen.history.statements[first.number :] if other.started < first.ended]
         decisive = [other for other in meanwhile if other.reads or not (other.is_read or other.shape == first.shape)]
+        if after_sync:
+            decisive = [other for other in meanwhile if isinstance(other.last_command, SyncReplica)]
         if decisive:
             return Cause(
                 "still-running",
@@ -36,7 +39,8 @@ def still_running(seen: Observation) -> Cause | None:
                 "After an error, the request may still be running. Retry an insert unchanged with deduplication on, "
                 "without checking for its rows; a table that is not replicated first needs "
                 "non_replicated_deduplication_window. Give any other write a query_id, and end it with "
-                "KILL QUERY ON CLUSTER … SYNC before you check its effect or continue: only its own server knows it.",
+                "KILL QUERY ON CLUSTER … SYNC before you continue. Only then run SYSTEM SYNC REPLICA and check its "
+                "effect.",
             )
     return None
 

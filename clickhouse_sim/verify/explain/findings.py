@@ -60,7 +60,9 @@ def cause_of(seen: Observation, clean: Observation, judgement: Judgement) -> Cau
     has_data = any(hit.attempt and hit.attempt.options.row_source is RowSource.DATA for hit in seen.hits)
     if has_data and cause.kind in _CHANGED_RETRY:
         return cause  # a retry that is deduplicated needs no fresh read
-    return stale_cause(seen) if judgement.is_due_to_lag else cause
+    if judgement.is_due_to_lag:
+        return still_running(seen, after_sync=True) or stale_cause(seen)
+    return cause
 
 
 def _of_wrong_rows(seen: Observation, clean: Observation, found: Sequence[Difference]) -> Cause:

@@ -60,7 +60,7 @@ class Statement:
     ended: float | None = None
     kind: Kind = Kind.NONE  # until it is parsed
     usual_number: int = 0  # its number in the run without faults, if it is recognized
-    overtakers: int = 0  # the reads and the writes of other shapes that ended while it was late
+    overtakers: list[str] = field(default_factory=list)  # the other shapes that ended while it was late
     is_http: bool = False
     sends_status_early: bool = False  # it asked for progress in HTTP headers
     has_result: bool = False

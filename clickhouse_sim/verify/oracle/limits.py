@@ -49,7 +49,8 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
     yield f"a statement fails once, or throughout an outage; no outage or lag is longer than {limit}"
     yield "a retry or restart comes soon: in the same minute, and before its ids expire (--faults late-retry)"
     if "overtaken-request" not in options.faults:
-        yield "a late request ends right after its retry at the latest (--faults overtaken-request)"
+        polls = f"{counted(options.outage_attempts, 'poll')} or {options.outage_seconds:g} s"
+        yield f"a late request ends by the end of its retry, and within {polls} (--faults overtaken-request)"
     if "lost-disk" not in options.faults:
         queued = ", even while rows wait in a send queue" if any(each.is_queued for each in clean.attempts) else ""
         yield f"no server loses its disk or power{queued}"

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.schedule import Conditions, Reversal, Schedule, Staleness
+from clickhouse_sim.verify.history.schedule import Conditions, Place, Reversal, Schedule, Staleness
 from clickhouse_sim.verify.oracle.comparison import Keys
 from clickhouse_sim.verify.oracle.judgement import Judgement, inconclusive, judge_fault
 from clickhouse_sim.verify.oracle.keys import attempt_columns
@@ -73,7 +73,7 @@ class Experiment:
         """Vary what follows if the program gives up on a running request, and return the worst run.
 
         The program continues on that server, which alone has the query id and the session, or on the next one. A late
-        request is executed after its retry, or right after the last check or cleanup before that.
+        request is executed after its retry, or right after the last other statement before that.
         """
         seen, _ = worst = self._with_lag(conditions)
         running = {hit.injection for hit in seen.hits if hit.injection.fault.outlasts_client}
@@ -81,9 +81,9 @@ class Experiment:
             conditions = replace(conditions, leaves_requests=True)
             seen, _ = moved = self._with_lag(conditions)
             worst = max(worst, moved, key=_rank)
-        overtaken = {hit.injection.place: hit.statement.overtakers for hit in seen.hits if hit.statement.overtakers}
-        if worst[1].verdict.exit_code != 1 and overtaken:
-            worst = max(worst, self._with_lag(replace(conditions, ends_after=overtaken)), key=_rank)
+        for ends_after in _earlier_ends(seen):
+            if worst[1].verdict.exit_code != 1:
+                worst = max(worst, self._with_lag(replace(conditions, ends_after=ends_after)), key=_rank)
         return worst
 
     def _with_lag(self, conditions: Conditions) -> Outcome:
@@ -127,6 +127,16 @@ class Experiment:
                 "If it must not change, add it to --key."
             )
         return compared
+
+
+def _earlier_ends(seen: Observation) -> list[dict[Place, int]]:
+    """End each late request after its last overtaker and, if the program loops, after the first round."""
+    overtaken = {hit.injection.place: hit.statement.overtakers for hit in seen.hits if hit.statement.overtakers}
+    last = {place: len(shapes) for place, shapes in overtaken.items()}
+    first_round = {place: max(map(shapes.index, shapes)) + 1 for place, shapes in overtaken.items()}
+    if first_round != last:
+        return [last, first_round]
+    return [last] if last else []
 
 
 def _rank(outcome: Outcome) -> tuple[int, int, int]:

@@ -52,6 +52,17 @@ def test_a_request_must_have_ended_before_its_rows_are_counted(verify, recovery,
     assert finding(verify("--faults late-request --routing sticky", program, STAGING)) == expected
 
 
+def test_a_sync_before_the_kill_can_miss_the_rows(verify):
+    program = f"""{CHECKS}
+try: send(1, query_id="first")
+except OSError:
+    run("SYSTEM SYNC REPLICA ON CLUSTER default events")
+    {KILL.format("SYNC")}
+    if run("SELECT count() FROM events") == "0": send(1)
+"""
+    assert finding(verify("--faults late-request", program, STAGING)) == STILL_RUNNING
+
+
 def test_the_program_also_stays_on_the_server_that_has_its_query_id(verify):
     program = f"""{PIPELINE}
 from urllib.error import HTTPError

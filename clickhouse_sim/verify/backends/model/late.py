@@ -9,7 +9,6 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
-from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.faults.held_requests import await_release, lose_client
 from clickhouse_sim.sql.request import Client
 from clickhouse_sim.verify.history.schedule import Conditions, Injection
@@ -82,9 +81,9 @@ class LateRequests:
             if is_look or not self._conditions.is_concurrent:  # another thread may poll for something else
                 held.polls[statement.sql] += 1
                 held.is_released |= held.polls[statement.sql] >= self._options.outage_attempts
-            if held.is_late and statement.kind & (Kind.READ | Kind.WRITE) and not is_look:
-                first.overtakers += 1
-                held.is_released |= first.overtakers == held.last_overtaker
+            if held.is_late and not is_look:
+                first.overtakers.append(statement.shape)
+                held.is_released |= len(first.overtakers) == held.last_overtaker
 
     def _is_retry(self, statement: Statement, first: Statement) -> bool:
         """Return False for an earlier batch of a program that has started over, and for that of another thread."""

@@ -241,7 +241,7 @@ class RecordingServer(Server):
                 attempt.error = statement.error
             return outcome
         except ClickHouseError as error:
-            attempt.error = error_name(error)
+            attempt.error = statement.error if statement and statement.error else error_name(error)
             raise
         finally:
             ATTEMPTS.reset(outer)
