@@ -1,7 +1,7 @@
 """The reference model's judgement: run a loader with every fault at every statement, and compare its rows.
 
 The model imports nothing from the product. It assumes the deployment that `chsim verify` documents: one fault in a
-run, a load balancer that moves to the next replica after an error, and a restart after an exit with an error.
+run, a load balancer that moves to the next replica after a fault, and a restart after an exit with an error.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from tests.verdicts.case import Case
-from tests.verdicts.faults import OUTAGE_ATTEMPTS, Effect, Fault, Killed, Sees, Statement, faults_of, response_to
+from tests.verdicts.faults import OUTAGE_ATTEMPTS, Effect, Fault, Killed, Statement, faults_of, response_to
 from tests.verdicts.loader import Program
 from tests.verdicts.tables import REPLICAS, Refused, Settings, Tables
 
@@ -134,8 +134,7 @@ class Run:
         if self._lag is not None:
             self.tables.catch_up(but_last=self._lag)
         self._failures += 1
-        if fault.sees is not Sees.DEATH:
-            self._replica = (self._replica + 1) % len(REPLICAS)
+        self._replica = (self._replica + 1) % len(REPLICAS)
         return response_to(fault, result)
 
     def _release(self) -> None:

@@ -32,6 +32,7 @@ SAFE, UNSAFE, UNFINISHED = "flow=direct", "flow=direct,token=attempt", "flow=dir
         ("checkpoint=after", "checkpoint=before", "its own death"),
         ("resend=reordered,token=rows", "token=none", "4 extra rows"),
         ("flow=staging,wait=sync-all", "wait=sync", "missing"),
+        ("flow=staging,wait=quorum3", "restart=yes", "its own death and the effect at statement 6"),
         ("flow=staging,wait=quorum3", "wait=quorum2", "missing"),
         ("flow=staging,wait=sync-all", "copy=unordered", "16 extra rows"),
         ("flow=watermark,scope=step,wait=sync", "table=partitioned", "part of the effect"),
