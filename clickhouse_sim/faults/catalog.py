@@ -102,6 +102,12 @@ class Fault:
         return self.effect in (Effect.KILL_PROGRAM, Effect.STOP_PROGRAM, Effect.KILL_IN_CHECKPOINT)
 
     @property
+    def ends_query(self) -> bool:
+        """True if the server itself gives up. A query outlives its connection."""
+        is_server_error = self.effect is Effect.FAIL and not issubclass(self.error, ConnectionDropped)
+        return is_server_error or self.effect is Effect.KILL_REPLICA
+
+    @property
     def changes_result(self) -> bool:
         return self.effect in (Effect.REORDER_RESULT, Effect.CUT_RESULT)
 

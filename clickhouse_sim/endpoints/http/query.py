@@ -74,6 +74,7 @@ class HttpQuery:
             timeout = given.number("session_timeout", DEFAULT_TIMEOUT, InvalidSessionTimeout)
             timeout = 0 if given.flag("close_session") else timeout
             with (
+                service.observer() as observer,  # first, so that it sees a locked session or a taken id
                 sessions.use(given.text("session_id"), timeout, must_exist=given.flag("session_check")) as session,
                 service.queries.register(
                     self._id,
@@ -82,7 +83,6 @@ class HttpQuery:
                     interface=HTTP,
                     user_agent=self._client.request.headers.get("User-Agent", ""),
                 ) as self._progress,
-                service.observer() as observer,
                 external_tables(given.external_tables(), session, given.settings),
             ):
                 output = self._output(session)  # before the statement, which a bad parameter must not let run

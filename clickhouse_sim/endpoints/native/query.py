@@ -100,10 +100,10 @@ class NativeQuery(Client):
         if self._query.is_forwarded:
             forwarded.require_independent(next_statement(self._query.text.decode(errors="surrogateescape"))[0])
         with (
+            self._service.observer() as observer,  # first, so that it sees a taken id
             self._service.queries.register(
                 self._id, self.cancellation, replace=self._replaces, interface=NATIVE
             ) as progress,
-            self._service.observer() as observer,
             external_tables(tables, self._session, self._settings()),
         ):
             observer.client = self

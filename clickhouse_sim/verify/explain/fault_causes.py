@@ -40,7 +40,7 @@ def still_running(seen: Observation, *, after_sync: bool = False) -> Cause | Non
                 "without checking for its rows; a table that is not replicated first needs "
                 "non_replicated_deduplication_window. Give any other write a query_id, and end it with "
                 "KILL QUERY ON CLUSTER … SYNC before you continue. Only then run SYSTEM SYNC REPLICA and check its "
-                "effect.",
+                "effect. A recorded mutation outlives its query, so make that safe to repeat instead of checking it.",
             )
     return None
 

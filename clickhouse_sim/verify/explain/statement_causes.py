@@ -76,10 +76,12 @@ def _stale_read(statement: Statement, table: str, writes: list[Statement]) -> Ca
     servers = " and ".join(sorted(statement.stale_on.get(table, [statement.replica])))
     read = f"{_first(statement)} read {table} on {servers}"
     if not any(map(_is_awaited, writes)):
+        why = "It continues after an error" if writes[0].error else "ALTER returns when it is only recorded"
         return Cause(
             "unfinished-mutation",
-            f"{read} before the mutation of {writes[0].label} had run. ALTER returns when it is only recorded.",
-            "Set mutations_sync = 2 for the mutation, and retry it until it succeeds.",
+            f"{read} before the mutation of {writes[0].label} had run. {why}.",
+            "Set mutations_sync = 2 for the mutation. Write it so that a second execution changes nothing, and then "
+            "retry it until it succeeds, without checking its effect.",
         )
     remedy = (
         f"Run {_SYNC.format(table)} before it, and again before every retry of it. ON CLUSTER can be omitted only "

@@ -94,6 +94,7 @@ class Conditions:
     The servers that the program does not begin on load the dictionaries of `preloaded` as soon as they exist.
     With `leaves_requests`, the load balancer also moves on when the program gives up on a request that still runs.
     The late request at each place of `ends_after` is executed after so many `Statement.overtakers`.
+    With `kills_requests`, the program is about to kill it, so it does not wait for its mutation.
     See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
     """
 
@@ -102,6 +103,7 @@ class Conditions:
     routing: str = "sticky"
     leaves_requests: bool = False
     ends_after: Mapping[Place, int] = field(default_factory=dict)
+    kills_requests: bool = False
     next_second: bool = False
     flushes_at_once: bool = False
     deduplicates: bool = True

@@ -79,6 +79,7 @@ class Statement:
     skips_shards: bool = False  # it, or a table that it reads, has skip_unavailable_shards
     may_skip_shards: bool = False  # it is a query that does not turn that setting off
     has_subquery: bool = False  # it is a mutation that reads other tables
+    kills: bool = False  # it is KILL QUERY
     kills_without_waiting: bool = False
     changes_session: bool = False  # SET, USE or a write to a temporary table
     inspects: set[str] = field(default_factory=set)  # the system tables about replication that it read

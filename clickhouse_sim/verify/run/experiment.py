@@ -81,6 +81,7 @@ class Experiment:
             conditions = replace(conditions, leaves_requests=True)
             seen, _ = moved = self._with_lag(conditions)
             worst = max(worst, moved, key=_rank)
+        conditions = replace(conditions, kills_requests=any(statement.kills for statement in seen.history.statements))
         for ends_after in _earlier_ends(seen):
             if worst[1].verdict.exit_code != 1:
                 worst = max(worst, self._with_lag(replace(conditions, ends_after=ends_after)), key=_rank)

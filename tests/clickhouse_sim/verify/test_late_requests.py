@@ -80,6 +80,41 @@ def test_a_program_that_waits_for_a_request_is_not_failed_over(verify):
     assert finding(verify("--faults slow-request,slow-response --delay 0.01", program, STAGING)) == PASSED
 
 
+def test_retries_that_are_refused_for_their_query_id_count_as_polls(verify):
+    program = f"{PIPELINE}attempts(lambda: once(values('events', [1]), query_id='first'), limit=12)"
+    assert finding(verify("--faults late-request", program, STAGING)) == PASSED
+
+
+UNFINISHED = ("duplicated", "unfinished-mutation")
+AWAIT = "while run('SELECT 1 FROM clusterAllReplicas(default, system.mutations) WHERE NOT is_done'): pass"
+
+
+@pytest.mark.parametrize(
+    ("faults", "steps", "condition", "expected"),
+    [
+        ("unfinished", [], "1", UNFINISHED),
+        ("kill-after-statement", [], "1", UNFINISHED),
+        ("late-request", [AWAIT, KILL.format("SYNC")], "1", UNFINISHED),
+        ("unfinished,late-request", [KILL.format("SYNC"), AWAIT], "1", PASSED),
+        ("unfinished,late-request", [], "name = 'a'", PASSED),
+    ],
+)
+def test_a_mutation_outlives_its_query(verify, faults, steps, condition, expected):
+    update = f"ALTER TABLE events UPDATE name = name || 'b' WHERE {condition}"
+    lines = [f"try: once({update!r}, query_id='first', mutations_sync=2); sys.exit()", "except OSError: pass", *steps]
+    program = PIPELINE + "\n".join([*lines, f"if run('SELECT name FROM events') == 'a': run({update!r})"])
+    assert finding(verify(f"--faults {faults}", program, f"{STAGING}INSERT INTO events VALUES (1, 'a')")) == expected
+
+
+def test_a_later_batch_is_not_the_retry(verify):
+    program = f"""{CHECKS}
+try: send(1)
+except OSError: pass
+send(2); is_stored(1) or send(1)
+"""
+    assert finding(verify("--faults late-request --position 1", program, STAGING)) == STILL_RUNNING
+
+
 def test_an_earlier_batch_is_not_the_retry(verify):
     program = f"{CHECKS}attempts(lambda: (put('events', 1), is_stored(2) or send(2)))"
     assert finding(verify("--faults late-request --position 2", program, STAGING)) == STILL_RUNNING

@@ -28,7 +28,6 @@ from replica.api import errors
 from replica.metadata.releases import CURRENT
 
 _SETTLE_SECONDS = 60.0
-_FREEING_SECONDS = 0.5
 _NOT_READY = (
     errors.UnknownTable,
     errors.UnknownDatabase,
@@ -109,15 +108,7 @@ class ModelBackend:
         cluster.has_abandoned_insert = False
         cluster.call(trial.start(cluster.replicas))
         cluster.observer = partial(observed, cluster, trial)
-        cluster.replicas.before_request = self._finish_late_requests
-
-    async def _finish_late_requests(self) -> None:
-        """The thread of a request frees its query id just after the statement has ended."""
-        faults = self._trial.faults
-        if await faults.requests.execute_released():
-            deadline = time.monotonic() + _FREEING_SECONDS
-            while self._cluster.running_queries > len(faults.clients) and time.monotonic() < deadline:
-                await asyncio.sleep(0.001)
+        cluster.replicas.before_request = trial.faults.requests.execute_released
 
     def catch_up(self) -> None:
         self._cluster.call(self._trial.lag.catch_up())
@@ -160,7 +151,7 @@ class ModelBackend:
     async def _settle(self) -> int:
         """Return the number of writing statements that the tables are known to reflect."""
         await self._trial.end()
-        while self._cluster.running_queries:  # those that the program abandoned
+        while self._cluster.running_queries or self._trial.faults.clients:  # those that the program abandoned
             await asyncio.sleep(0.005)
         writes, replicas = self._writes(), self._cluster.replicas
         await replicas.flush()

@@ -139,6 +139,13 @@ class Faults:
     def is_armed_for(self, statement: Statement) -> bool:
         return statement in self._armed or statement in self.late
 
+    def interrupts(self, statement: Statement) -> bool:
+        """Return True if a fault ends the statement while it waits for its mutation, which then continues."""
+        if statement.error:  # a late request
+            return self._conditions.kills_requests
+        armed = self._armed.get(statement)
+        return armed is not None and armed.fault.ends_query
+
     async def executed(self, statement: Statement, context: Context) -> None:
         if statement in self.late and _reports_timeout(context):
             raise TimeoutExceeded(

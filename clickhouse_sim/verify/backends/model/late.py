@@ -37,7 +37,7 @@ class LateRequests:
     def __init__(self, conditions: Conditions, options: Options) -> None:
         self._conditions = conditions
         self._options = options
-        self._is_over = self._has_executed = False
+        self._is_over = False
         self._held: dict[Statement, _Held] = {}  # except for those that wait for the program's exit
 
     async def hold(
@@ -60,36 +60,28 @@ class LateRequests:
     def has_late_request(self, server: str) -> bool:
         return any(held.is_late and held.statement.replica == server for held in self._held.values())
 
-    async def execute_released(self) -> bool:
-        """Return True if a request has ended since the last call."""
+    async def execute_released(self) -> None:
         for held in list(self._held.values()):
             if held.is_released:
                 await held.has_ended.wait()
-        has_executed, self._has_executed = self._has_executed, False
-        return has_executed
 
     def ended(self, statement: Statement) -> None:
         if own := self._held.pop(statement, None):
             own.has_ended.set()
-            self._has_executed = True
             return
         for held in self._held.values():
             first, is_look = held.statement, _LOOKS_FOR_QUERIES.search(statement.sql)
             if statement.shape == first.shape and not statement.refusal:
-                held.is_released |= self._is_retry(statement, first)
+                held.is_released |= statement.usual_number in (0, first.usual_number)  # else it is another batch
                 continue
-            if is_look or not self._conditions.is_concurrent:  # another thread may poll for something else
+            if (
+                is_look or statement.refusal or not self._conditions.is_concurrent
+            ):  # another thread may poll for something else
                 held.polls[statement.sql] += 1
                 held.is_released |= held.polls[statement.sql] >= self._options.outage_attempts
-            if held.is_late and not is_look:
+            if held.is_late and not (is_look or statement.refusal):
                 first.overtakers.append(statement.shape)
                 held.is_released |= len(first.overtakers) == held.last_overtaker
-
-    def _is_retry(self, statement: Statement, first: Statement) -> bool:
-        """Return False for an earlier batch of a program that has started over, and for that of another thread."""
-        if statement.usual_number in (0, first.usual_number):
-            return True
-        return statement.usual_number > first.usual_number and not self._conditions.is_concurrent
 
     def release(self) -> None:
         for held in self._held.values():

@@ -54,6 +54,7 @@ from replica.api.commands import (
     InsertOptions,
     InsertStatus,
     KillQuery,
+    Mutate,
     RankReplicas,
 )
 from replica.api.errors import ClickHouseError
@@ -68,7 +69,7 @@ from replica.state.memory import MemoryTable
 
 _HOOK_SECONDS = 3600.0
 _LOCAL_ENGINES = ("Dictionary", "Join", "Set", "Memory")
-_UNREADABLE = "(not one statement)"
+_UNREADABLE = "(refused before it was read)"
 
 
 @contextmanager
@@ -133,6 +134,7 @@ class _Observer(StatementObserver):
         self.statement.has_limit = has_limit(statement, view_queries(self._host.server.views))
         self.statement.may_break = may_break(statement)
         kills = [step for step in statement.steps if isinstance(step, KillQueries)]
+        self.statement.kills = bool(kills)
         self.statement.kills_without_waiting = any(not kill.sync for kill in kills)
         self.statement.changes_session = _changes_session(statement)
         self._host.on_loop(load_dictionaries(self._trial, self._replicas), _HOOK_SECONDS)
@@ -304,6 +306,8 @@ class RecordingServer(Server):
             is_async_kill = isinstance(command, KillQuery) and statement.kills_without_waiting
             if is_async_kill and self._trial.faults.requests.has_late_request(self._config.name):
                 return []  # a write that is past its last check for cancellation still commits
+            if isinstance(command, Mutate) and self._trial.faults.interrupts(statement):
+                command = replace(command, mutations_sync=0)
             await self._trial.executing(statement, self._config.name, command)
         return await super().execute(command)
 
