@@ -18,6 +18,7 @@ from replica.api.commands import (
     CreateView,
     DropPartition,
     DropTable,
+    KillMutation,
     MovePartition,
     Mutate,
     RenameTable,
@@ -36,6 +37,10 @@ _START_OVER = (
     "Or copy it with ALTER TABLE … REPLACE PARTITION, which can be repeated, after "
     f"{_SYNC.format('TABLE')}."
 )
+_REPEAT_MUTATION = (
+    "Write the mutation so that a second execution changes nothing. Then retry it until it succeeds with "
+    "mutations_sync = 2 (lightweight_deletes_sync for DELETE FROM), without checking its effect or killing it."
+)
 
 
 def stale_cause(seen: Observation) -> Cause:
@@ -43,6 +48,11 @@ def stale_cause(seen: Observation) -> Cause:
     if queued := overtaken_rows(seen):
         return queued
     statements = seen.history.statements
+    if kill := next(
+        (statement for statement in statements if isinstance(statement.last_command, KillMutation)), None
+    ):
+        why = f"{_first(kill)} ended an unfinished mutation. The parts that it had changed stay changed."
+        return Cause("unfinished-mutation", why, _REPEAT_MUTATION)
     # Reads that the program repeated were polls, so begin with the statements that used stale rows directly.
     for each in sorted(statements, key=lambda each: (not each.has_subquery, each.is_read, -each.number)):
         if each.has_subquery and (each.stale or not _is_awaited(each)):
@@ -79,9 +89,8 @@ def _stale_read(statement: Statement, table: str, writes: list[Statement]) -> Ca
         why = "It continues after an error" if writes[0].error else "ALTER returns when it is only recorded"
         return Cause(
             "unfinished-mutation",
-            f"{read} before the mutation of {writes[0].label} had run. {why}.",
-            "Set mutations_sync = 2 for the mutation. Write it so that a second execution changes nothing, and then "
-            "retry it until it succeeds, without checking its effect.",
+            f"{read} before the mutation of {writes[0].label} had finished. {why}.",
+            _REPEAT_MUTATION,
         )
     remedy = (
         f"Run {_SYNC.format(table)} before it, and again before every retry of it. ON CLUSTER can be omitted only "

@@ -94,7 +94,8 @@ class Conditions:
     The servers that the program does not begin on load the dictionaries of `preloaded` as soon as they exist.
     With `leaves_requests`, the load balancer also moves on when the program gives up on a request that still runs.
     The late request at each place of `ends_after` is executed after so many `Statement.overtakers`.
-    With `kills_requests`, the program is about to kill it, so it does not wait for its mutation.
+    With `kills_requests`, the program is about to kill it, so it does not wait for its change.
+    With `mutates_partly`, a mutation that nothing waits for changes one part of a replicated table, instead of none.
     See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
     """
 
@@ -104,6 +105,7 @@ class Conditions:
     leaves_requests: bool = False
     ends_after: Mapping[Place, int] = field(default_factory=dict)
     kills_requests: bool = False
+    mutates_partly: bool = False
     next_second: bool = False
     flushes_at_once: bool = False
     deduplicates: bool = True

@@ -17,7 +17,17 @@ from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.schedule import FileChange, Injection, Place
 from clickhouse_sim.verify.report import StatementSummary, Step
 from clickhouse_sim.verify.reports.excerpt import one_line
-from replica.api.commands import Command, Definition, DropPart, DropPartition, DropTable, InsertStatus, RowSource
+from replica.api.commands import (
+    Command,
+    Definition,
+    DropPart,
+    DropPartition,
+    DropTable,
+    InsertStatus,
+    KillMutation,
+    Mutate,
+    RowSource,
+)
 from replica.api.errors import ClickHouseError
 from replica.api.fault_points import ConnectionDropped, ProxyError
 from replica.protocol.plurals import counted
@@ -79,6 +89,7 @@ class Statement:
     skips_shards: bool = False  # it, or a table that it reads, has skip_unavailable_shards
     may_skip_shards: bool = False  # it is a query that does not turn that setting off
     has_subquery: bool = False  # it is a mutation that reads other tables
+    is_interrupted: bool = False  # a fault ended it before the replicas had executed its change
     kills: bool = False  # it is KILL QUERY
     kills_without_waiting: bool = False
     changes_session: bool = False  # SET, USE or a write to a temporary table
@@ -227,7 +238,15 @@ class History:
 
     def may_be_stale(self) -> bool:
         """Return True if lag may have changed what a statement did, so that a run without lag can end differently."""
+        if any(failed.is_interrupted and then.sql != failed.sql for failed, then in pairwise(self.statements)):
+            return True
         return any(statement.stale or statement.has_subquery or statement.refusal for statement in self.statements)
+
+    def meets_unfinished_mutation(self) -> bool:
+        """Return True if the program has killed a mutation, or read a table that lacked one."""
+        missing = (write for read in self.statements for writes in read.stale.values() for write in writes)
+        is_read = any(isinstance(write.last_command, Mutate) for write in missing)
+        return is_read or any(isinstance(command, KillMutation) for command in self.commands())
 
     def reordered(self) -> Statement | None:
         """Return the first read with reversed ties, preferably one without any ORDER BY."""

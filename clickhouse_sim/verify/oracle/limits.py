@@ -13,6 +13,7 @@ from clickhouse_sim.verify.oracle.clock_values import Clock, clock_partitions
 from clickhouse_sim.verify.oracle.comparison import Keys
 from clickhouse_sim.verify.oracle.shards import scattered_versions, skipping_read, untested_key
 from clickhouse_sim.verify.report import Cause
+from replica.api.commands import Mutate
 from replica.protocol.plurals import counted
 
 _NAMED = 3
@@ -63,6 +64,8 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
         if any(len(statement.file_changes) >= MOST_FILE_CHANGES for statement in clean.history.statements):
             yield f"after a write, kills at the first {MOST_FILE_CHANGES} changes of a file stand for the later ones"
         yield "SIGTERM comes during a statement, or in a pause of 10 ms or more between two (pace the input)"
+    if any(isinstance(command, Mutate) for command in clean.history.commands()):
+        yield "all replicas list a new mutation at once; that of a non-replicated table is never seen half done"
     reads = " ".join({statement.shape for statement in clean.history.statements if statement.reads})
     if functions := sorted(set(_ORDER_DEPENDENT.findall(reads))):
         yield f"the order in which rows are read does not matter to {listed(functions)}"

@@ -93,6 +93,9 @@ class Experiment:
         seen, judgement = self._run(conditions, Staleness.ALL_WRITES if has_lag else Staleness.LAST_WRITE)
         if judgement.passed and not has_lag and _may_read_older_writes(seen):
             seen, judgement = self._run(conditions, Staleness.ALL_WRITES)
+        if judgement.passed and seen.history.meets_unfinished_mutation():
+            partly = self._run(replace(conditions, mutates_partly=True), seen.conditions.staleness)
+            seen, judgement = max((seen, judgement), partly, key=_rank)
         if not seen.history.may_be_stale() or (judgement.passed and not (seen.hits or seen.history.exits)):
             return seen, judgement
         fresh, without_lag = self._run(conditions, Staleness.NONE)

@@ -85,27 +85,6 @@ def test_retries_that_are_refused_for_their_query_id_count_as_polls(verify):
     assert finding(verify("--faults late-request", program, STAGING)) == PASSED
 
 
-UNFINISHED = ("duplicated", "unfinished-mutation")
-AWAIT = "while run('SELECT 1 FROM clusterAllReplicas(default, system.mutations) WHERE NOT is_done'): pass"
-
-
-@pytest.mark.parametrize(
-    ("faults", "steps", "condition", "expected"),
-    [
-        ("unfinished", [], "1", UNFINISHED),
-        ("kill-after-statement", [], "1", UNFINISHED),
-        ("late-request", [AWAIT, KILL.format("SYNC")], "1", UNFINISHED),
-        ("unfinished,late-request", [KILL.format("SYNC"), AWAIT], "1", PASSED),
-        ("unfinished,late-request", [], "name = 'a'", PASSED),
-    ],
-)
-def test_a_mutation_outlives_its_query(verify, faults, steps, condition, expected):
-    update = f"ALTER TABLE events UPDATE name = name || 'b' WHERE {condition}"
-    lines = [f"try: once({update!r}, query_id='first', mutations_sync=2); sys.exit()", "except OSError: pass", *steps]
-    program = PIPELINE + "\n".join([*lines, f"if run('SELECT name FROM events') == 'a': run({update!r})"])
-    assert finding(verify(f"--faults {faults}", program, f"{STAGING}INSERT INTO events VALUES (1, 'a')")) == expected
-
-
 def test_a_later_batch_is_not_the_retry(verify):
     program = f"""{CHECKS}
 try: send(1)

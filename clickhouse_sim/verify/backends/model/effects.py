@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.verify.backends.model.lag import identity
 from clickhouse_sim.verify.history.statements import is_detach
@@ -54,6 +54,15 @@ def tables_named(command: Command) -> list[str]:
         for prefix in ("", "from_", "to_")
     )
     return [f"{database}.{table}" for database, table in names if table]
+
+
+def without_wait(command: Command) -> Command:
+    """Return a command that ends as soon as its change is recorded."""
+    if isinstance(command, Mutate):
+        return replace(command, mutations_sync=0)
+    if isinstance(command, _Write) and not isinstance(command, AttachPartition):
+        return replace(command, alter_sync=0)
+    return command
 
 
 def effects_of(command: Command, server: Server) -> Effects:

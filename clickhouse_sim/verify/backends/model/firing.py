@@ -140,7 +140,7 @@ class Faults:
         return statement in self._armed or statement in self.late
 
     def interrupts(self, statement: Statement) -> bool:
-        """Return True if a fault ends the statement while it waits for its mutation, which then continues."""
+        """Return True if a fault ends the statement while it waits for its change, which then continues."""
         if statement.error:  # a late request
             return self._conditions.kills_requests
         armed = self._armed.get(statement)

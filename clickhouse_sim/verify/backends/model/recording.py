@@ -41,6 +41,7 @@ from clickhouse_sim.verify.backends.model.attribution import (
     current_origins,
     current_statement,
 )
+from clickhouse_sim.verify.backends.model.effects import without_wait
 from clickhouse_sim.verify.backends.model.placement import routes
 from clickhouse_sim.verify.backends.model.results import view_queries
 from clickhouse_sim.verify.backends.model.trial import Trial
@@ -54,7 +55,6 @@ from replica.api.commands import (
     InsertOptions,
     InsertStatus,
     KillQuery,
-    Mutate,
     RankReplicas,
 )
 from replica.api.errors import ClickHouseError
@@ -306,8 +306,9 @@ class RecordingServer(Server):
             is_async_kill = isinstance(command, KillQuery) and statement.kills_without_waiting
             if is_async_kill and self._trial.faults.requests.has_late_request(self._config.name):
                 return []  # a write that is past its last check for cancellation still commits
-            if isinstance(command, Mutate) and self._trial.faults.interrupts(statement):
-                command = replace(command, mutations_sync=0)
+            if self._trial.holds_queues and self._trial.faults.interrupts(statement):
+                command, awaited = without_wait(command), command
+                statement.is_interrupted |= command != awaited
             await self._trial.executing(statement, self._config.name, command)
         return await super().execute(command)
 

@@ -1,0 +1,64 @@
+"""Loaders that recover from a mutation or a partition command that continues after its error."""
+
+import pytest
+
+from tests.clickhouse_sim.verify.programs import PASSED, PIPELINE, STAGING, finding
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_clock_tick")]
+
+TWO_PARTS = STAGING.replace("ORDER BY", "PARTITION BY id ORDER BY") + "INSERT INTO stage VALUES (1, 'a'), (2, 'a')"
+KILL = "run(\"KILL QUERY ON CLUSTER default WHERE query_id = 'first' SYNC\")"
+UNFINISHED = ("duplicated", "unfinished-mutation")
+AWAIT = "while run('SELECT 1 FROM clusterAllReplicas(default, system.mutations) WHERE NOT is_done'): pass"
+
+
+@pytest.mark.parametrize(
+    ("faults", "steps", "condition", "expected"),
+    [
+        ("unfinished", [], "1", UNFINISHED),
+        ("kill-after-statement", [], "1", UNFINISHED),
+        ("late-request", [AWAIT, KILL], "1", UNFINISHED),
+        ("unfinished,late-request", [KILL, AWAIT], "1", PASSED),
+        ("unfinished,late-request", [], "name = 'a'", PASSED),
+    ],
+)
+def test_a_mutation_outlives_its_query(verify, faults, steps, condition, expected):
+    update = f"ALTER TABLE events UPDATE name = name || 'b' WHERE {condition}"
+    lines = [f"try: once({update!r}, query_id='first', mutations_sync=2); sys.exit()", "except OSError: pass", *steps]
+    program = PIPELINE + "\n".join([*lines, f"if run('SELECT name FROM events') == 'a': run({update!r})"])
+    assert finding(verify(f"--faults {faults}", program, f"{STAGING}INSERT INTO events VALUES (1, 'a')")) == expected
+
+
+@pytest.mark.parametrize(
+    ("recovery", "kind"),
+    [
+        ("if not changed(): run(guarded)", "unfinished-mutation"),
+        ("if changed() < 2: run(guarded)", None),
+        (
+            "run('KILL MUTATION WHERE NOT is_done', kill_throw_if_noop=0); changed() == 2 or run(update)",
+            "unfinished-mutation",
+        ),
+        ("run(guarded if run('SELECT 1 FROM system.mutations WHERE NOT is_done') else update)", "repeated-mutation"),
+    ],
+)
+def test_a_failed_mutation_has_changed_no_part_one_or_all(verify, recovery, kind):
+    program = f"""{PIPELINE}
+update = "ALTER TABLE stage UPDATE name = name || 'b' WHERE 1 SETTINGS mutations_sync = 2"
+guarded = update.replace("WHERE 1", "WHERE name = 'a'")
+def changed(): return int(run("SELECT countIf(name != 'a') FROM stage"))
+try: once(update)
+except OSError:
+    {recovery}
+run(COPY)
+"""
+    assert finding(verify("--faults unfinished", program, TWO_PARTS))[1] == kind
+
+
+@pytest.mark.parametrize(("send", "kind"), [("once", "stale-read"), ("run", None)])
+def test_a_failed_partition_command_has_not_waited_for_the_replicas(verify, send, kind):
+    program = f"""{PIPELINE}
+try: {send}("ALTER TABLE stage DROP PARTITION 1", alter_sync=2)
+except OSError: pass
+run(COPY)
+"""
+    assert finding(verify("--faults unfinished", program, TWO_PARTS))[1] == kind
