@@ -12,6 +12,7 @@ from clickhouse_sim.faults.catalog import Effect, Fault, Kind, fault_named
 from clickhouse_sim.verify.options import BadOptions
 from replica.api.errors import BadArguments
 
+MOST_MUTATED_PARTS = 8  # max_replicated_mutations_in_queue; each takes a run
 MOST_FILE_CHANGES = 16  # after one write, of files whose names differ only in numbers; each takes a run
 
 Place = tuple[int, int]
@@ -95,7 +96,7 @@ class Conditions:
     With `leaves_requests`, the load balancer also moves on when the program gives up on a request that still runs.
     The late request at each place of `ends_after` is executed after so many `Statement.overtakers`.
     With `kills_requests`, the program is about to kill it, so it does not wait for its change.
-    With `mutates_partly`, a mutation that nothing waits for changes one part of a replicated table, instead of none.
+    With `mutated_part`, a mutation that nothing waits for changes that part of a replicated table, instead of none.
     See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
     """
 
@@ -105,7 +106,7 @@ class Conditions:
     leaves_requests: bool = False
     ends_after: Mapping[Place, int] = field(default_factory=dict)
     kills_requests: bool = False
-    mutates_partly: bool = False
+    mutated_part: int = 0
     next_second: bool = False
     flushes_at_once: bool = False
     deduplicates: bool = True

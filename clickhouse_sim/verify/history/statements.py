@@ -90,6 +90,7 @@ class Statement:
     may_skip_shards: bool = False  # it is a query that does not turn that setting off
     has_subquery: bool = False  # it is a mutation that reads other tables
     is_interrupted: bool = False  # a fault ended it before the replicas had executed its change
+    mutated_parts: int = 0  # how many parts its mutation covers, in a run with `mutated_part`
     kills: bool = False  # it is KILL QUERY
     kills_without_waiting: bool = False
     changes_session: bool = False  # SET, USE or a write to a temporary table

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.schedule import MOST_FILE_CHANGES
+from clickhouse_sim.verify.history.schedule import MOST_FILE_CHANGES, MOST_MUTATED_PARTS
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.oracle.clock_values import Clock, clock_partitions
@@ -65,7 +65,8 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
             yield f"after a write, kills at the first {MOST_FILE_CHANGES} changes of a file stand for the later ones"
         yield "SIGTERM comes during a statement, or in a pause of 10 ms or more between two (pace the input)"
     if any(isinstance(command, Mutate) for command in clean.history.commands()):
-        yield "all replicas list a new mutation at once; that of a non-replicated table is never seen half done"
+        yield "all replicas list a new mutation in system.mutations at once"
+        yield f"a half-done mutation has changed one of the first {MOST_MUTATED_PARTS} parts of a replicated table"
     reads = " ".join({statement.shape for statement in clean.history.statements if statement.reads})
     if functions := sorted(set(_ORDER_DEPENDENT.findall(reads))):
         yield f"the order in which rows are read does not matter to {listed(functions)}"

@@ -6,7 +6,14 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
 from clickhouse_sim.verify.history.observation import Observation
-from clickhouse_sim.verify.history.schedule import Conditions, Place, Reversal, Schedule, Staleness
+from clickhouse_sim.verify.history.schedule import (
+    MOST_MUTATED_PARTS,
+    Conditions,
+    Place,
+    Reversal,
+    Schedule,
+    Staleness,
+)
 from clickhouse_sim.verify.oracle.comparison import Keys
 from clickhouse_sim.verify.oracle.judgement import Judgement, inconclusive, judge_fault
 from clickhouse_sim.verify.oracle.keys import attempt_columns
@@ -94,14 +101,23 @@ class Experiment:
         if judgement.passed and not has_lag and _may_read_older_writes(seen):
             seen, judgement = self._run(conditions, Staleness.ALL_WRITES)
         if judgement.passed and seen.history.meets_unfinished_mutation():
-            partly = self._run(replace(conditions, mutates_partly=True), seen.conditions.staleness)
-            seen, judgement = max((seen, judgement), partly, key=_rank)
+            seen, judgement = self._with_half_done_mutations((seen, judgement))
         if not seen.history.may_be_stale() or (judgement.passed and not (seen.hits or seen.history.exits)):
             return seen, judgement
         fresh, without_lag = self._run(conditions, Staleness.NONE)
         if without_lag.verdict.severity >= max(1, judgement.verdict.severity):
             return fresh, without_lag
         return seen, replace(judgement, is_due_to_lag=not (judgement.passed and fresh.history.exits))
+
+    def _with_half_done_mutations(self, worst: Outcome) -> Outcome:
+        """Apply the unfinished mutations to each part alone, since any part can be the first to finish."""
+        conditions = worst[0].conditions
+        for number in range(1, MOST_MUTATED_PARTS + 1):
+            seen, judgement = self._judge(replace(conditions, mutated_part=number))
+            worst = max(worst, (seen, judgement), key=_rank)
+            if not judgement.passed or all(write.mutated_parts <= number for write in seen.history.statements):
+                break
+        return worst
 
     def _run(self, conditions: Conditions, staleness: Staleness) -> Outcome:
         usual = self.patience

@@ -33,6 +33,7 @@ def test_a_mutation_outlives_its_query(verify, faults, steps, condition, expecte
     ("recovery", "kind"),
     [
         ("if not changed(): run(guarded)", "unfinished-mutation"),
+        ("if run('SELECT name FROM stage WHERE id = 2') == 'a': run(guarded)", "unfinished-mutation"),
         ("if changed() < 2: run(guarded)", None),
         (
             "run('KILL MUTATION WHERE NOT is_done', kill_throw_if_noop=0); changed() == 2 or run(update)",

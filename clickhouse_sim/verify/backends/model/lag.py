@@ -15,6 +15,7 @@ from dataclasses import dataclass
 
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends.model.ddl_tasks import DdlTasks
+from clickhouse_sim.verify.backends.model.partial_mutation import PartialMutation
 from clickhouse_sim.verify.backends.model.sends import Sends
 from clickhouse_sim.verify.history.schedule import Outage, Staleness
 from clickhouse_sim.verify.history.statements import Statement
@@ -23,11 +24,9 @@ from replica.api.commands import Action, AlterTable, Mutate, OptimizeTable, Sync
 from replica.api.errors import ClickHouseError, TableIsReadOnly
 from replica.mutations.loading import load_mutations
 from replica.protocol.log_entry import INSERT_TYPES, MERGE_TYPES, EntryType, LogEntry
-from replica.protocol.part_name import PartName
 from replica.replication.sync import LIGHTWEIGHT_TYPES
 from replica.state.replicated import TableState
 from replica.state.stored_table import StoredTable
-from replica.storage.part_store import PartStore
 
 _CATCH_UP_SECONDS = 30.0
 _POLL_SECONDS = 0.002
@@ -63,7 +62,7 @@ class Lag:
         self._missing: dict[Copy, list[Statement]] = defaultdict(list)
         self._subqueries: dict[str, tuple[Statement, dict[str, str]]] = {}  # by the table that is mutated
         self._unassigned: dict[str, list[Statement]] = {}  # mutations that nothing has waited for, by table
-        self._only_part: dict[str, PartName | None] = {}  # by table: the first to be mutated, while the rest wait
+        self._partial: dict[str, PartialMutation] = {}  # by table
         self.ddl = DdlTasks(replicas)
         self.sends = Sends(replicas)
         self._late_ddl: dict[str, str] = {}  # the last held task of each server
@@ -82,9 +81,8 @@ class Lag:
 
     def holds_entry(self, copy: Copy, entry: LogEntry) -> bool:
         """A queue is not executed in order, so a statement that waits for one entry says nothing about the others."""
-        if entry.type is EntryType.MUTATE_PART and copy[1] in self._only_part:
-            self._only_part[copy[1]] = self._only_part[copy[1]] or entry.new_part
-            return entry.new_part != self._only_part[copy[1]]
+        if entry.type is EntryType.MUTATE_PART and copy[1] in self._partial:
+            return self._partial[copy[1]].holds(entry)
         return bool(self._missing.get(copy)) and not any(
             awaited is None
             or (awaited == copy and (not isinstance(each, Statement) or self._needs(each, copy, entry)))
@@ -196,22 +194,21 @@ class Lag:
     def mutating(self, statement: Statement, table: str) -> None:
         self._unassigned.setdefault(table, []).append(statement)
 
-    async def mutate_one_part(self, statement: Statement) -> None:
-        """Let each replica apply the statement's waiting mutation to one part. Mutations are not atomic."""
+    async def mutate_one_part(self, statement: Statement, number: int) -> None:
+        """Let each replica apply the statement's waiting mutation to that part only."""
         for path in [path for path, waiting in self._unassigned.items() if statement in waiting]:
             await self._replicas.heal()
             copies = [(server, path) for server in self._replicas.names]
-            stores = [table.store for copy in copies for table in self._replicated(copy)]
+            partial = PartialMutation([table for copy in copies for table in self._replicated(copy)])
+            statement.mutated_parts = await partial.choose(number)
             self._subqueries.pop(path, None)
-            self._only_part[path] = None
-            with ExitStack() as stack, suppress(TimeoutError):
-                stack.callback(self._only_part.pop, path, None)
+            self._partial[path] = partial
+            with ExitStack() as stack:
+                stack.callback(self._partial.pop, path, None)
                 for copy in copies:
                     stack.enter_context(self._opened(copy))
                 await self._start_mutations(path)
-                async with asyncio.timeout(_DDL_SECONDS):
-                    while not _have_mutated(stores, self._only_part.get(path)):
-                        await asyncio.sleep(_POLL_SECONDS)
+                await partial.wait()
 
     def defer(self, server: str, task: str) -> None:
         self._late_ddl[server] = task
@@ -334,12 +331,6 @@ class Lag:
     def _notify(self) -> None:
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
-
-
-def _have_mutated(stores: list[PartStore], part: PartName | None) -> bool:
-    if part is None:
-        return not any(store.active_parts() for store in stores)
-    return all(store.active_containing(part) for store in stores)
 
 
 async def _execute_pending(table: StoredTable, *, with_mutations: bool) -> None:

@@ -220,8 +220,8 @@ class Trial:
             statement.refusal = "" if isinstance(error, ConnectionDropped) or is_injected else error.message
         self.faults.ended(statement)
         await self.lag.ended(statement)
-        if self.conditions.mutates_partly and self.lag.is_visible:
-            await self.lag.mutate_one_part(statement)
+        if self.conditions.mutated_part and self.lag.is_visible:
+            await self.lag.mutate_one_part(statement, self.conditions.mutated_part)
         statement.ended = time.monotonic()
         self.history.add_step(statement, statement.replica, PROGRAM, statement.outcome, "response")
         if not self.lag.is_visible:
