@@ -96,7 +96,7 @@ class Conditions:
     With `leaves_requests`, the load balancer also moves on when the program gives up on a request that still runs.
     The late request at each place of `ends_after` is executed after so many `Statement.overtakers`.
     With `kills_requests`, the program is about to kill it, so it does not wait for its change.
-    With `mutated_part`, a mutation that nothing waits for changes that part of a replicated table, instead of none.
+    With `mutated_part`, a mutation that nothing waits for changes only that part, or all others if it is negative.
     See `History` for `vocabulary` and `only_created`, and `Placement` for `usual_keys`.
     """
 

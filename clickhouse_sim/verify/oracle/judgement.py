@@ -160,7 +160,8 @@ def _with_side_writes(
         )
         return inconclusive("dead-letter", why, "Write a dead letter only after the last attempt, or remove it.")
     why = f"{tables} got more rows than without the fault, from inserts that do not repeat earlier ones."
-    return inconclusive("added-rows", why, "If they record failures, write them to a table of their own.")
+    remedy = "If they record failures, write them to a table of their own. Otherwise they are wrong rows."
+    return inconclusive("added-rows", why, remedy)
 
 
 def unfinished(seen: Observation) -> Judgement | None:

@@ -65,8 +65,8 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
             yield f"after a write, kills at the first {MOST_FILE_CHANGES} changes of a file stand for the later ones"
         yield "SIGTERM comes during a statement, or in a pause of 10 ms or more between two (pace the input)"
     if any(isinstance(command, Mutate) for command in clean.history.commands()):
-        yield "all replicas list a new mutation in system.mutations at once"
-        yield f"a half-done mutation has changed one of the first {MOST_MUTATED_PARTS} parts of a replicated table"
+        yield "all replicas list a new mutation at once, and a table's pending mutations finish together"
+        yield f"a mutation that is seen half done is on a replicated table, with at most {MOST_MUTATED_PARTS} parts"
     reads = " ".join({statement.shape for statement in clean.history.statements if statement.reads})
     if functions := sorted(set(_ORDER_DEPENDENT.findall(reads))):
         yield f"the order in which rows are read does not matter to {listed(functions)}"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
+from clickhouse_sim.verify.coverage import Verdict
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import (
     MOST_MUTATED_PARTS,
@@ -107,16 +108,20 @@ class Experiment:
         fresh, without_lag = self._run(conditions, Staleness.NONE)
         if without_lag.verdict.severity >= max(1, judgement.verdict.severity):
             return fresh, without_lag
+        if judgement.gap == "added-rows":  # a record of the fault would also be there without lag
+            judgement = replace(judgement, verdict=Verdict.WRONG, gap="")
         return seen, replace(judgement, is_due_to_lag=not (judgement.passed and fresh.history.exits))
 
     def _with_half_done_mutations(self, worst: Outcome) -> Outcome:
-        """Apply the unfinished mutations to each part alone, since any part can be the first to finish."""
+        """Let each part be the first that the unfinished mutations change, and the last."""
         conditions = worst[0].conditions
-        for number in range(1, MOST_MUTATED_PARTS + 1):
-            seen, judgement = self._judge(replace(conditions, mutated_part=number))
-            worst = max(worst, (seen, judgement), key=_rank)
-            if not judgement.passed or all(write.mutated_parts <= number for write in seen.history.statements):
-                break
+        seen, _ = first = self._judge(replace(conditions, mutated_part=1))
+        worst = max(worst, first, key=_rank)
+        parts = min(MOST_MUTATED_PARTS, max((write.mutated_parts for write in seen.history.statements), default=0))
+        lasts = range(-parts, 0) if parts > 2 else ()
+        for number in (*range(2, parts + 1), *lasts):
+            if worst[1].passed:
+                worst = max(worst, self._judge(replace(conditions, mutated_part=number)), key=_rank)
         return worst
 
     def _run(self, conditions: Conditions, staleness: Staleness) -> Outcome:

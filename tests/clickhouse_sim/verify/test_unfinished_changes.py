@@ -63,3 +63,14 @@ except OSError: pass
 run(COPY)
 """
     assert finding(verify("--faults unfinished", program, TWO_PARTS))[1] == kind
+
+
+def test_a_middle_part_can_be_the_last_and_its_copied_row_is_not_a_log(verify):
+    program = f"""{PIPELINE}
+try: once("DELETE FROM stage WHERE name = 'a'")
+except OSError:
+    if run("SELECT id FROM stage WHERE id IN (1, 3) AND name = 'a'"): run("DELETE FROM stage WHERE name = 'a'")
+put("events", 9, *run("SELECT id FROM stage ORDER BY id").split())
+"""
+    result = verify("--faults unfinished", program, f"{TWO_PARTS}, (3, 'a')")
+    assert finding(result) == ("wrong rows", "unfinished-mutation")

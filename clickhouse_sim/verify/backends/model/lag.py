@@ -194,8 +194,8 @@ class Lag:
     def mutating(self, statement: Statement, table: str) -> None:
         self._unassigned.setdefault(table, []).append(statement)
 
-    async def mutate_one_part(self, statement: Statement, number: int) -> None:
-        """Let each replica apply the statement's waiting mutation to that part only."""
+    async def mutate_partly(self, statement: Statement, number: int) -> None:
+        """Let each replica apply the statement's waiting mutation to some parts. See `PartialMutation.choose`."""
         for path in [path for path, waiting in self._unassigned.items() if statement in waiting]:
             await self._replicas.heal()
             copies = [(server, path) for server in self._replicas.names]

@@ -221,7 +221,7 @@ class Trial:
         self.faults.ended(statement)
         await self.lag.ended(statement)
         if self.conditions.mutated_part and self.lag.is_visible:
-            await self.lag.mutate_one_part(statement, self.conditions.mutated_part)
+            await self.lag.mutate_partly(statement, self.conditions.mutated_part)
         statement.ended = time.monotonic()
         self.history.add_step(statement, statement.replica, PROGRAM, statement.outcome, "response")
         if not self.lag.is_visible:
