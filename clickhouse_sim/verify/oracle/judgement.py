@@ -115,15 +115,17 @@ def _judge_tables(seen: Observation, clean: Observation, keys: Keys, found: Sequ
 
 def _verdict_of_changed_values(seen: Observation, clean: Observation) -> Verdict:
     """Duplicated if more was applied, lost after a missed write or a stale read, and otherwise just wrong."""
-    ours, usual = _applied(seen), _applied(clean)
+    unused = clean.tables.contents.keys() - clean.tables_written(clean.attempts)  # such as a log of errors
+    ours, usual = _applied(seen, unused), _applied(clean, unused)
     if ours["rows"] > usual["rows"] or ours["updates"] > usual["updates"]:
         return Verdict.DUPLICATED
     is_behind = any(statement.stale or statement.local_reads for statement in seen.history.statements)
     return Verdict.LOST if is_behind or ours != usual else Verdict.WRONG
 
 
-def _applied(seen: Observation) -> Counter[str]:
-    applied = Counter(rows=sum(part.rows for attempt in seen.attempts for _, part in attempt.stored()))
+def _applied(seen: Observation, ignored: set[str]) -> Counter[str]:
+    stored = (stored for attempt in seen.attempts for stored in attempt.stored())
+    applied = Counter(rows=sum(part.rows for table, part in stored if seen.tables.shown(table) not in ignored))
     for command in seen.history.commands():
         if isinstance(command, Mutate) and command.commands.lstrip("( ").startswith("UPDATE"):
             applied["others" if "_row_exists" in command.commands else "updates"] += 1

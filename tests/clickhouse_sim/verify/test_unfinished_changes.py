@@ -74,3 +74,13 @@ put("events", 9, *run("SELECT id FROM stage ORDER BY id").split())
 """
     result = verify("--faults unfinished", program, f"{TWO_PARTS}, (3, 'a')")
     assert finding(result) == ("wrong rows", "unfinished-mutation")
+
+
+def test_a_logged_error_does_not_make_a_missed_update_a_duplicate(verify):
+    program = f"""{PIPELINE}
+try: once("ALTER TABLE stage UPDATE name = 'b' WHERE 1", mutations_sync=2)
+except OSError: run("INSERT INTO errors VALUES ('failed')")
+run(COPY)
+"""
+    schema = f"CREATE TABLE errors (note String) ENGINE = ReplicatedMergeTree ORDER BY note; {TWO_PARTS}"
+    assert finding(verify("--faults unfinished", program, schema)) == ("lost", "unfinished-mutation")
