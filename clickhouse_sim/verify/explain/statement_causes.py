@@ -48,10 +48,9 @@ def stale_cause(seen: Observation) -> Cause:
     if queued := overtaken_rows(seen):
         return queued
     statements = seen.history.statements
-    if kill := next(
-        (statement for statement in statements if isinstance(statement.last_command, KillMutation)), None
-    ):
-        why = f"{_first(kill)} ended an unfinished mutation. The parts that it had changed stay changed."
+    kills = [statement for statement in statements if isinstance(statement.last_command, KillMutation)]
+    if kills and seen.conditions.mutated_part:
+        why = f"{_first(kills[0])} ended an unfinished mutation. The parts that it had changed stay changed."
         return Cause("unfinished-mutation", why, _REPEAT_MUTATION)
     # Reads that the program repeated were polls, so begin with the statements that used stale rows directly.
     for each in sorted(statements, key=lambda each: (not each.has_subquery, each.is_read, -each.number)):

@@ -74,9 +74,8 @@ class LateRequests:
             if statement.shape == first.shape and not statement.refusal:
                 held.is_released |= statement.usual_number in (0, first.usual_number)  # else it is another batch
                 continue
-            if (
-                is_look or statement.refusal or not self._conditions.is_concurrent
-            ):  # another thread may poll for something else
+            # Another thread may poll for something else.
+            if is_look or statement.refusal or not self._conditions.is_concurrent:
                 held.polls[statement.sql] += 1
                 held.is_released |= held.polls[statement.sql] >= self._options.outage_attempts
             if held.is_late and not (is_look or statement.refusal):
