@@ -92,6 +92,13 @@ class _Finished:
         # A retry may be only the first statement of a step that is repeated.
         return since <= now and not is_waiting and now >= _retry_deadline(statements, self._backoff, _QUIET_SECONDS)
 
+    def is_idle_since(self, deadline: float, /) -> bool:
+        statements = list(self._statements)
+        if self._idle_seconds is None or all(statement.is_read for statement in statements):
+            return False
+        ends = (statement.ended for statement in statements if statement.error or not statement.is_read)
+        return all(ended is not None and ended < deadline for ended in ends)
+
 
 def retries(statements: Sequence[Statement]) -> Iterator[tuple[float, Statement | None]]:
     """Yield the end of each failed statement, with the successful one after which no retry is expected any more.

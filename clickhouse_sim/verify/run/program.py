@@ -41,6 +41,9 @@ class StopCondition(Protocol):
     def __call__(self, started: float, /) -> bool:
         """`started` is the time.monotonic() of the daemon's latest start."""
 
+    def is_idle_since(self, deadline: float, /) -> bool:
+        """Return True if only the condition's own wait has outlasted the timeout. That wait is finite."""
+
 
 class Program:
     """One run of a command, which may include restarts. On success, it waits for its background processes.
@@ -248,7 +251,7 @@ class _Start:
             if self.is_interrupted:
                 break
             is_met = should_stop(started)
-            if is_met or time.monotonic() > self.deadline:
+            if is_met or (time.monotonic() > self.deadline and not should_stop.is_idle_since(self.deadline)):
                 if not is_met and not should_stop.has_goal:
                     return Exit(None)
                 now = time.monotonic()

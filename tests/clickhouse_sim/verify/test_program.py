@@ -22,6 +22,9 @@ class WhenReady:
     def __call__(self, started):
         return self.path.exists()
 
+    def is_idle_since(self, deadline):
+        return False
+
 
 def shell(script, timeout=60, **options):
     return Program(["sh", "-c", script], {"GIVEN": "given"}, timeout, **options)
@@ -104,6 +107,16 @@ def test_ignoring_sigterm_is_a_timeout(tmp_path):
 def test_only_a_daemon_with_a_goal_is_judged_at_the_timeout(tmp_path, has_goal, expected):
     exit = Program(["sleep", "60"], {}, 0.5, should_stop=WhenReady(tmp_path / "never", has_goal)).run()
     assert (exit.status, bool(exit.stopped_at), exit.never_reached) == expected
+
+
+def test_the_wait_for_an_idle_daemon_outlasts_the_timeout(tmp_path):
+    class ReadyAfterTimeout(WhenReady):
+        def is_idle_since(self, deadline):
+            self.path.touch()
+            return True
+
+    exit = Program(["sleep", "60"], {}, 0.5, should_stop=ReadyAfterTimeout(tmp_path / "ready")).run()
+    assert (exit.status, exit.never_reached) == (0, False)
 
 
 @pytest.mark.parametrize("status", [0, 143])

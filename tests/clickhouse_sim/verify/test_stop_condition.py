@@ -87,6 +87,21 @@ def test_idle(stops_at, history, expected):
     assert stops_at(history, until_idle=2) == (expected, [])
 
 
+AT_TIMEOUT = {
+    "a retry is awaited": ([failed(1), write(2, rows=(2,)), read(11)], True),
+    "no write": ([read(1, **FAULT)], False),
+    "still writing": ([write(1), write(11)], False),
+    "a write hangs": ([replace(write(1), ended=None)], False),
+    "reads keep failing": ([write(1), read(11, error="error")], False),
+}
+
+
+@pytest.mark.parametrize(("history", "expected"), AT_TIMEOUT.values(), ids=AT_TIMEOUT)
+def test_only_an_idle_daemon_outlasts_the_timeout(history, expected):
+    assert daemon.stop_condition(Options(("daemon",), until_idle=2), None, history).is_idle_since(10) is expected
+    assert not daemon.stop_condition(Options(("daemon",), until="SELECT 1"), None, history).is_idle_since(10)
+
+
 UNTIL = {
     "true at once": ([write(1)], 1, (1, [])),
     "a lost response is retried first": ([failed(1), write(6)], 1, (7, [])),
