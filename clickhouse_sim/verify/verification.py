@@ -29,6 +29,7 @@ from clickhouse_sim.verify.plan.sweeps import Decision
 from clickhouse_sim.verify.plan.table import Plan, tabulated
 from clickhouse_sim.verify.report import SEVERAL, Report, Run, Split
 from clickhouse_sim.verify.run.baseline import Baseline
+from clickhouse_sim.verify.run.daemon import daemon_assumptions
 from clickhouse_sim.verify.run.experiment import Patience
 from clickhouse_sim.verify.run.jobs import Jobs
 from clickhouse_sim.verify.run.observe import observe
@@ -115,6 +116,7 @@ class _Verification:
             return None
         report.warnings += limits.warnings(clean, baseline.keys)
         report.assumed += limits.assumptions(clean, options, report.clickhouse_version)
+        report.assumed += daemon_assumptions(options)
         for cause in limits.gaps(clean, second.tables, options, clock):
             self.fixed.append(run_entry(options, (), Judgement(Verdict.INCONCLUSIVE, gap=cause.kind), cause))
         return baseline

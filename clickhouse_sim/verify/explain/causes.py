@@ -113,6 +113,8 @@ def cause_of_duplicates(
             was_stored = target.times_at(*_AFTER_STORING) > 0
             if was_stored or (hit is seen.hits[-1] and not only_stored):
                 pairs.insert(0 if was_stored else len(pairs), (target, retry))
+            if third := _sent_once_more(seen, target, retry):
+                pairs.insert(0, (target, third))
         for original, again in pairs:
             if cause := _cause_in_retry(seen, original, again, hit.injection.fault.effect, tables):
                 if cause.kind == "id-not-found":
@@ -121,6 +123,15 @@ def cause_of_duplicates(
                     cause = replace(cause, remedy=TOKEN_FROM_INPUT)
                 also = f"After the fault, the program also repeated insert {original.number}, which had succeeded. "
                 return replace(cause, explanation=also * (original is not target) + cause.explanation)
+    return None
+
+
+def _sent_once_more(seen: Observation, target: Attempt, retry: Attempt) -> Attempt | None:
+    """Find a stored copy with another token after a retry that kept the token."""
+    for attempt in seen.attempts[retry.number :] if retry.token == target.token else ():
+        is_copy = attempt.table == target.table and attempt.has_rows_of(target)
+        if is_copy and attempt.token != target.token and any(attempt.stored()):
+            return attempt
     return None
 
 

@@ -19,7 +19,7 @@ class Exit:
     """`status` is None after a timeout. `output` is the end of stdout and stderr.
 
     `left_running` names the processes that outlived the first one until the timeout. `restarts` includes those after
-    a kill. A daemon got SIGTERM at the time.monotonic() `stopped_at`; with `never_reached`, because its time was up.
+    a kill. A daemon got SIGTERM at the time.monotonic() `stopped_at`. Its time was up at `timed_out_at`, if ever.
     With `has_used_state`, the program has created, changed or removed a file in CHSIM_STATE_DIR. With
     `is_unwatched`, the system could not report the order of those changes.
     """
@@ -30,7 +30,7 @@ class Exit:
     left_running: tuple[str, ...] = ()
     restarts: int = 0
     stopped_at: float = 0.0
-    never_reached: bool = False
+    timed_out_at: float = 0.0
     has_used_state: bool = False
     is_unwatched: bool = False
 

@@ -91,6 +91,7 @@ class Conditions:
     """With `next_second`, a fault waits for the clock to advance, so that a timestamp in a retry has changed.
 
     Without `deduplicates`, every block is stored. A daemon gets at least `backoff` seconds for a retry.
+    With `lingers`, it keeps running for a while after it counts as finished.
     With `flushes_at_once`, an asynchronous insert that the program waits for does not wait for others to join it.
     The servers that the program does not begin on load the dictionaries of `preloaded` as soon as they exist.
     With `leaves_requests`, the load balancer also moves on when the program gives up on a request that still runs.
@@ -113,6 +114,7 @@ class Conditions:
     reversal: Reversal = Reversal.REPEATED
     is_concurrent: bool = False  # statements overlap
     backoff: float = 0.0
+    lingers: bool = False
     vocabulary: Set[str] | None = None
     only_created: Set[str] = frozenset()
     usual_keys: Set[int] = frozenset()

@@ -88,7 +88,7 @@ def judge_rows(seen: Observation, *, is_limited: bool) -> Judgement:
         return replace(stated, reason=next(causes, stated.reason)) if stated.verdict is Verdict.LOST else stated
     if split := split_versions(seen):
         return Judgement(Verdict.DUPLICATED, *split)
-    if seen.exit.never_reached:
+    if seen.exit.timed_out_at:
         why = "The query of --until was not true before the timeout, although there was no fault."
         return inconclusive("until-not-reached", why, "Correct the query, or raise --timeout.")
     if not (seen.stated.tables or any(each.rows for each in seen.tables.contents.values())):
@@ -141,6 +141,20 @@ def judge_removals(seen: Observation, undeduplicated: Observation, keys: Keys) -
 def _summands(contents: Contents) -> Contents:
     """In totals, a block that was rightly deduplicated would look like a missing one."""
     return contents.unmerged if contents.unmerged and contents.roles.sums else contents
+
+
+def judge_lingering(clean: Observation, longer: Observation, keys: Keys) -> Judgement:
+    """In `longer`, the daemon kept running after it counted as finished. That must change nothing."""
+    if stuck := unfinished(longer):
+        return stuck
+    if not (found := list(differences(clean.tables, longer.tables, keys))):
+        return PASSED
+    why = f"Even without a fault, the daemon changes {found[0].table} after it counts as finished."
+    remedy = (
+        "If those writes are intended, raise --until-idle above the daemon's longest pause, or make --until cover "
+        "them. If the table holds only heartbeats, name the others with --tables."
+    )
+    return inconclusive("late-insert", why, remedy, found)
 
 
 def judge_repetition(first: Observation, again: Observation, keys: Keys) -> Judgement:

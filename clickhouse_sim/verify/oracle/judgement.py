@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from clickhouse_sim.faults.catalog import Kind
 from clickhouse_sim.verify.coverage import Verdict
-from clickhouse_sim.verify.history.observation import Observation
+from clickhouse_sim.verify.history.observation import Exit, Observation
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.oracle.comparison import Keys, differences, has_copies, unchecked_totals
 from clickhouse_sim.verify.oracle.retries import was_stored_by_retry
@@ -65,7 +67,8 @@ def judge_stated(seen: Observation) -> Judgement:
 
 
 def judge_fault(seen: Observation, clean: Observation, keys: Keys) -> Judgement:
-    if stuck := unfinished(seen):
+    stuck = unfinished(seen)
+    if stuck and not (stuck.gap == "timeout" and seen.exit.timed_out_at):
         return stuck
     found = list(differences(clean.tables, seen.tables, keys))
     start_logs = [difference.table for difference in found if is_start_log(difference, seen, clean, keys)]
@@ -80,16 +83,19 @@ def judge_fault(seen: Observation, clean: Observation, keys: Keys) -> Judgement:
     else:
         added = [difference.as_added() for difference in (*found, *left) if difference.table in side.tables]
         judgement = replace(_with_side_writes(judgement, side, seen, clean, added), differences=[*own, *added])
-    stated = judge_stated(seen)
+    stated = PASSED if judgement.gap == "timeout" else judge_stated(seen)
     if judgement.verdict in (Verdict.EXACTLY_ONCE, Verdict.INCONCLUSIVE) and not stated.passed:
         return replace(stated, differences=stated.differences or judgement.differences)
     return judgement
 
 
 def _judge_tables(seen: Observation, clean: Observation, keys: Keys, found: Sequence[Difference]) -> Judgement:
-    if seen.exit.status:  # rows may be missing or on their way, but none may be there twice
+    is_cut_short = _is_cut_short(seen, clean, found)
+    if seen.exit.status or is_cut_short:  # rows may be missing or on their way, but none may be there twice
         if any(d.duplicated and has_copies(d.table, clean.tables, seen.tables, keys) for d in found):
             return Judgement(Verdict.DUPLICATED, None, found)
+        if is_cut_short:
+            return _timeout(seen.exit)
         return Judgement(Verdict.GAVE_UP, None, found, "restart-failed" if seen.exit.restarts else "gave-up")
     if any(difference.lost for difference in found):
         return Judgement(Verdict.LOST, None, found)
@@ -111,6 +117,32 @@ def _judge_tables(seen: Observation, clean: Observation, keys: Keys, found: Sequ
         )
     relied = next(filter(None, (reliance(seen.history, hit) for hit in seen.hits)), None)
     return Judgement(Verdict.INCONCLUSIVE, relied, gap=relied.kind) if relied else PASSED
+
+
+def _is_cut_short(seen: Observation, clean: Observation, found: Sequence[Difference]) -> bool:
+    """Return True if a daemon was still at work after its time was up. Heartbeats and polls are not work."""
+    if seen.exit.status is None:
+        return True
+    tables = {difference.table for difference in found} | clean.staging_tables()
+    for statement in seen.history.statements if seen.exit.timed_out_at else ():
+        if (statement.ended or math.inf) > seen.exit.timed_out_at and statement.started < seen.exit.stopped_at:
+            stored = seen.tables_written(attempt for attempt in statement.attempts if any(attempt.stored()))
+            if statement.error or statement.kind is Kind.CHANGE or stored & tables:
+                return True
+    return False
+
+
+def _timeout(exit: Exit) -> Judgement:
+    if exit.timed_out_at:
+        why = f"The daemon had not finished its writes after {exit.seconds:.0f} s."
+        return inconclusive("timeout", why, "Raise --timeout. A daemon that never stops writing needs --until.")
+    why = f"The program or a process that it started was still running after {exit.seconds:.0f} s."
+    if exit.left_running:
+        why += f" Left running: {', '.join(exit.left_running)}."
+    if exit.stopped_at:
+        return inconclusive("timeout", why, "Let the daemon exit on SIGTERM, or raise --timeout.")
+    remedy = "Make all its processes exit when the input ends, or raise --timeout. For a daemon, use --until-idle."
+    return inconclusive("timeout", why, remedy)
 
 
 def _verdict_of_changed_values(seen: Observation, clean: Observation) -> Verdict:
@@ -175,14 +207,7 @@ def unfinished(seen: Observation) -> Judgement | None:
             "Leave it out of the schema and the program. To verify its query, run it as INSERT … SELECT.",
         )
     if seen.exit.status is None:
-        why = f"The program or a process that it started was still running after {seen.exit.seconds:.0f} s."
-        if seen.exit.left_running:
-            why += f" Left running: {', '.join(seen.exit.left_running)}."
-        remedy = (
-            "Make all its processes exit when the input ends, or raise --timeout. For a daemon, use --until-idle, or "
-            "--until if it never stops writing, and let it exit on SIGTERM."
-        )
-        return inconclusive("timeout", why, remedy)
+        return _timeout(seen.exit)
     if seen.has_late_inserts:
         return inconclusive(
             "late-insert",

@@ -10,17 +10,22 @@ from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.tables import Tables
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.oracle.clean_runs import has_removals, judge_removals, judge_repetition, judge_rows
+from clickhouse_sim.verify.oracle.clean_runs import (
+    has_removals,
+    judge_lingering,
+    judge_removals,
+    judge_repetition,
+    judge_rows,
+)
 from clickhouse_sim.verify.oracle.comparison import differences, resolved_keys
 from clickhouse_sim.verify.oracle.judgement import Judgement, judge_stated
 from clickhouse_sim.verify.oracle.keys import automatic_keys, with_repeatable_columns
 from clickhouse_sim.verify.oracle.limits import is_sequential
 from clickhouse_sim.verify.oracle.table_choice import selected, without_scratch
 from clickhouse_sim.verify.plan.places import Places
+from clickhouse_sim.verify.run.daemon import longest_backoff
 from clickhouse_sim.verify.run.experiment import Experiment, Patience
 from clickhouse_sim.verify.run.observe import observe
-
-_BACKOFF_SHARE = 2 / 3  # of the timeout, which the daemon's other work must fit into as well
 
 
 class Baseline:
@@ -49,12 +54,14 @@ class Baseline:
         )
 
     def judgements(self, backend: Backend) -> tuple[Judgement, Judgement]:
-        """Judge both runs. This may take a third, in which every block is stored."""
+        """Judge both runs. This may take one in which every block is stored, and one in which a daemon lingers."""
         repetition = judge_repetition(self.clean, self.again, self.keys)
         judgement = judge_rows(self.clean, is_limited=bool(self._options.tables))
         if repetition.passed and has_removals(self.clean):
             removals = judge_removals(self.clean, self.observe(backend, Conditions(deduplicates=False)), self.keys)
             judgement = judgement if removals.passed else removals
+        if repetition.passed and judgement.passed and self.clean.exit.stopped_at:
+            repetition = judge_lingering(self.clean, self.observe(backend, Conditions(lingers=True)), self.keys)
         return judgement, judge_stated(self.again) if repetition.passed else repetition
 
     def observe(
@@ -66,7 +73,7 @@ class Baseline:
         def run(conditions: Conditions) -> Observation:
             return self.observe(backend, conditions, cancelled)
 
-        backoff = self._options.timeout * _BACKOFF_SHARE
+        backoff = longest_backoff(self._options)
         return Experiment(run, self._conditions, self.clean, self._given, self.keys, backoff, patience)
 
     def _compared(self, seen: Observation, *, strict: bool = False) -> Observation:

@@ -16,6 +16,8 @@ from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.run.program import StopCondition
 
 _BACKOFF_SECONDS = 10.0
+_BACKOFF_SHARE = 2 / 3  # of the timeout, which the daemon's other work must fit into as well
+_LINGER_SECONDS = 10.0
 _QUIET_SECONDS = 1.0
 _QUERY_SECONDS = 0.2
 
@@ -25,15 +27,27 @@ def stop_condition(
     backend: Backend,
     statements: Sequence[Statement],
     backoff: float = 0.0,
+    lingers: bool = False,
 ) -> StopCondition | None:
     """Return the condition for one run, or None unless the program is a daemon. It raises BadOptions.
 
-    `statements` is the run's live list. After a failure, the daemon gets at least `backoff` seconds for its retry.
+    `statements` is the run's live list. See `Conditions` for `backoff` and `lingers`.
     """
     if options.until_idle is None and not options.until:
         return None
     goal = _Goal(options.until, backend) if options.until else None
-    return _Finished(options.until_idle, goal, statements, max(backoff, _BACKOFF_SECONDS))
+    linger = _LINGER_SECONDS if lingers else 0.0
+    return _Finished(options.until_idle, goal, statements, max(backoff, _BACKOFF_SECONDS), linger)
+
+
+def longest_backoff(options: Options) -> float:
+    return max(options.timeout * _BACKOFF_SHARE, _BACKOFF_SECONDS)
+
+
+def daemon_assumptions(options: Options) -> Iterator[str]:
+    if options.until_idle is not None or options.until:
+        yield f"the daemon retries within {longest_backoff(options):.0f} s (--timeout)"
+        yield f"it has nothing left to write when it is stopped; some runs wait {_LINGER_SECONDS:g} s to check that"
 
 
 class _Goal:
@@ -58,8 +72,15 @@ class _Goal:
 
 class _Finished:
     def __init__(
-        self, idle_seconds: float | None, goal: _Goal | None, statements: Sequence[Statement], backoff: float
+        self,
+        idle_seconds: float | None,
+        goal: _Goal | None,
+        statements: Sequence[Statement],
+        backoff: float,
+        linger: float,
     ) -> None:
+        self._linger = linger
+        self._met_at: dict[tuple[int, int], float] = {}  # by the daemon's progress
         self._backoff = backoff
         self.has_goal = goal is not None
         self._idle_seconds = idle_seconds
@@ -68,6 +89,21 @@ class _Finished:
         self._first_start = math.inf
 
     def __call__(self, started: float, /) -> bool:
+        if not self._is_met(started):
+            return False
+        now, statements = time.monotonic(), list(self._statements)
+        # Only a fault or an expected write starts the wait again, so that heartbeats cannot prolong it forever.
+        faults = sum(bool(statement.fault) for statement in statements)
+        expected = {statement.usual_number for statement in statements if not statement.is_read}
+        return now >= self._met_at.setdefault((faults, len(expected)), now) + self._linger
+
+    def extended(self, deadline: float, /) -> float:
+        earlier = [statement for statement in list(self._statements) if (statement.ended or math.inf) < deadline]
+        last_write = max((write.ended or 0.0 for write in earlier if not write.is_read), default=-math.inf)
+        resumed = max(last_write + _BACKOFF_SECONDS, _retry_deadline(earlier, self._backoff))
+        return resumed + (self._idle_seconds or 0.0) + self._linger + _QUIET_SECONDS
+
+    def _is_met(self, started: float) -> bool:
         now, statements = time.monotonic(), list(self._statements)
         self._first_start = min(self._first_start, started)
         writes = [each for each in statements if not each.is_read]
@@ -91,13 +127,6 @@ class _Finished:
         is_waiting = any(each.ended is None and each.started < since + _BACKOFF_SECONDS for each in writes)
         # A retry may be only the first statement of a step that is repeated.
         return since <= now and not is_waiting and now >= _retry_deadline(statements, self._backoff, _QUIET_SECONDS)
-
-    def is_idle_since(self, deadline: float, /) -> bool:
-        statements = list(self._statements)
-        if self._idle_seconds is None or all(statement.is_read for statement in statements):
-            return False
-        ends = (statement.ended for statement in statements if statement.error or not statement.is_read)
-        return all(ended is not None and ended < deadline for ended in ends)
 
 
 def retries(statements: Sequence[Statement]) -> Iterator[tuple[float, Statement | None]]:

@@ -15,6 +15,7 @@ from clickhouse_sim.verify.history.schedule import (
     Schedule,
     Staleness,
 )
+from clickhouse_sim.verify.history.statements import NO_RESPONSE
 from clickhouse_sim.verify.oracle.comparison import Keys
 from clickhouse_sim.verify.oracle.judgement import Judgement, inconclusive, judge_fault
 from clickhouse_sim.verify.oracle.keys import attempt_columns
@@ -29,10 +30,15 @@ class Patience:
 
     A daemon that was stopped before a retry gets more time in a second run. If it uses that time, `backoff` gives it
     to all later runs. If not, this is tried only once among the runs that pass and once among the others.
+
+    Likewise, a daemon may resume after its retry. `lingered` has the kinds of runs that were repeated to see that.
+    If it did resume, it `lingers` in all later runs.
     """
 
     backoff: float = 0.0
     waited_in_vain: frozenset[bool] = frozenset()
+    lingers: bool = False
+    lingered: frozenset[tuple[bool, bool, bool]] = frozenset()
 
 
 @dataclass(slots=True)
@@ -125,13 +131,28 @@ class Experiment:
         return worst
 
     def _run(self, conditions: Conditions, staleness: Staleness) -> Outcome:
+        """Check that a daemon had finished when it was stopped, once for each kind of failure that it can see."""
+        seen, judgement = self._with_backoff(replace(conditions, staleness=staleness, lingers=self.patience.lingers))
+        if not (seen.exit.stopped_at and seen.hits) or seen.exit.timed_out_at or judgement.gap:
+            return seen, judgement
+        kind = (judgement.passed, bool(seen.exit.restarts), seen.hits[-1].statement.error == NO_RESPONSE)
+        if self.patience.lingers or kind in self.patience.lingered:
+            return seen, judgement
+        self.patience = replace(self.patience, lingered=self.patience.lingered | {kind})
+        longer, later = self._judge(replace(seen.conditions, backoff=self.patience.backoff, lingers=True))
+        if later.verdict is judgement.verdict and _data_inserts(longer) <= _data_inserts(seen):
+            return seen, judgement
+        self.patience = replace(self.patience, lingers=True)
+        return longer, later
+
+    def _with_backoff(self, conditions: Conditions) -> Outcome:
         usual = self.patience
-        seen, judgement = self._judge(replace(conditions, staleness=staleness, backoff=usual.backoff))
+        seen, judgement = self._judge(replace(conditions, backoff=usual.backoff))
         passed = judgement.passed
         if usual.backoff or passed in usual.waited_in_vain or not _may_be_backing_off(seen):
             return seen, judgement
         self.patience = replace(usual, backoff=self.longest_backoff)
-        seen, judgement = self._run(conditions, staleness)
+        seen, judgement = self._with_backoff(conditions)
         if _may_be_backing_off(seen) and judgement.passed == passed:
             self.notes.append(f"The daemon did not repeat a failed statement within {self.longest_backoff:.0f} s.")
             self.patience = replace(usual, waited_in_vain=usual.waited_in_vain | {passed})
@@ -183,6 +204,11 @@ def _may_read_older_writes(seen: Observation) -> bool:
     return sum(not each.is_read for each in statements[:first]) > 1 and any(each.reads for each in statements[first:])
 
 
+def _data_inserts(seen: Observation) -> int:
+    """Count the inserts into compared tables. One that was deduplicated here may not be after another fault."""
+    return sum(not seen.tables_written([attempt]).isdisjoint(seen.tables.contents) for attempt in seen.attempts)
+
+
 def _may_be_backing_off(seen: Observation) -> bool:
     is_open = (ended < seen.exit.stopped_at and retry is None for ended, retry in retries(seen.history.statements))
-    return not seen.exit.never_reached and any(is_open)
+    return not seen.exit.timed_out_at and any(is_open)

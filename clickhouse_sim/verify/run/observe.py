@@ -55,7 +55,7 @@ class _Supervisor:
             is_complete=lambda: places is not None and places.is_complete(history),
             watches_files=not self._has_faults or any(injection.change for injection in conditions.schedule),
             setup=options.setup,
-            should_stop=stop_condition(options, backend, history.statements, conditions.backoff),
+            should_stop=stop_condition(options, backend, history.statements, conditions.backoff, conditions.lingers),
             folder=options.workdir,
             cancelled=cancelled,
         )

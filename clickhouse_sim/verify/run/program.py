@@ -41,8 +41,8 @@ class StopCondition(Protocol):
     def __call__(self, started: float, /) -> bool:
         """`started` is the time.monotonic() of the daemon's latest start."""
 
-    def is_idle_since(self, deadline: float, /) -> bool:
-        """Return True if only the condition's own wait has outlasted the timeout. That wait is finite."""
+    def extended(self, deadline: float, /) -> float:
+        """Return the time at which the condition's own waits end, if they began before the deadline."""
 
 
 class Program:
@@ -250,13 +250,12 @@ class _Start:
         while (status := self.process.poll()) is None or (status == 0 and self.running()):
             if self.is_interrupted:
                 break
-            is_met = should_stop(started)
-            if is_met or (time.monotonic() > self.deadline and not should_stop.is_idle_since(self.deadline)):
+            is_met, now, deadline = should_stop(started), time.monotonic(), self.deadline
+            if is_met or (now > deadline and now > should_stop.extended(deadline)):
                 if not is_met and not should_stop.has_goal:
-                    return Exit(None)
-                now = time.monotonic()
+                    return Exit(None, timed_out_at=deadline)
                 self.terminate()
-                return replace(self.wait(), stopped_at=now, never_reached=not is_met)
+                return replace(self.wait(), stopped_at=now, timed_out_at=0.0 if is_met else deadline)
             self._sleep(_POLL_SECONDS)
         return self.wait()
 

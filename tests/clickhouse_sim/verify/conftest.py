@@ -6,6 +6,7 @@ from click.testing import CliRunner
 
 from clickhouse_sim.cli.main import main
 from clickhouse_sim.verify import verification
+from clickhouse_sim.verify.run import daemon
 from tests.clickhouse_sim.verify.programs import EXAMPLES, PRELUDE, TABLE
 from tests.support.paths import ROOT
 
@@ -13,6 +14,11 @@ from tests.support.paths import ROOT
 @pytest.fixture(autouse=True)
 def import_path(monkeypatch):
     monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, (ROOT, EXAMPLES))))
+
+
+@pytest.fixture(autouse=True)
+def short_linger(monkeypatch):
+    monkeypatch.setattr(daemon, "_LINGER_SECONDS", 0.1)
 
 
 @pytest.fixture

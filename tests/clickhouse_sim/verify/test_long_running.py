@@ -54,3 +54,37 @@ def test_a_daemon_that_backs_off_is_not_taken_for_one_that_never_retries(monkeyp
     monkeypatch.setattr(daemon, "_QUIET_SECONDS", 0.1)
     program = f"if insert(EVENTS): {retries}" + SERVE
     assert outcome(program, until_idle=0.2, faults=fault, timeout=60 if "sleep" in retries else 9)[0] == verdict
+
+
+def cause(program, **options):
+    report = verify([sys.executable, "-c", PRELUDE + program + SERVE], EXAMPLES / "schema.sql", **options)
+    return report.verdict, next((run.cause.kind for run in report.runs if run.cause), None)
+
+
+RESEND = "retry(EVENTS, insert_deduplication_token=uuid.uuid4())"
+PAUSES = {
+    "resend": (f"if insert(EVENTS): retry(EVENTS); time.sleep(0.7); {RESEND}", ("duplicated", "changed-token")),
+    "cooldown": ("if insert(EVENTS): retry(EVENTS); time.sleep(0.7)\nretry(EVENTS[:1])", ("exactly once", None)),
+    "without a fault": (f"retry(EVENTS); time.sleep(1.5); {RESEND}", ("inconclusive", "late-insert")),
+}
+
+
+@pytest.mark.parametrize(("program", "expected"), PAUSES.values(), ids=PAUSES)
+def test_a_daemon_that_pauses_has_not_finished(monkeypatch, program, expected):
+    monkeypatch.setattr(daemon, "_LINGER_SECONDS", 2.5)
+    assert cause(program, until_idle=0.3, faults="lost-request", position=1) == expected
+
+
+FAILS = "\n  try: sql('SELECT throwIf(1)')\n  except OSError: pass"
+AT_TIMEOUT = {
+    "still failing": (FAILS, {"until": ALL_ROWS}, "inconclusive"),
+    "only polling": ("\n  sql('SELECT 1')", {"until": ALL_ROWS}, "lost"),
+    "duplicating": (f"\n  {RESEND}", {"until_idle": 0.5}, "duplicated"),
+}
+
+
+@pytest.mark.parametrize(("step", "options", "verdict"), AT_TIMEOUT.values(), ids=AT_TIMEOUT)
+def test_only_duplicates_count_while_a_daemon_is_still_at_work(monkeypatch, step, options, verdict):
+    monkeypatch.setattr(daemon, "_BACKOFF_SECONDS", 0.1)
+    program = f"if insert(EVENTS):\n while True:\n  time.sleep(0.1){step}"
+    assert cause(program, faults="lost-request", timeout=4, **options)[0] == verdict

@@ -22,8 +22,8 @@ class WhenReady:
     def __call__(self, started):
         return self.path.exists()
 
-    def is_idle_since(self, deadline):
-        return False
+    def extended(self, deadline):
+        return deadline
 
 
 def shell(script, timeout=60, **options):
@@ -90,7 +90,7 @@ def test_a_failed_setup_is_a_usage_error(setup, timeout, message):
 def test_a_daemon_gets_sigterm_and_time_to_flush(tmp_path, script, status, flushed):
     exit = shell(script, should_stop=WhenReady(tmp_path / "ready"), folder=tmp_path).run()
     assert (exit.status, exit.output.count("flushed")) == (status, flushed)
-    assert (bool(exit.stopped_at), exit.never_reached) == (True, False)
+    assert (bool(exit.stopped_at), bool(exit.timed_out_at)) == (True, False)
 
 
 def test_ignoring_sigterm_is_a_timeout(tmp_path):
@@ -103,20 +103,20 @@ def test_ignoring_sigterm_is_a_timeout(tmp_path):
     assert (exit.status, bool(exit.stopped_at)) == (None, True)
 
 
-@pytest.mark.parametrize(("has_goal", "expected"), [(True, (0, True, True)), (False, (None, False, False))])
+@pytest.mark.parametrize(("has_goal", "expected"), [(True, (0, True, True)), (False, (None, False, True))])
 def test_only_a_daemon_with_a_goal_is_judged_at_the_timeout(tmp_path, has_goal, expected):
     exit = Program(["sleep", "60"], {}, 0.5, should_stop=WhenReady(tmp_path / "never", has_goal)).run()
-    assert (exit.status, bool(exit.stopped_at), exit.never_reached) == expected
+    assert (exit.status, bool(exit.stopped_at), bool(exit.timed_out_at)) == expected
 
 
 def test_the_wait_for_an_idle_daemon_outlasts_the_timeout(tmp_path):
     class ReadyAfterTimeout(WhenReady):
-        def is_idle_since(self, deadline):
+        def extended(self, deadline):
             self.path.touch()
-            return True
+            return deadline + 60
 
     exit = Program(["sleep", "60"], {}, 0.5, should_stop=ReadyAfterTimeout(tmp_path / "ready")).run()
-    assert (exit.status, exit.never_reached) == (0, False)
+    assert (exit.status, bool(exit.timed_out_at)) == (0, False)
 
 
 @pytest.mark.parametrize("status", [0, 143])

@@ -40,7 +40,7 @@ def failed(at, **fields):
 def stops_at(monkeypatch):
     """Return the first whole second at which the daemon is stopped, and the times of the catch-ups."""
 
-    def stops_at(history, *, true_from=None, restart=None, **options):
+    def stops_at(history, *, true_from=None, restart=None, lingers=False, **options):
         clock, statements, catch_ups = SimpleNamespace(now=0), [], []
         monkeypatch.setattr(daemon, "time", SimpleNamespace(monotonic=lambda: clock.now))
         backend = SimpleNamespace(
@@ -48,7 +48,7 @@ def stops_at(monkeypatch):
         )
         if true_from is not None:
             options["until"] = "SELECT 1"
-        should_stop = daemon.stop_condition(Options(("daemon",), **options), backend, statements)
+        should_stop = daemon.stop_condition(Options(("daemon",), **options), backend, statements, lingers=lingers)
         for clock.now in range(60):
             statements[:] = [
                 each if each.ended <= clock.now else replace(each, ended=None, error="")
@@ -88,18 +88,30 @@ def test_idle(stops_at, history, expected):
 
 
 AT_TIMEOUT = {
-    "a retry is awaited": ([failed(1), write(2, rows=(2,)), read(11)], True),
-    "no write": ([read(1, **FAULT)], False),
-    "still writing": ([write(1), write(11)], False),
-    "a write hangs": ([replace(write(1), ended=None)], False),
-    "reads keep failing": ([write(1), read(11, error="error")], False),
+    "a growing backoff": ([failed(1), failed(9)], 29),
+    "a pause": ([write(1), read(9)], 14),
+    "later statements do not extend it": ([write(1), write(11), failed(12)], 14),
+    "no write": ([read(1)], float("-inf")),
 }
 
 
 @pytest.mark.parametrize(("history", "expected"), AT_TIMEOUT.values(), ids=AT_TIMEOUT)
-def test_only_an_idle_daemon_outlasts_the_timeout(history, expected):
-    assert daemon.stop_condition(Options(("daemon",), until_idle=2), None, history).is_idle_since(10) is expected
-    assert not daemon.stop_condition(Options(("daemon",), until="SELECT 1"), None, history).is_idle_since(10)
+def test_waits_that_began_before_the_timeout_outlast_it(history, expected):
+    assert daemon.stop_condition(Options(("daemon",), until_idle=2), None, history).extended(10) == expected
+
+
+LINGERING = {
+    "quiet": ([write(1)], 13),
+    "heartbeats": ([write(at) for at in range(1, 60, 5)], 13),
+    "slow progress": ([write(at, usual_number=at) for at in (1, 9, 17)], 29),
+    "another fault": ([write(1), failed(8), write(9)], 21),
+}
+
+
+@pytest.mark.parametrize(("history", "expected"), LINGERING.values(), ids=LINGERING)
+def test_lingering(stops_at, monkeypatch, history, expected):
+    monkeypatch.setattr(daemon, "_LINGER_SECONDS", 10)
+    assert stops_at(history, until_idle=2, lingers=True)[0] == expected
 
 
 UNTIL = {
