@@ -135,7 +135,7 @@ def _is_cut_short(seen: Observation, clean: Observation, found: Sequence[Differe
 def _timeout(exit: Exit) -> Judgement:
     if exit.timed_out_at:
         why = f"The daemon had not finished its writes after {exit.seconds:.0f} s."
-        return inconclusive("timeout", why, "Raise --timeout. A daemon that never stops writing needs --until.")
+        return inconclusive("timeout", why, "If it never stops writing, use --until. Otherwise raise --timeout.")
     why = f"The program or a process that it started was still running after {exit.seconds:.0f} s."
     if exit.left_running:
         why += f" Left running: {', '.join(exit.left_running)}."

@@ -36,7 +36,7 @@ def stop_condition(
     if options.until_idle is None and not options.until:
         return None
     goal = _Goal(options.until, backend) if options.until else None
-    linger = _LINGER_SECONDS if lingers else 0.0
+    linger = _linger_seconds(options) if lingers else 0.0
     return _Finished(options.until_idle, goal, statements, max(backoff, _BACKOFF_SECONDS), linger)
 
 
@@ -44,10 +44,15 @@ def longest_backoff(options: Options) -> float:
     return max(options.timeout * _BACKOFF_SHARE, _BACKOFF_SECONDS)
 
 
+def _linger_seconds(options: Options) -> float:
+    return max(options.until_idle or 0.0, _LINGER_SECONDS)
+
+
 def daemon_assumptions(options: Options) -> Iterator[str]:
     if options.until_idle is not None or options.until:
         yield f"the daemon retries within {longest_backoff(options):.0f} s (--timeout)"
-        yield f"it has nothing left to write when it is stopped; some runs wait {_LINGER_SECONDS:g} s to check that"
+        linger = _linger_seconds(options)
+        yield f"it has nothing left to write when it is stopped; some runs wait {linger:g} s to see (--until-idle)"
 
 
 class _Goal:
@@ -129,8 +134,8 @@ class _Finished:
         return since <= now and not is_waiting and now >= _retry_deadline(statements, self._backoff, _QUIET_SECONDS)
 
 
-def retries(statements: Sequence[Statement]) -> Iterator[tuple[float, Statement | None]]:
-    """Yield the end of each failed statement, with the successful one after which no retry is expected any more.
+def retries(statements: Sequence[Statement]) -> Iterator[tuple[Statement, Statement | None]]:
+    """Yield each failed statement, with the successful one after which no retry is expected any more.
 
     From the first fault on, only a repetition counts: a daemon may queue the batch, log the error and continue.
     A statement that the server also refuses without a fault, such as a probe, is usually not repeated.
@@ -146,14 +151,14 @@ def retries(statements: Sequence[Statement]) -> Iterator[tuple[float, Statement 
                 later = (
                     each for each in succeeded if each.started > failed.ended and (failed.is_read or not each.is_read)
                 )
-            yield failed.ended, next(later, None)
+            yield failed, next(later, None)
 
 
 def _retry_deadline(statements: Sequence[Statement], backoff: float, afterwards: float = 0.0) -> float:
     """Return the time until which a failure may still be retried, or `afterwards` seconds after its retry."""
     found = list(retries(statements))
     deadlines = [retry.started + afterwards for _, retry in found if retry]
-    if ends := sorted(ended for ended, retry in found if retry is None):
+    if ends := sorted(failed.ended or 0.0 for failed, retry in found if retry is None):
         last_backoff = ends[-1] - ends[-2:][0]
         deadlines.append(ends[-1] + max(backoff, 2 * last_backoff + _QUIET_SECONDS))
     return max(deadlines, default=-math.inf)

@@ -15,7 +15,7 @@ from clickhouse_sim.verify.history.schedule import (
     Schedule,
     Staleness,
 )
-from clickhouse_sim.verify.history.statements import NO_RESPONSE
+from clickhouse_sim.verify.history.statements import NO_RESPONSE, Statement
 from clickhouse_sim.verify.oracle.comparison import Keys
 from clickhouse_sim.verify.oracle.judgement import Judgement, inconclusive, judge_fault
 from clickhouse_sim.verify.oracle.keys import attempt_columns
@@ -29,16 +29,16 @@ class Patience:
     """What earlier runs have shown about the backoff of a daemon.
 
     A daemon that was stopped before a retry gets more time in a second run. If it uses that time, `backoff` gives it
-    to all later runs. If not, this is tried only once among the runs that pass and once among the others.
+    to all later runs. If not, this is tried once for each shape, in a run that passes and in one that does not.
 
     Likewise, a daemon may resume after its retry. `lingered` has the kinds of runs that were repeated to see that.
     If it did resume, it `lingers` in all later runs.
     """
 
     backoff: float = 0.0
-    waited_in_vain: frozenset[bool] = frozenset()
+    waited_in_vain: frozenset[tuple[bool, str]] = frozenset()
     lingers: bool = False
-    lingered: frozenset[tuple[bool, bool, bool]] = frozenset()
+    lingered: frozenset[tuple[bool, bool, bool, str]] = frozenset()
 
 
 @dataclass(slots=True)
@@ -131,14 +131,17 @@ class Experiment:
         return worst
 
     def _run(self, conditions: Conditions, staleness: Staleness) -> Outcome:
-        """Check that a daemon had finished when it was stopped, once for each kind of failure that it can see."""
+        """Check that a daemon had finished when it was stopped, once for each shape and kind of failure."""
         seen, judgement = self._with_backoff(replace(conditions, staleness=staleness, lingers=self.patience.lingers))
         if not (seen.exit.stopped_at and seen.hits) or seen.exit.timed_out_at or judgement.gap:
             return seen, judgement
-        kind = (judgement.passed, bool(seen.exit.restarts), seen.hits[-1].statement.error == NO_RESPONSE)
-        if self.patience.lingers or kind in self.patience.lingered:
+        kinds = {
+            (judgement.passed, bool(seen.exit.restarts), hit.statement.error == NO_RESPONSE, hit.statement.shape)
+            for hit in seen.hits
+        }
+        if self.patience.lingers or kinds <= self.patience.lingered:
             return seen, judgement
-        self.patience = replace(self.patience, lingered=self.patience.lingered | {kind})
+        self.patience = replace(self.patience, lingered=self.patience.lingered | kinds)
         longer, later = self._judge(replace(seen.conditions, backoff=self.patience.backoff, lingers=True))
         if later.verdict is judgement.verdict and _data_inserts(longer) <= _data_inserts(seen):
             return seen, judgement
@@ -149,14 +152,16 @@ class Experiment:
         usual = self.patience
         seen, judgement = self._judge(replace(conditions, backoff=usual.backoff))
         passed = judgement.passed
-        if usual.backoff or passed in usual.waited_in_vain or not _may_be_backing_off(seen):
+        if usual.backoff or {(passed, failed.shape) for failed in _not_retried(seen)} <= usual.waited_in_vain:
             return seen, judgement
         self.patience = replace(usual, backoff=self.longest_backoff)
-        seen, judgement = self._with_backoff(conditions)
-        if _may_be_backing_off(seen) and judgement.passed == passed:
-            self.notes.append(f"The daemon did not repeat a failed statement within {self.longest_backoff:.0f} s.")
-            self.patience = replace(usual, waited_in_vain=usual.waited_in_vain | {passed})
-        return seen, judgement
+        longer, later = self._with_backoff(conditions)
+        abandoned = _not_retried(longer)
+        if len(abandoned) >= len(_not_retried(seen)) and later.passed == passed:
+            self.notes.append(f"The daemon did not retry within {self.longest_backoff:.0f} s: {abandoned[0].text}")
+            in_vain = {(passed, failed.shape) for failed in abandoned}
+            self.patience = replace(usual, waited_in_vain=usual.waited_in_vain | in_vain)
+        return longer, later
 
     def _judge(self, conditions: Conditions) -> Outcome:
         seen = self.observe(conditions)
@@ -209,6 +214,9 @@ def _data_inserts(seen: Observation) -> int:
     return sum(not seen.tables_written([attempt]).isdisjoint(seen.tables.contents) for attempt in seen.attempts)
 
 
-def _may_be_backing_off(seen: Observation) -> bool:
-    is_open = (ended < seen.exit.stopped_at and retry is None for ended, retry in retries(seen.history.statements))
-    return not seen.exit.timed_out_at and any(is_open)
+def _not_retried(seen: Observation) -> list[Statement]:
+    """Return the failed statements for which a daemon may have been backing off when it was stopped."""
+    if seen.exit.timed_out_at or not seen.exit.stopped_at:
+        return []
+    unretried = (failed for failed, retry in retries(seen.history.statements) if retry is None)
+    return [failed for failed in unretried if failed.ended and failed.ended < seen.exit.stopped_at]

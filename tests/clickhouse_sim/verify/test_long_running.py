@@ -75,6 +75,18 @@ def test_a_daemon_that_pauses_has_not_finished(monkeypatch, program, expected):
     assert cause(program, until_idle=0.3, faults="lost-request", position=1) == expected
 
 
+@pytest.mark.parametrize(("first", "linger"), [("pass", 0.1), ("retry(EVENTS)", 2.5)], ids=["backoff", "resend"])
+def test_a_wait_in_vain_for_one_statement_does_not_stand_for_another(monkeypatch, first, linger):
+    monkeypatch.setattr(daemon, "_BACKOFF_SECONDS", 0.1)
+    monkeypatch.setattr(daemon, "_QUIET_SECONDS", 0.1)
+    monkeypatch.setattr(daemon, "_LINGER_SECONDS", linger)
+    program = f"""
+try: sql("INSERT INTO events (id) VALUES (99)")
+except OSError: pass
+if insert(EVENTS): {first}; time.sleep(1.5); {RESEND}"""
+    assert cause(program, until=ALL_ROWS.replace("6", "7"), faults="lost-response", timeout=5)[0] == "duplicated"
+
+
 FAILS = "\n  try: sql('SELECT throwIf(1)')\n  except OSError: pass"
 AT_TIMEOUT = {
     "still failing": (FAILS, {"until": ALL_ROWS}, "inconclusive"),
