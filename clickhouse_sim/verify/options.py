@@ -70,6 +70,7 @@ class Options:
     fail_fast: bool = False
     jobs: int = 1
     split: tuple[int, int] | None = None  # a part, from 1, and the number of parts
+    linger: float = 0.0
 
     def repeat_command(self, fault: str, position: int, statement: int = 0, schedule: str = "") -> str:
         """Return the command line for one run, without credentials."""

@@ -63,6 +63,8 @@ def runs(options: Options, schema: str, progress: Progress = _no_progress) -> Ge
         parse_schedule(options.schedule)
     if options.jobs > 1 and (options.port or options.native_port):
         raise BadOptions("Each of the --jobs needs ports of its own: omit --port and --native-port, or --jobs")
+    if options.linger and options.until_idle is None and not options.until:
+        raise BadOptions("--linger delays the stop of a daemon: add --until or --until-idle, or omit it")
     if options.split and options.schedule:
         raise BadOptions("--schedule is a single run, which cannot be divided: omit --split")
     new_backend = partial(ModelBackend, options, schema)
@@ -114,7 +116,7 @@ class _Verification:
         judgements = baseline.judgements(self.backend)
         if not (self._add_clean(clean, judgements[0]) and self._add_clean(again, judgements[1])):
             return None
-        report.warnings += limits.warnings(clean, baseline.keys)
+        report.warnings += [*limits.warnings(clean, baseline.keys), *baseline.warnings]
         report.assumed += limits.assumptions(clean, options, report.clickhouse_version)
         report.assumed += daemon_assumptions(options)
         for cause in limits.gaps(clean, second.tables, options, clock):

@@ -216,6 +216,13 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
 )
 @click.option("--until", default="", metavar="SQL", help="Stop a daemon with SIGTERM once this query is true.")
 @click.option(
+    "--linger",
+    type=FiniteRange(0, 86_400),
+    default=0.0,
+    metavar="SECONDS",
+    help="Stop a daemon this much later, so that faults also hit its polls, rescans and heartbeats.",
+)
+@click.option(
     "--routing",
     type=click.Choice(["sticky", "failover", "failover-in-shard", "round-robin"]),
     default="failover",

@@ -151,7 +151,7 @@ def judge_lingering(clean: Observation, longer: Observation, keys: Keys) -> Judg
         return PASSED
     why = f"Even without a fault, the daemon changes {found[0].table} after it counts as finished."
     remedy = (
-        "If those writes are intended, raise --until-idle above the daemon's longest pause, or make --until cover "
+        "If those writes are intended, set --linger above the daemon's longest pause, or make --until cover "
         "them. If the table holds only heartbeats, name the others with --tables."
     )
     return inconclusive("late-insert", why, remedy, found)

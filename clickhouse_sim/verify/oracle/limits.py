@@ -41,6 +41,18 @@ def warnings(clean: Observation, keys: Keys) -> Iterator[str]:
             )
 
 
+def later_statements(clean: Observation, longer: Observation, options: Options) -> Iterator[str]:
+    """Name what a daemon sends only in a longer run. With `--linger`, more of a tested shape is expected."""
+    statements = longer.history.statements
+    count = len(clean.history.statements)
+    tested = {statement.shape for statement in statements[:count]} if options.linger else set()
+    if later := [statement for statement in statements[count:] if statement.shape not in tested]:
+        yield (
+            f"No fault hits what the daemon sends after it counts as finished, such as {later[0].text}. "
+            "To test that too, set --linger above the interval of its polls, rescans and heartbeats."
+        )
+
+
 def assumptions(clean: Observation, options: Options, version: str) -> Iterator[str]:
     """Yield the deployment for which the verdict holds."""
     tables, shards = clean.tables, clean.topology.shards

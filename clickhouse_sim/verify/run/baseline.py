@@ -20,7 +20,7 @@ from clickhouse_sim.verify.oracle.clean_runs import (
 from clickhouse_sim.verify.oracle.comparison import differences, resolved_keys
 from clickhouse_sim.verify.oracle.judgement import Judgement, judge_stated
 from clickhouse_sim.verify.oracle.keys import automatic_keys, with_repeatable_columns
-from clickhouse_sim.verify.oracle.limits import is_sequential
+from clickhouse_sim.verify.oracle.limits import is_sequential, later_statements
 from clickhouse_sim.verify.oracle.table_choice import selected, without_scratch
 from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.run.daemon import longest_backoff
@@ -33,6 +33,7 @@ class Baseline:
 
     def __init__(self, options: Options, first: Observation, second: Observation) -> None:
         self._options = options
+        self.warnings: list[str] = []  # from `judgements`
         self._raw = (first.tables, second.tables)
         first.history.keep_common_words(second.history)
         self.places = Places(first.history, second.history)
@@ -61,7 +62,9 @@ class Baseline:
             removals = judge_removals(self.clean, self.observe(backend, Conditions(deduplicates=False)), self.keys)
             judgement = judgement if removals.passed else removals
         if repetition.passed and judgement.passed and self.clean.exit.stopped_at:
-            repetition = judge_lingering(self.clean, self.observe(backend, Conditions(lingers=True)), self.keys)
+            longer = self.observe(backend, Conditions(lingers=True))
+            repetition = judge_lingering(self.clean, longer, self.keys)
+            self.warnings += later_statements(self.clean, longer, self._options)
         return judgement, judge_stated(self.again) if repetition.passed else repetition
 
     def observe(

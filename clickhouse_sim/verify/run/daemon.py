@@ -36,7 +36,7 @@ def stop_condition(
     if options.until_idle is None and not options.until:
         return None
     goal = _Goal(options.until, backend) if options.until else None
-    linger = _linger_seconds(options) if lingers else 0.0
+    linger = options.linger + (_LINGER_SECONDS if lingers else 0.0)
     return _Finished(options.until_idle, goal, statements, max(backoff, _BACKOFF_SECONDS), linger)
 
 
@@ -44,15 +44,11 @@ def longest_backoff(options: Options) -> float:
     return max(options.timeout * _BACKOFF_SHARE, _BACKOFF_SECONDS)
 
 
-def _linger_seconds(options: Options) -> float:
-    return max(options.until_idle or 0.0, _LINGER_SECONDS)
-
-
 def daemon_assumptions(options: Options) -> Iterator[str]:
+    """State what every run waits for. The longer waits of some runs prove nothing about the others."""
     if options.until_idle is not None or options.until:
-        yield f"the daemon retries within {longest_backoff(options):.0f} s (--timeout)"
-        linger = _linger_seconds(options)
-        yield f"it has nothing left to write when it is stopped; some runs wait {linger:g} s to see (--until-idle)"
+        yield f"the daemon retries within {_BACKOFF_SECONDS + options.linger:g} s (--linger adds time)"
+        yield "when it is stopped, it has nothing left to write, and no later statement would fail (--linger)"
 
 
 class _Goal:

@@ -138,8 +138,8 @@ class Worker:
         result = self._result
         if seen.exit.stopped_at and judgement.verdict is Verdict.LOST:
             result.notes.append(
-                "Rows count as lost if they are missing when verify stops the daemon. If it was only pausing, raise "
-                "--timeout for a late retry, and --until-idle for any other pause."
+                "Rows count as lost if they are missing when verify stops the daemon. If it was only pausing, set "
+                "--linger above its longest pause."
             )
         for table in judgement.error_logs:
             result.notes.append(f"{table} gets rows only after a fault, as an error log does, and was not compared.")

@@ -87,6 +87,17 @@ if insert(EVENTS): {first}; time.sleep(1.5); {RESEND}"""
     assert cause(program, until=ALL_ROWS.replace("6", "7"), faults="lost-response", timeout=5)[0] == "duplicated"
 
 
+def test_a_poll_after_the_last_write_gets_a_warning_or_faults(monkeypatch):
+    monkeypatch.setattr(daemon, "_BACKOFF_SECONDS", 0.1)
+    monkeypatch.setattr(daemon, "_LINGER_SECONDS", 2.5)
+    program = f"retry(EVENTS); time.sleep(1.5)\ntry: sql('SELECT 7')\nexcept OSError: sql('SELECT 7'); {RESEND}"
+    options = {"until_idle": 0.2, "faults": "lost-request"}
+    report = verify([sys.executable, "-c", PRELUDE + program + SERVE], EXAMPLES / "schema.sql", **options)
+    assert "such as SELECT 7" in report.warnings[0]
+    monkeypatch.setattr(daemon, "_LINGER_SECONDS", 0)
+    assert cause(program, linger=2.5, statement=2, **options)[0] == "duplicated"
+
+
 FAILS = "\n  try: sql('SELECT throwIf(1)')\n  except OSError: pass"
 AT_TIMEOUT = {
     "still failing": (FAILS, {"until": ALL_ROWS}, "inconclusive"),
