@@ -49,7 +49,7 @@ def later_statements(clean: Observation, longer: Observation, options: Options) 
     if later := [statement for statement in statements[count:] if statement.shape not in tested]:
         yield (
             f"No fault hits what the daemon sends after it counts as finished, such as {later[0].text}. "
-            "To test that too, set --linger above the interval of its polls, rescans and heartbeats."
+            "To test that too, set --linger above its longest interval plus any pause after an error."
         )
 
 

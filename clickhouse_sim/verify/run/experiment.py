@@ -104,14 +104,14 @@ class Experiment:
     def _with_lag(self, conditions: Conditions) -> Outcome:
         """Try each degree of lag that can change the result. Lag can cause a failure, but it can also hide one."""
         has_lag = any(cell.is_lag for cell in conditions.schedule)
-        seen, judgement = self._run(conditions, Staleness.ALL_WRITES if has_lag else Staleness.LAST_WRITE)
+        seen, judgement = self._with_linger(conditions, Staleness.ALL_WRITES if has_lag else Staleness.LAST_WRITE)
         if judgement.passed and not has_lag and _may_read_older_writes(seen):
-            seen, judgement = self._run(conditions, Staleness.ALL_WRITES)
+            seen, judgement = self._with_linger(conditions, Staleness.ALL_WRITES)
         if judgement.passed and seen.history.meets_unfinished_mutation():
             seen, judgement = self._with_half_done_mutations((seen, judgement))
         if not seen.history.may_be_stale() or (judgement.passed and not (seen.hits or seen.history.exits)):
             return seen, judgement
-        fresh, without_lag = self._run(conditions, Staleness.NONE)
+        fresh, without_lag = self._with_linger(conditions, Staleness.NONE)
         if without_lag.verdict.severity >= max(1, judgement.verdict.severity):
             return fresh, without_lag
         if judgement.gap == "added-rows":  # a record of the fault would also be there without lag
@@ -130,7 +130,7 @@ class Experiment:
                 worst = max(worst, self._judge(replace(conditions, mutated_part=number)), key=_rank)
         return worst
 
-    def _run(self, conditions: Conditions, staleness: Staleness) -> Outcome:
+    def _with_linger(self, conditions: Conditions, staleness: Staleness) -> Outcome:
         """Check that a daemon had finished when it was stopped, once for each shape and kind of failure."""
         seen, judgement = self._with_backoff(replace(conditions, staleness=staleness, lingers=self.patience.lingers))
         if not (seen.exit.stopped_at and seen.hits) or seen.exit.timed_out_at or judgement.gap:

@@ -139,7 +139,7 @@ class Worker:
         if seen.exit.stopped_at and judgement.verdict is Verdict.LOST:
             result.notes.append(
                 "Rows count as lost if they are missing when verify stops the daemon. If it was only pausing, set "
-                "--linger above its longest pause."
+                "--linger above its longest interval plus any pause after an error."
             )
         for table in judgement.error_logs:
             result.notes.append(f"{table} gets rows only after a fault, as an error log does, and was not compared.")
