@@ -62,12 +62,12 @@ def test_the_project_does_not_use_old_module_names():
     ] == []
 
 
-def test_only_the_backend_of_verify_imports_the_model():
+def test_only_the_backends_of_verify_import_the_model():
     """The others use its vocabulary: commands, errors, the names of faults, and rules that need no server."""
     shared = "replica.api replica.protocol replica.dedup replica.schema clickhouse_sim.faults.catalog "
     shared += "clickhouse_sim.sql.script clickhouse_sim.sql.table_name clickhouse_sim.access.redaction "
     shared += "clickhouse_sim.terminal clickhouse_sim.timeline clickhouse_sim.cluster.processes clickhouse_sim._"
-    backend = "clickhouse_sim.verify.backends.model"
+    backend = "clickhouse_sim.verify.backends"
     imports = [
         (name, target)
         for name, path in modules("clickhouse_sim/verify")
@@ -75,4 +75,5 @@ def test_only_the_backend_of_verify_imports_the_model():
         if "." in target and target.partition(".")[0] in PACKAGES and not name.startswith(backend)
     ]
     assert [pair for pair in imports if not pair[1].startswith((*shared.split(), "clickhouse_sim.verify"))] == []
-    assert {name for name, target in imports if target.startswith(backend)} == {"clickhouse_sim.verify.verification"}
+    users = {name for name, target in imports if target.startswith((f"{backend}.model", f"{backend}.server"))}
+    assert users == {"clickhouse_sim.verify.verification"}

@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import time
 from contextlib import ExitStack
 from functools import partial
-from numbers import Number
 
-from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.statements import parse_statements
 from clickhouse_sim.testing.cluster import ThrowawayCluster
 from clickhouse_sim.verify.backends import Listener
+from clickhouse_sim.verify.backends.balancer import address_variables
 from clickhouse_sim.verify.backends.model.contents import Unused, read_tables
-from clickhouse_sim.verify.backends.model.expectations import as_usage_error, check_options, check_stated
+from clickhouse_sim.verify.backends.model.expectations import check_options, check_stated
 from clickhouse_sim.verify.backends.model.recording import RecordingServer, load_dictionaries, observed
 from clickhouse_sim.verify.backends.model.trial import Trial
+from clickhouse_sim.verify.backends.stated import as_usage_error, invalid_goal, is_reached
 from clickhouse_sim.verify.history.observation import Exit, Observation
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.statements import History
@@ -28,17 +27,6 @@ from replica.api import errors
 from replica.metadata.releases import CURRENT
 
 _SETTLE_SECONDS = 60.0
-_NOT_READY = (
-    errors.UnknownTable,
-    errors.UnknownDatabase,
-    errors.TableIsDropped,
-    errors.TableIsReadOnly,
-    errors.TableIsBeingRestarted,
-    errors.ReplicaIsNotInQuorum,
-    errors.NetworkError,
-    errors.KeeperException,
-    errors.Aborted,
-)
 
 
 class ModelBackend:
@@ -75,19 +63,8 @@ class ModelBackend:
 
     def environment(self) -> dict[str, str]:
         cluster = self._cluster
-        no_proxy = ",".join(filter(None, (os.environ.get("no_proxy") or os.environ.get("NO_PROXY"), cluster.host)))
-        shards = (",".join(cluster.urls[name] for name in shard.replicas) for shard in cluster.topology.shards)
-        return {
-            "CLICKHOUSE_URL": cluster.url,
-            "CLICKHOUSE_HOST": cluster.host,
-            "CLICKHOUSE_PORT": str(cluster.port),
-            "CLICKHOUSE_URLS": ",".join(cluster.urls.values()),
-            "CLICKHOUSE_SHARD_URLS": ";".join(shards),
-            "CLICKHOUSE_NATIVE_PORT": str(cluster.native_port),
-            "CLICKHOUSE_NATIVE_PORTS": ",".join(map(str, cluster.native_ports.values())),
-            "no_proxy": no_proxy,
-            "NO_PROXY": no_proxy,
-        }
+        ports = (cluster.port, cluster.native_port)
+        return address_variables(cluster.topology, *ports, cluster.urls, cluster.native_ports)
 
     def reset(self, conditions: Conditions, places: Places | None, listener: Listener) -> History:
         self._trial = Trial(self._options, conditions, places, listener)
@@ -117,7 +94,8 @@ class ModelBackend:
         self._cluster.call(self._trial.release_requests())
 
     def holds(self, sql: str) -> bool:
-        return any(_holds_on(self._cluster, replica, sql) for replica in list(self._cluster.replicas.running))
+        cluster = self._cluster
+        return any(is_reached(partial(cluster.sql, sql, replica)) for replica in list(cluster.replicas.running))
 
     def finish(self, exit: Exit, first: Stated | None) -> Observation:
         cluster, trial = self._cluster, self._trial
@@ -170,22 +148,6 @@ def _check_until(sql: str) -> None:
     try:
         steps = parse_statements(sql)
     except errors.ClickHouseError as error:
-        raise _invalid(error) from None
+        raise invalid_goal(error) from None
     if len(steps) != 1 or not isinstance(steps[0], Query):
         raise BadOptions("--until needs one SELECT query, such as SELECT uniqExact(id) >= 100 FROM events")
-
-
-def _holds_on(cluster: ThrowawayCluster, replica: str, sql: str) -> bool:
-    try:
-        values = [value for row in cluster.sql(sql, replica) for value in row]
-    except errors.ClickHouseError as error:
-        if error.code in (passing.code for passing in _NOT_READY):
-            return False
-        raise _invalid(error) from None
-    if not all(value is None or isinstance(value, Number) for value in values):
-        raise BadOptions("--until must return a condition, such as SELECT uniqExact(id) >= 100 FROM events")
-    return bool(values) and all(values)
-
-
-def _invalid(error: errors.ClickHouseError) -> BadOptions:
-    return BadOptions(f"Cannot run the query of --until: {redacted(error.message)} ({error.name})")

@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
 import pyarrow as pa
 
-from clickhouse_sim.sql.context import Context
-from clickhouse_sim.sql.query.result import QueryResult
 from clickhouse_sim.sql.query.sources import ClusterSource, GivenSource, Source, Storage
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.testing.cluster import ThrowawayCluster
-from clickhouse_sim.verify.backends.model.column_roles import column_roles, mentions
+from clickhouse_sim.verify.backends.column_roles import column_roles, mentions
 from clickhouse_sim.verify.backends.model.shards import (
     Gathered,
     Groups,
@@ -24,15 +21,13 @@ from clickhouse_sim.verify.backends.model.shards import (
     replica_groups,
     scattering_writer,
 )
+from clickhouse_sim.verify.backends.rows import read_rows, types_of
 from clickhouse_sim.verify.history.tables import Contents, Roles, Rows, Tables
 from replica.api.commands import QUEUE_ENGINES, CreateSpecialTable
-from replica.protocol.quoting import backquote
-from replica.schema import TableSchema
 from replica.schema.virtual_columns import with_part
 from replica.state.replicated import TableState
 
 _INNER = ".inner_id."
-_FRACTION = re.compile(r"\d+\.\d{7,}")
 
 
 Unused = dict[tuple[str, ...], tuple[Contents, dict[str, str]]]
@@ -73,8 +68,9 @@ def read_tables(cluster: ThrowawayCluster, unused: Unused | None = None) -> Tabl
             storage = source.describe(name)
             schema, roles, unmerged = storage.schema.stored, Roles(), None
             if final := engine.removeprefix("Replicated") not in ("MergeTree", "Memory", "Join", "Set"):
-                stored = cluster.replicas.host(replica).server.table(name.database, name.table)
-                roles = column_roles(stored.state.definition, schema)
+                created = cluster.replicas.host(replica).server.table(name.database, name.table).state.definition
+                keys = f"{created.order_by} {created.partition_by}"
+                roles = column_roles(created.merging_mode, created.merging_columns, keys, types_of(schema))
                 unmerged = Contents(schema.names, {}, roles)
             table = contents.setdefault(shown, Contents(schema.names, {}, roles, unmerged))
             partition_columns[shown] = {
@@ -201,24 +197,3 @@ def _tables(source: ClusterSource) -> Iterator[tuple[TableName, str, str, str]]:
         ):
             shown = f"{each['database']}.{owners.get(each['name'], each['name'])}"
             yield TableName(each["database"], each["name"]), shown, each["engine"], each["partition_key"]
-
-
-def select_values(name: TableName, schema: TableSchema) -> str:
-    """Return a query for the schema's columns, with the result of each aggregate state."""
-    values = (
-        f"finalizeAggregation({backquote(each.name)})"
-        if each.type.text.startswith("Aggregate")
-        else backquote(each.name)
-        for each in schema.columns
-    )
-    return f"SELECT {', '.join(values)} FROM {backquote(name.database)}.{backquote(name.table)}"
-
-
-def read_rows(source: Source, name: TableName, schema: TableSchema, roles: Roles, *, final: bool) -> Rows:
-    """Read the schema's columns as TabSeparated text. `final` also reaches the tables behind a view."""
-    result = QueryResult(select_values(name, schema), Context(settings={"final": "1"} if final else {}), source)
-    data = b"".join(output.data for output in result.formatted("TSV"))
-    text = data.decode(errors="backslashreplace")
-    if roles.sums:  # the last digits of a floating-point sum depend on the order of merges
-        text = _FRACTION.sub(lambda number: f"{float(number[0]):.12g}", text)
-    return Counter(tuple(line.split("\t")) for line in text.split("\n")[:-1])

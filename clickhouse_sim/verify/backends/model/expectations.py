@@ -1,37 +1,30 @@
-"""Check the result that the user stated with `--expect` and `--assert`."""
+"""Read the model's tables for `--expect` and `--assert`."""
 
 from __future__ import annotations
 
 import json
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
-from pathlib import Path
 
 import pyarrow as pa
 
-from clickhouse_sim.access.redaction import redacted
 from clickhouse_sim.sql.columns import select_columns
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.mirror.objects import Parts
-from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, GivenSource, Storage, parts_in
+from clickhouse_sim.sql.query.sources import SYSTEM, ClusterSource, Storage, parts_in
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.select import Query
 from clickhouse_sim.sql.servers import Member, Servers
 from clickhouse_sim.sql.statements import parse_script
 from clickhouse_sim.testing.cluster import ThrowawayCluster
-from clickhouse_sim.verify.backends.model.contents import read_rows, select_values
-from clickhouse_sim.verify.backends.model.expected_file import file_format, read_expected
+from clickhouse_sim.verify.backends import stated
 from clickhouse_sim.verify.backends.model.shards import Groups, one_of_each, replica_groups
+from clickhouse_sim.verify.backends.rows import read_rows, select_values, types_of
 from clickhouse_sim.verify.history.tables import Contents, Roles, Rows, Stated, Tables
-from clickhouse_sim.verify.options import BadOptions, Options
-from clickhouse_sim.verify.oracle.comparison import differences
-from clickhouse_sim.verify.oracle.table_choice import resolved_name
-from clickhouse_sim.verify.report import Difference
+from clickhouse_sim.verify.options import Options
 from replica.api.commands import ListTables
-from replica.api.errors import BadArguments, ClickHouseError, UnknownDatabase, UnknownTable
-from replica.protocol.quoting import abbreviated
+from replica.api.errors import BadArguments, UnknownDatabase, UnknownTable
 from replica.schema import Column, TableSchema, parse_type
 from replica.schema.virtual_columns import with_part
 
@@ -39,52 +32,47 @@ _PER_SHARD = ("ReplacingMergeTree", "CollapsingMergeTree", "CoalescingMergeTree"
 
 
 def check_options(options: Options) -> None:
-    """Raise BadOptions for the mistakes that show without a run."""
-    for table, path in options.expect.items():
-        with as_usage_error(f"--expect {table}={path}"):
-            file_format(path)
-            if not path.is_file():
-                raise BadArguments("there is no such file")
-    for sql in options.assertions:
-        with as_usage_error(_option(sql)):
-            _query(sql)
+    stated.check_options(options, _query)
 
 
 def check_stated(cluster: ThrowawayCluster, options: Options, tables: Tables, first: Stated | None = None) -> Stated:
-    """Check a settled cluster, whose tables are `tables`. `first` is the result for the first run.
-
-    In the first run, a file, table or query that cannot be used raises BadOptions. Later it is a finding.
-    """
-    if not (options.expect or options.assertions):
-        return Stated()
-    read: set[str] = set()
-    sources = {replica: _Settled(cluster, replica, read) for replica in cluster.urls}
+    """See `stated.check_stated`."""
     if first is None:
         check_options(options)
-    files = (
-        {TableName(*name): rows for name, rows in first.files.items()}
-        if first
-        else _read_files(cluster, options, tables)
-    )
-    found: list[Difference] = []
-    failed: list[str] = []
-    for name, wanted in files.items():
-        try:
-            actual = _contents(sources, name, wanted, tables)
-        except ClickHouseError as error:
-            if first is None:
-                raise BadOptions(f"--expect {name}: {error.message}") from None
-            failed.append(f"{name} cannot be read: {error.message} ({error.name}).")
-        else:
-            found += differences(Tables({str(name): wanted}, {}), Tables({str(name): actual}, {}), {})
-    failed += filter(None, (_failure(sql, sources, is_first=first is None) for sql in options.assertions))
-    stated = {*map(str, files), *map(tables.shown, read), *(first.tables if first else ())}
-    return Stated(
-        tuple(found),
-        tuple(failed),
-        frozenset(stated),
-        {(name.database, name.table): rows for name, rows in files.items()},
-    )
+    return stated.check_stated(_Reader(cluster, tables), options, tables, first)
+
+
+class _Reader:
+    """See `stated.Reader`."""
+
+    def __init__(self, cluster: ThrowawayCluster, tables: Tables) -> None:
+        self._cluster = cluster
+        self._tables = tables
+        self.read: set[str] = set()
+        self._sources = {replica: _Settled(cluster, replica, self.read) for replica in cluster.urls}
+
+    def names(self) -> Iterator[TableName]:
+        for servers in map(self._cluster.servers, self._sources):
+            with servers.connect(servers.local()) as server:
+                rows = server.execute(ListTables())
+            yield from (TableName(row["database"], row["name"]) for row in rows if row["database"] != SYSTEM)
+
+    def schema(self, name: TableName) -> TableSchema:
+        return _file_schema(next(iter(self._sources.values())), name)
+
+    def behind(self, name: TableName, columns: TableSchema) -> set[str]:
+        source = _Settled(self._cluster, next(iter(self._sources)), set())
+        read_rows(source, name, columns, Roles(), final=False)
+        return source.read
+
+    def contents(self, name: TableName, wanted: Contents) -> Contents:
+        return _contents(self._sources, name, wanted, self._tables)
+
+    def replicas_for(self, sql: str) -> list[str]:
+        return list(self._sources)
+
+    def values(self, sql: str, replica: str) -> list[object]:
+        return [value for row in _query(sql).result(self._sources[replica]).answer().rows for value in row]
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,53 +139,12 @@ class _Settled:
         return [each.scan(name, columns, (), None) for each in sources]
 
 
-def _read_files(cluster: ThrowawayCluster, options: Options, tables: Tables) -> dict[TableName, Contents]:
-    known = _table_names(cluster)
-    keys = {}
-    for given, key in options.keys.items():
-        with suppress(BadOptions):  # `resolved_keys` reports it
-            keys[tables.shown(resolved_name("--key", given, known))] = key
-    files = {}
-    for given, path in options.expect.items():
-        name = known[resolved_name("--expect", given, known)]
-        with as_usage_error(f"--expect {given}={path}"):
-            if name in files:
-                raise BadArguments(f"there is already a file for {name}. Put all its rows into one")
-            files[name] = _read_file(cluster, name, path, keys.get(tables.shown(str(name))), tables)
-    return files
-
-
-def _table_names(cluster: ThrowawayCluster) -> dict[str, TableName]:
-    names = []
-    for servers in map(cluster.servers, cluster.urls):
-        with servers.connect(servers.local()) as server:
-            names += [TableName(row["database"], row["name"]) for row in server.execute(ListTables())]
-    return {str(name): name for name in names if name.database != SYSTEM and not name.table.startswith(".inner")}
-
-
-def _read_file(
-    cluster: ThrowawayCluster, name: TableName, path: Path, key: Sequence[str] | None, tables: Tables
-) -> Contents:
-    source = _Settled(cluster, next(iter(cluster.urls)), set())
-    rows, schema = read_expected(path, _file_schema(source, name))
-    read_rows(source, name, schema, Roles(), final=False)  # fills `source.read`
-    behind = [tables.contents[each] for each in map(tables.shown, source.read) if each in tables.contents]
-    roles = Roles(sums=any(each.roles.sums for each in behind))
-    wanted = read_rows(GivenSource({name: (rows, schema)}), name, schema, roles, final=False)
-    contents = Contents(schema.names, {"": wanted}, roles)
-    if key is None or any(each.unmerged for each in behind):  # a merging table shows a loss only in other columns
-        return contents
-    if not (compared := tuple(each for each in schema.names if each in key)):
-        raise BadArguments("the file has none of the columns of the table's --key")
-    return contents.projected(compared)
-
-
 def _file_schema(source: _Settled, name: TableName) -> TableSchema:
     """Return the table's columns, with the type of its result in place of each aggregate state."""
     replica, storage = next(source.holders(name))
     stored, servers = storage.schema.stored, source.cluster.servers(replica)
     with servers.connect(servers.local()) as server:
-        results = select_columns(select_values(name, stored), Context(), server)
+        results = select_columns(select_values(name, types_of(stored)), Context(), server)
     states = {
         name: Column(name, parse_type(result.type))
         for name, result in zip(stored.names, results, strict=True)
@@ -233,45 +180,4 @@ def _query(sql: str) -> Query:
     match [step for parsed in parse_script(sql, Context()) for step in parsed.steps]:
         case [Query() as query]:
             return query
-    raise BadArguments("it must be one SELECT, such as SELECT count() = uniqExact(id) FROM events")
-
-
-def _failure(sql: str, sources: Mapping[str, _Settled], *, is_first: bool) -> str:
-    """Return a sentence unless the query returns rows on every replica, and all their values are true."""
-    query, outcomes = _query(sql), defaultdict(list)
-    for replica, source in sources.items():
-        try:
-            rows = query.result(source).answer().rows
-            values = [value for row in rows for value in row]
-            if other := [value for value in values if value not in (0, 1, None)]:
-                raise BadArguments(
-                    f"it returns {abbreviated(str(other[0]), 40)} instead of true or false. "
-                    "Select a condition, such as count() = 4"
-                )
-        except ClickHouseError as error:
-            if is_first:
-                raise BadOptions(f"{_option(sql)}: {error.message}") from None
-            outcomes[f"fails ({error.message})"].append(replica)
-        else:
-            if not values or not all(values):
-                outcomes["is not true" if values else "returns no rows"].append(replica)
-    found = " and ".join(f"{outcome} on {', '.join(replicas)}" for outcome, replicas in outcomes.items())
-    return found and f"The assertion `{_shown(sql)}` {found}."
-
-
-def _shown(sql: str) -> str:
-    return abbreviated(" ".join(redacted(sql).split()))
-
-
-def _option(sql: str) -> str:
-    return f"--assert {_shown(sql)!r}"
-
-
-@contextmanager
-def as_usage_error(option: str) -> Iterator[None]:
-    try:
-        yield
-    except ClickHouseError as error:
-        raise BadOptions(f"{option}: {error.message}") from None
-    except OSError as error:
-        raise BadOptions(f"{option}: cannot read the file: {error.strerror}") from None
+    raise BadArguments(stated.ONE_SELECT)

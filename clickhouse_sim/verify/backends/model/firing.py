@@ -1,38 +1,24 @@
-"""Fire the faults of a schedule as the program reaches their places. Runs on the cluster's event loop."""
+"""Apply faults to the servers of the model. Runs on the cluster's event loop."""
 
 from __future__ import annotations
 
-import asyncio
-import time
-from collections import Counter
-from collections.abc import Callable, Sequence
-from contextlib import suppress
-from dataclasses import replace
+from collections.abc import Mapping, Sequence
 
-from clickhouse_sim.faults.catalog import Effect, Fault, Kind, can_fire
+from clickhouse_sim.faults.catalog import Effect, Fault
 from clickhouse_sim.sql.context import Context
 from clickhouse_sim.sql.query_settings import amount
-from clickhouse_sim.sql.request import Client
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends import Listener
-from clickhouse_sim.verify.backends.model.balancer import move_on
+from clickhouse_sim.verify.backends.firing import Firing
 from clickhouse_sim.verify.backends.model.lag import Lag
-from clickhouse_sim.verify.backends.model.late import LateRequests
-from clickhouse_sim.verify.history.attempts import Attempt
-from clickhouse_sim.verify.history.schedule import Conditions, Injection, Outage
-from clickhouse_sim.verify.history.statements import History, Hit, Statement, error_name
+from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.statements import History, Statement
 from clickhouse_sim.verify.options import Options
-from clickhouse_sim.verify.plan.places import Cursor, Places
+from clickhouse_sim.verify.plan.places import Places
 from replica.api.errors import TimeoutExceeded
-from replica.api.fault_points import Point
-
-_QUIET_SECONDS = 0.3
-_KILLS = (Effect.KILL_REPLICA, Effect.LOSE_POWER)
 
 
-class Faults:
-    """`places` are needed only with a schedule."""
-
+class Faults(Firing):
     def __init__(
         self,
         options: Options,
@@ -43,61 +29,13 @@ class Faults:
         places: Places | None,
         listener: Listener,
     ) -> None:
-        self._options = options
-        self._conditions = conditions
-        self._history = history
+        super().__init__(options, conditions, history, replicas, places, listener)
         self._replicas = replicas
         self._lag = lag
-        self._listener = listener
-        self._cursor = Cursor(places) if places else None
-        # Threads may send their statements in another order in each run, so counting would miss some.
-        self._uncountable = places.unique if places and conditions.is_concurrent else set()
-        self.hits = history.hits
-        self.clients: dict[Statement, Client] = {}  # of the running statements
         self.late: set[Statement] = set()  # those that the other servers execute later
-        self.requests = LateRequests(conditions, options)
-        self._uncounted: set[Statement] = set()
-        self._pending = [each for each in conditions.schedule if not each.is_lag]
-        self._armed: dict[Statement | Attempt, Injection] = {}
-        self._ticked: set[str] = set()
-        self._inserts = 0
-        self._shapes: Counter[str] = Counter()
-        self._outages: dict[tuple[Fault, str], Outage] = {}  # by fault and table
-        self._delayed: dict[Statement, asyncio.Event] = {}
 
-    def end(self) -> None:
-        """End everything except the faults of queued inserts, whose flush can come after the program has exited."""
-        queued = [
-            each
-            for place, each in self._armed.items()
-            if isinstance(place, Attempt) and (place.is_unconfirmed or place.is_queued)
-        ]
-        self._pending = [each for each in self._pending if each in queued]
-        self._outages.clear()
-        self.requests.end()
-        for each in self._delayed.values():
-            each.set()
-
-    # --- places --------------------------------------------------------------------------------------------------
-
-    def received(self, statement: Statement) -> None:
-        self._shapes[statement.shape] += 1
-        place = (0, statement.shape, self._shapes[statement.shape])
-        self._arm_by_count(statement, lambda due: (due.position, due.shape, due.occurrence) == place)
-
-    async def before(self, statement: Statement) -> None:
-        if not statement.is_insert:
-            self._follow(statement, None)
-            await self._continue_outage(statement, Point.INSERT_RECEIVED, "", statement.replica)
-        for delayed, is_retried in self._delayed.items():
-            if not delayed.attempts and delayed.sql == statement.sql:
-                is_retried.set()
-        await self._statement_point(statement, is_before=True)
-
-    async def started(self, statement: Statement) -> None:
-        """A request is held only now, so that the program can find it in system.processes and kill it."""
-        if (armed := self._armed.get(statement)) and armed.fault.is_held:
-            await self._hit(armed, statement, None, "")
+    def is_armed_for(self, statement: Statement) -> bool:
+        return super().is_armed_for(statement) or statement in self.late
 
     async def distributing(self, statement: Statement, context: Context) -> None:
         statement.waits_for_all_hosts = amount(context.settings.get("distributed_ddl_task_timeout", "180")) < 0
@@ -106,39 +44,6 @@ class Faults:
             self.late.add(statement)
             await self._hit(armed, statement, None, "", is_error=_reports_timeout(context))
 
-    def inserting(self, statement: Statement, attempt: Attempt) -> None:
-        for delayed, is_retried in self._delayed.items():
-            if any(map(attempt.has_rows_of, delayed.attempts)) and delayed is not statement:
-                is_retried.set()
-        self._inserts += 1
-        self._arm_by_count(attempt, lambda due: due.position == self._inserts)
-        self._follow(statement, attempt)
-
-    async def reached(
-        self,
-        attempts: Sequence[tuple[Attempt, Statement]],
-        server: str,
-        point: Point,
-        table: str,
-        zookeeper_path: str,
-    ) -> None:
-        await self._continue_outage(attempts[0][1], point, table, server)
-        for attempt, statement in attempts:
-            armed = self._armed.get(attempt)
-            if not (armed and can_fire(armed.fault, point, zookeeper_path)):
-                continue
-            if armed.change or attempt.times_at(*armed.fault.points) > armed.skip:
-                # The program learns of a fault in a send queue only if its own server dies.
-                is_killed = server == statement.replica and armed.fault.effect in _KILLS
-                is_error = statement.ended is None or attempt.is_unconfirmed or is_killed
-                await self._hit(armed, statement, attempt, table, server=server, is_error=is_error)
-
-    def armed_for(self, attempt: Attempt) -> Fault | None:
-        return armed.fault if (armed := self._armed.get(attempt)) else None
-
-    def is_armed_for(self, statement: Statement) -> bool:
-        return statement in self._armed or statement in self.late
-
     def interrupts(self, statement: Statement) -> bool:
         """Return True if a fault ends the statement while it waits for its change, which then continues."""
         if statement.error:  # a late request
@@ -146,188 +51,24 @@ class Faults:
         armed = self._armed.get(statement)
         return armed is not None and armed.fault.ends_query
 
-    async def executed(self, statement: Statement, context: Context) -> None:
+    async def executed_in(self, statement: Statement, context: Context) -> None:
         if statement in self.late and _reports_timeout(context):
             raise TimeoutExceeded(
                 "The distributed DDL task is not finished on the other hosts within distributed_ddl_task_timeout. "
                 "They are going to execute it in the background (injected fault)"
             )
-        await self._statement_point(statement, is_before=False)
+        await self.executed(statement)
 
-    async def sending_result(self, statement: Statement) -> None:
-        if (armed := self._armed.get(statement)) and armed.fault.is_in_result:
-            await self._hit(armed, statement, None, "")
-
-    async def streaming(self, statement: Statement) -> None:
-        if (armed := self._armed.get(statement)) and armed.fault.needs_sent_status:
-            await self._hit(armed, statement, None, "")
-
-    def ended(self, statement: Statement) -> None:
-        self.clients.pop(statement, None)  # it holds the request's data
-        self._delayed.pop(statement, None)
-        self.requests.ended(statement)
-        self._uncount(statement)
-
-    def _uncount(self, statement: Statement) -> None:
-        """Give the retry of a failed statement the same number."""
-        if statement.error and statement.fault and statement not in self._uncounted:
-            self._uncounted.add(statement)
-            self._inserts -= len(statement.attempts)
-            self._shapes[statement.shape] -= 1
-
-    # --- firing --------------------------------------------------------------------------------------------------
-
-    def _arm_by_count(self, target: Statement | Attempt, is_due: Callable[[Injection], bool]) -> None:
-        """Counting finds the first fault and one at its retry, even if the rows have changed."""
-        for due in filter(is_due, self._pending):
-            is_first = not (self.hits or due.place in self._uncountable)
-            is_first |= due.fault.changes_result and due.kind is Kind.INSERT  # the cursor knows only its blocks
-            if not due.is_recovery and (is_first or (self.hits and self.hits[-1].injection.place == due.place)):
-                self._armed.setdefault(target, due)
-
-    def _follow(self, statement: Statement, attempt: Attempt | None) -> None:
-        found = self._cursor.follow(statement, attempt) if self._cursor else None
-        place, is_repeated = found or ((0, 0), False)  # that of the faults in a recovery
-        statement.usual_number = statement.usual_number or place[0]
-        if not (self.hits or place in self._uncountable):
-            return
-        if is_repeated and not statement.is_read:
-            self._history.repeated.append((len(self.hits), place))
-        if due := next((injection for injection in self._pending if injection.place == place), None):
-            self._armed.setdefault(attempt or statement, due)
-
-    async def _statement_point(self, statement: Statement, *, is_before: bool) -> None:
-        armed = self._armed.get(statement)
-        if not armed or armed.fault.is_held or armed.fault.is_in_result or armed.fault.effect is Effect.DELAY_DDL:
-            return
-        is_due = is_before == (armed.fault.is_before or armed.fault.changes_result)
-        if is_due and (statement.sends_status_early or not armed.fault.needs_sent_status):
-            await self._hit(armed, statement, None, "")
-
-    async def _hit(
-        self,
-        injection: Injection,
-        statement: Statement,
-        attempt: Attempt | None,
-        table: str,
-        *,
-        server: str = "",
-        is_error: bool = True,
-    ) -> None:
-        fault, replicas, server = injection.fault, self._replicas, server or statement.replica
-        del self._armed[attempt or statement]
-        if injection not in self._pending:
-            return None
-        self._pending.remove(injection)
-        if self._cursor and not self.hits:
-            self._cursor.move_to(injection.place, statement)
-        self.hits.append(
-            Hit(injection, statement, attempt, attempt.number if attempt else len(self._history.attempts), table)
-        )
-        statement.usual_number = injection.statement
-        self._mark(statement, fault, attempt, server)
-        if fault.changes_result:
-            return None  # see `Results`
+    def _begin_lag(self) -> None:
         self._lag.begin()
-        is_sent_later = attempt and attempt.is_queued and statement.ended is not None
-        if not (is_sent_later or (attempt and fault.is_before and not fault.is_late)):
-            await self._await_next_second(injection)
-        primary, stays = replicas.primary, fault.outlasts_client and not self._conditions.leaves_requests
-        if is_error and not (stays or fault.is_silent):
-            await self._fail_over(statement)
-        if fault.ends_program and self._conditions.is_concurrent and len(self.hits) == 1:
-            await self._let_others_overtake()
-        self._listener.on_fault(injection)
-        if fault.outlasts_client:
-            if await (self._hold(statement, injection) if fault.is_held else self._delay(statement)):
-                self._skip_outwaited(injection)
-                if self._conditions.leaves_requests:
-                    replicas.primary = primary  # the program has seen no error
-            return None
-        if fault.is_silent:
-            return None
-        if fault.lasts:
-            lasting = fault if fault.is_before else replace(fault, point=Point.INSERT_RECEIVED)
-            self._outages[lasting, table] = Outage(self._options.outage_attempts, self._options.outage_seconds, 1)
+
+    async def _fire(self, fault: Fault, server: str, table: str) -> None:
         if fault.effect is Effect.LOSE_POWER:
             await self._lag.sends.lose_unsynced(server)
-        return await replicas.host(server).injector.fire(fault, table, 0)
+        await self._replicas.host(server).injector.fire(fault, table, 0)
 
-    async def _await_next_second(self, injection: Injection) -> None:
-        """Let a retry meet a new timestamp: at every lost response, and otherwise once for each shape."""
-        if not self._conditions.next_second or all(statement.is_read for statement in self._history.statements):
-            return
-        if injection.fault.name == "lost-response" or injection.shape not in self._ticked:
-            self._ticked.add(injection.shape)
-            await asyncio.sleep(1 - time.time() % 1)
-
-    async def _let_others_overtake(self) -> None:
-        """Wait until the program's other threads have done all that they can without this statement."""
-        statements, count = self._history.statements, 0
-        deadline = time.monotonic() + self._options.outage_seconds
-        while (count < len(statements) or len(self.clients) > 1) and time.monotonic() < deadline:
-            count = len(statements)
-            await asyncio.sleep(_QUIET_SECONDS)
-
-    def _skip_outwaited(self, injection: Injection) -> None:
-        """A program that waits for one statement is assumed to wait for the others of its kind."""
-        alike = [due for due in self._pending if due.fault == injection.fault and due.kind == injection.kind]
-        self._history.outwaited += [injection, *alike]
-        self._pending = [due for due in self._pending if due not in alike]
-
-    async def _fail_over(self, statement: Statement) -> None:
-        if self._conditions.fails_over and statement.replica == self._replicas.primary:
-            if reason := await self._why_single_server(statement.replica):
-                # Before the first insert, no rows can be stale.
-                self._history.no_failover = reason if self._history.attempts else ""
-            else:
-                move_on(self._replicas, self._conditions.routing)
-
-    async def _hold(self, statement: Statement, injection: Injection) -> bool:
-        """Return True if the program waited."""
-        fault = injection.fault
-
-        def fail() -> None:
-            statement.error = "no response in time" if fault.effect is Effect.DELAY else error_name(fault.raised())
-            self._uncount(statement)
-
-        return not await self.requests.hold(statement, self.clients[statement], injection, fail)
-
-    async def _continue_outage(self, statement: Statement, point: Point, table: str, server: str) -> None:
-        for (fault, affected), outage in list(self._outages.items()):
-            is_affected = fault.point is point and (bool(fault.statements) or affected == table)
-            if is_affected and outage.fails_attempt():
-                self._mark(statement, fault, None, server)
-                await self._replicas.host(server).injector.fire(fault, table, 0)
-
-    async def _delay(self, statement: Statement) -> bool:
-        """Respond after `--delay`, or as soon as the program has retried or ended. Return True if it waited."""
-        is_retried = self._delayed[statement] = asyncio.Event()
-        inserts = len(self._history.attempts)
-        with suppress(TimeoutError):
-            await asyncio.wait_for(is_retried.wait(), self._options.delay)
-        has_left = is_retried.is_set() or self.clients[statement].has_left()
-        return len(self._history.attempts) == inserts and not has_left
-
-    async def _why_single_server(self, replica: str) -> str:
-        """Return why the program cannot work behind a load balancer, if its tables show that."""
-        replicas = self._replicas
-        tables = {name: await replicas.tables(host) for name, host in replicas.running.items()}
-        is_sharded = len(replicas.topology.shards) > 1  # then a Distributed table also serves on each server
-        if not any(
-            each["engine"].startswith(("Replicated", *["Distributed"] * is_sharded)) for each in tables[replica]
-        ):
-            return "no table is replicated"
-        for each in tables[replica]:
-            is_needed = each["name"] not in self._conditions.only_created and not each["name"].startswith(".inner")
-            if is_needed and any(each not in others for others in tables.values()):
-                return f"it uses {each['database']}.{each['name']}, which not all servers have"
-        return ""
-
-    def _mark(self, statement: Statement, fault: Fault, attempt: Attempt | None, server: str) -> None:
-        statement.fault = fault.name
-        text = f"{fault.name}: {fault.description}"
-        self._history.add_step(statement, server, server, text, "fault", attempt)
+    async def _tables(self, server: str) -> Sequence[Mapping[str, str]]:
+        return await self._replicas.tables(self._replicas.host(server))
 
 
 def _reports_timeout(context: Context) -> bool:

@@ -154,7 +154,7 @@ class _Observer(StatementObserver):
         assert self.statement is not None
         # Without a fault, the response leaves even if the replica has ended.
         if self._trial.faults.is_armed_for(self.statement):
-            self._host.on_loop(self._trial.faults.executed(self.statement, self._parsed.context), _HOOK_SECONDS)
+            self._host.on_loop(self._trial.faults.executed_in(self.statement, self._parsed.context), _HOOK_SECONDS)
 
     def sending_result(self) -> None:
         assert self.statement is not None

@@ -12,7 +12,7 @@ from clickhouse_sim.sql.query.sources import ClusterSource, Storage, parts_in
 from clickhouse_sim.sql.references import TableName
 from clickhouse_sim.sql.servers import Member, Servers
 from clickhouse_sim.testing.cluster import ThrowawayCluster
-from clickhouse_sim.verify.backends.model.column_roles import mentions
+from clickhouse_sim.verify.backends.column_roles import mentions
 from replica.distributed.table import DistributedTable
 from replica.engines.views import Name
 from replica.schema import TableSchema

@@ -19,7 +19,7 @@ from clickhouse_sim.faults.catalog import FAULTS, Kind
 from clickhouse_sim.sql.statements import Parsed
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends import Listener
-from clickhouse_sim.verify.backends.model.balancer import move_on
+from clickhouse_sim.verify.backends.balancer import move_on
 from clickhouse_sim.verify.backends.model.effects import REPLICATION_TABLES, effects_of, tables_named
 from clickhouse_sim.verify.backends.model.firing import Faults
 from clickhouse_sim.verify.backends.model.lag import Copy, Lag, identity

@@ -1,4 +1,4 @@
-"""The requests that are executed after the program has given up on them. Runs on the cluster's event loop."""
+"""The requests that are executed after the program has given up on them. Runs on the backend's event loop."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from clickhouse_sim.verify.history.schedule import Conditions, Injection
 from clickhouse_sim.verify.history.statements import Statement
 from clickhouse_sim.verify.options import Options
 
-_LOOKS_FOR_QUERIES = re.compile(r"\bprocess(es|list)\b", re.IGNORECASE)
+LOOKS_FOR_QUERIES = re.compile(r"\bprocess(es|list)\b", re.IGNORECASE)
 
 
 @dataclass(slots=True)
@@ -57,6 +57,9 @@ class LateRequests:
             raise fault.raised()
         return True
 
+    def on_server(self, server: str) -> list[Statement]:
+        return [statement for statement in self._held if statement.replica == server]
+
     def has_late_request(self, server: str) -> bool:
         return any(held.is_late and held.statement.replica == server for held in self._held.values())
 
@@ -70,7 +73,7 @@ class LateRequests:
             own.has_ended.set()
             return
         for held in self._held.values():
-            first, is_look = held.statement, _LOOKS_FOR_QUERIES.search(statement.sql)
+            first, is_look = held.statement, LOOKS_FOR_QUERIES.search(statement.sql)
             if statement.shape == first.shape and not statement.refusal:
                 held.is_released |= statement.usual_number in (0, first.usual_number)  # else it is another batch
                 continue
@@ -82,9 +85,10 @@ class LateRequests:
                 first.overtakers.append(statement.shape)
                 held.is_released |= len(first.overtakers) == held.last_overtaker
 
-    def release(self) -> None:
+    def release(self, server: str = "") -> None:
+        """Release the requests to one server, or all."""
         for held in self._held.values():
-            held.is_released = True
+            held.is_released |= server in ("", held.statement.replica)
 
     def end(self) -> None:
         self._is_over = True
