@@ -74,7 +74,7 @@ class ClickHouseServer:
         self._program = program
         self._folder = folder
         self._process: Process | None = None
-        self.http_port, tcp_port, interserver_port = free_ports(3)
+        self.http_port, self.tcp_port, interserver_port = free_ports(3)
         folder.mkdir(parents=True)
         (folder / "users.xml").write_text(_USERS.format(host=LOOPBACK))
         (folder / "config.xml").write_text(
@@ -82,7 +82,7 @@ class ClickHouseServer:
                 folder=folder,
                 host=LOOPBACK,
                 http=self.http_port,
-                tcp=tcp_port,
+                tcp=self.tcp_port,
                 interserver=interserver_port,
                 zookeeper=zookeeper.partition(":")[2],
                 session_timeout_ms=round(session_timeout_seconds * 1000),
@@ -90,6 +90,12 @@ class ClickHouseServer:
                 merge_tree="".join(f"<{key}>{value}</{key}>" for key, value in (merge_tree or {}).items()),
             )
         )
+
+    def configure(self, elements: str, file: str = "config") -> None:
+        """Add XML to the `config` or the `users` of the next start."""
+        folder = self._folder / f"{file}.d"
+        folder.mkdir(exist_ok=True)
+        (folder / f"{len(list(folder.iterdir()))}.xml").write_text(f"<yandex>{elements}</yandex>")
 
     def start(self) -> None:
         """Start it, with what it has; returns when it answers. Raises NotMeasured when it does not."""

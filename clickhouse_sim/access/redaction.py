@@ -10,7 +10,7 @@ import os
 import re
 import shlex
 from collections.abc import Sequence
-from urllib.parse import quote_plus
+from urllib.parse import quote, quote_plus
 
 HIDDEN = "[HIDDEN]"
 
@@ -19,11 +19,12 @@ _SHORTEST_SOUGHT = 8  # a shorter value also occurs in ordinary words, and is hi
 _NAME = r"(?:password|passwd|secret|secret[-_](?:access[-_])?key)"
 _QUOTED = r"""'(?:[^'\\\n]|\\.)*'|"(?:[^"\\\n]|\\.)*\""""
 _BARE = r"""[^\s'"]+"""
+_VARIABLE = r"\$\{?(?-i:[A-Z]+_[A-Z_]+)\}?"  # as a shell command names a port or a password
 # What precedes a credential, and the credential.
 _FORMS = [
     re.compile(f"({before})({credential})", re.IGNORECASE)
     for before, credential in (
-        (r"://[^\s:/@]*:(?!\d+[/?])", r"\S{1,1024}(?=@)"),
+        (rf"://[^\s:/@]*:(?!(?:@[^\s:/@]+:)?(?:\d+|{_VARIABLE})[/?,;])", r"\S{1,1024}(?=@)"),
         (r"(?<![\w.:/-])[\w.-]+:(?!//)", r"[^\s/]{1,1024}(?=@(?!sha256:)[\w\[])"),  # user:password@host
         (rf"[?&]\w*{_NAME}=", r"[^\s&]*[^\s&'\"]"),
         (rf"(?<!\?)(?<!&)\b\w*{_NAME}=|--(?:\w+-)*{_NAME} +(?!-)", rf"{_QUOTED}|{_BARE}"),
@@ -33,6 +34,14 @@ _FORMS = [
     )
 ]
 _OPTION = re.compile(rf"[\w.-]*{_NAME}", re.IGNORECASE)
+
+_KNOWN: set[str] = set()
+
+
+def hide(password: str) -> None:
+    """Let `redacted` replace this password from now on. A short one is replaced only as a whole word."""
+    if password:
+        _KNOWN.update((password, quote_plus(os.fsencode(password)), quote(os.fsencode(password), safe="")))
 
 
 def redacted(text: str) -> str:
@@ -44,23 +53,30 @@ def redacted(text: str) -> str:
             text = text.replace(value, HIDDEN).replace(quote_plus(os.fsencode(value)), HIDDEN)
     for form in _FORMS:
         text = form.sub(_hidden, text)
+    for password in sorted(_KNOWN, key=len, reverse=True):
+        pattern = re.escape(password)
+        text = re.sub(pattern if len(password) >= _SHORTEST_SOUGHT else rf"(?<!\w){pattern}(?!\w)", HIDDEN, text)
     return text
 
 
 def redacted_command(words: Sequence[str]) -> str:
     """Return a command line for a shell, without credentials."""
-    shown = []
+    shown: list[str] = []
     for previous, word in zip(("", *words), words, strict=False):
-        name, equals, _ = word.partition("=")
-        if previous.startswith("-") and _OPTION.fullmatch(previous) and not word.startswith("--"):
+        name, _, value = word.partition("=")
+        if not word:
+            shown.append(word)
+        elif previous.startswith("-") and _OPTION.fullmatch(previous) and not word.startswith("--"):
             shown.append(HIDDEN)
-        elif previous in ("-u", "--user") and re.match(r"\D[\w.-]*:", word):
+        elif previous in ("-u", "--user") and re.match(r"\D[\w.-]*:.", word):
             shown.append(f"{word.partition(':')[0]}:{HIDDEN}")
         else:
-            shown.append(f"{name}={HIDDEN}" if equals and _OPTION.fullmatch(name) else redacted(word))
+            shown.append(f"{name}={HIDDEN}" if value and _OPTION.fullmatch(name) else redacted(word))
     return shlex.join(shown)
 
 
 def _hidden(found: re.Match[str]) -> str:
-    quote = found[2][0] if re.fullmatch(_QUOTED, found[2]) else ""
-    return f"{found[1]}{quote}{HIDDEN}{quote}"
+    mark = found[2][0] if re.fullmatch(_QUOTED, found[2]) else ""
+    if re.fullmatch(f"{mark}(?:{_VARIABLE})?{mark}", found[2]):
+        return found[0]
+    return f"{found[1]}{mark}{HIDDEN}{mark}"

@@ -12,6 +12,7 @@ from clickhouse_sim.cli.output.failures import PoliteGroup
 _MODULE_OF = {
     "verify": "verify",
     "merge-reports": "verify",
+    "verify-clean": "verify",
     "up": "cluster",
     "down": "cluster",
     "status": "cluster",

@@ -125,6 +125,13 @@ class Fault:
         return self.effect in (Effect.LAG, Effect.DELAY_DDL, Effect.LOSE_POWER)
 
     @property
+    def needs_model(self) -> bool:
+        """True if a proxy cannot apply it, because it happens inside a server or changes a query."""
+        is_midway = self.point in (Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW) or self.needs_shards
+        is_visible = self.ends_program or self.effect in (Effect.FAIL, Effect.DELAY, Effect.LOSE_SESSION, Effect.LAG)
+        return is_midway or not is_visible
+
+    @property
     def is_held(self) -> bool:
         """True if the request waits while its client gives up. This needs HTTP or the native protocol."""
         return self.is_late or (self.effect is Effect.DELAY and self.is_before)

@@ -8,6 +8,7 @@ from enum import StrEnum
 
 # Gaps that the options accept.
 NOT_SELECTED, OTHER_PART, NO_RESTART = "not-selected", "other-part", "no-restart"
+NOT_AVAILABLE = "not-available"  # with --against
 # Gaps that cannot be accepted.
 NO_BASELINE, NOT_RUN, BEHIND_FINDING = "no-baseline", "not-run", "behind-finding"
 
@@ -19,6 +20,7 @@ GAPS = (
     "late-insert",
     "not-fired",
     "not-settled",
+    "outside-proxy",
     "random-sharding-key",
     "restart-failed",
     "safer-model",

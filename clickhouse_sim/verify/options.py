@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from itertools import pairwise
 from pathlib import Path
 
@@ -23,11 +24,19 @@ _SELECTS_RUNS = (
     "fail_fast",
 )
 _REPEATABLE = ("keys", "expect", "assertions", "tables", "clusters", "macros", "clickhouse_config", "accept")
+MODEL_ONLY = ("replicas", "shards", "clickhouse_version", "clickhouse_config", "clusters", "macros", "jobs")
 _FREE_TEXT = ("--setup", "--until", "--assert")
 
 
 class BadOptions(Exception):
     """The schema, a key, a position or the command cannot be used."""
+
+
+def without_password(url: str) -> str:
+    """Return the URL of a server in a form that works with CLICKHOUSE_PASSWORD."""
+    address, _, query = url.strip().partition("?")
+    kept = "&".join(pair for pair in query.split("&") if pair.startswith(("user=", "native_port=")))
+    return re.sub(r"(://[^:]*):.*@", r"\1@", address) + (f"?{kept}" if kept else "")
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,12 +80,19 @@ class Options:
     jobs: int = 1
     split: tuple[int, int] | None = None  # a part, from 1, and the number of parts
     linger: float = 0.0
+    against: tuple[str, ...] = field(default=(), repr=False)  # they may have passwords
+    database: str = ""
+
+    def on_servers(self, urls: tuple[str, ...]) -> Options:
+        """Return these options with `--against`, and without those that describe the model."""
+        defaults = Options((), shards=1 if self.shards == 1 else None)
+        return replace(self, against=urls, **{name: getattr(defaults, name) for name in MODEL_ONLY})
 
     def repeat_command(self, fault: str, position: int, statement: int = 0, schedule: str = "") -> str:
         """Return the command line for one run, without credentials."""
-        words = ["chsim", "verify"]
+        words = ["chsim", "verify", *(word for url in self.against for word in ("--against", without_password(url)))]
         for each in fields(self):
-            if each.name in ("command", *_REPEATABLE, *_SELECTS_RUNS):
+            if each.name in ("command", "against", *_REPEATABLE, *_SELECTS_RUNS):
                 continue
             if (value := getattr(self, each.name)) != each.default:
                 flag = f"--{'no-' if value is False else ''}{each.name.replace('_', '-')}"

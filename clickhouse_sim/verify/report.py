@@ -121,6 +121,7 @@ class Run:
     restarts: int = 0
     places: int = 1
     gap: str = ""
+    confirm: str = ""  # the command that repeats a finding of the model on real servers
 
     @property
     def name(self) -> str:
@@ -175,6 +176,7 @@ class Report:
     sent: list[StatementSummary] = field(default_factory=list)
     stated: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    against: list[str] = field(default_factory=list)  # the real servers, without credentials
 
     @property
     def verdict(self) -> Verdict:

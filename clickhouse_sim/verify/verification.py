@@ -13,14 +13,24 @@ from hashlib import sha256
 
 from clickhouse_sim import __version__
 from clickhouse_sim.access.redaction import redacted, redacted_command
-from clickhouse_sim.faults.catalog import Effect
+from clickhouse_sim.faults.catalog import FAULTS, Effect
 from clickhouse_sim.verify.backends import Backend
 from clickhouse_sim.verify.backends.model.backend import ModelBackend
-from clickhouse_sim.verify.coverage import NO_BASELINE, NO_RESTART, NOT_RUN, NOT_SELECTED, OTHER_PART, Cells, Verdict
+from clickhouse_sim.verify.backends.server.backend import ServerBackend
+from clickhouse_sim.verify.coverage import (
+    NO_BASELINE,
+    NO_RESTART,
+    NOT_AVAILABLE,
+    NOT_RUN,
+    NOT_SELECTED,
+    OTHER_PART,
+    Cells,
+    Verdict,
+)
 from clickhouse_sim.verify.explain.findings import cause_of
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Conditions, Injection, parse_schedule
-from clickhouse_sim.verify.options import BadOptions, Options
+from clickhouse_sim.verify.options import BadOptions, Options, without_password
 from clickhouse_sim.verify.oracle import limits
 from clickhouse_sim.verify.oracle.clean_runs import judge_clean, judge_repetition, judge_rows
 from clickhouse_sim.verify.oracle.clock_values import Clock, clock_notes
@@ -59,18 +69,21 @@ def verify(options: Options, schema: str, progress: Progress = _no_progress) -> 
 
 def runs(options: Options, schema: str, progress: Progress = _no_progress) -> Generator[Report]:
     """As `verify`, but yield the growing report after each task."""
-    if options.schedule:
-        parse_schedule(options.schedule)
+    _check_servers(options, parse_schedule(options.schedule) if options.schedule else ())
     if options.jobs > 1 and (options.port or options.native_port):
         raise BadOptions("Each of the --jobs needs ports of its own: omit --port and --native-port, or --jobs")
     if options.linger and options.until_idle is None and not options.until:
         raise BadOptions("--linger delays the stop of a daemon: add --until or --until-idle, or omit it")
     if options.split and options.schedule:
         raise BadOptions("--schedule is a single run, which cannot be divided: omit --split")
-    new_backend = partial(ModelBackend, options, schema)
+    backend_type: Callable[[Options, str], Backend] = ServerBackend if options.against else ModelBackend
+    new_backend = partial(backend_type, options, schema)
     with closing(new_backend()) as backend:
         report = Report(redacted_command(options.command), backend.version(), options.seed)
         report.accepted = [*options.accept, NOT_SELECTED, OTHER_PART, NO_RESTART]
+        if options.against:
+            report.against = [without_password(url).partition("?")[0] for url in options.against]
+            report.accepted.append(NOT_AVAILABLE)
         report.stated = [
             flag for flag, given in (("--expect", options.expect), ("--assert", options.assertions)) if given
         ]
@@ -80,6 +93,24 @@ def runs(options: Options, schema: str, progress: Progress = _no_progress) -> Ge
         if baseline := verification.run_without_faults():
             yield from verification.run_faults(baseline)
     yield report
+
+
+def _check_servers(options: Options, schedule: Sequence[Injection]) -> None:
+    """Raise BadOptions unless the options fit the backend."""
+    if not options.against:
+        if options.database:
+            raise BadOptions("--database protects the other tables of a real server: add --against, or omit it")
+        return
+    if options.jobs > 1:
+        raise BadOptions("With --against, omit --jobs. To run in parallel, give each part of --split a --database")
+    if options != options.on_servers(options.against):
+        raise BadOptions(
+            "--replicas, --shards, --clickhouse-version, --clickhouse-config, --cluster and --macro describe the "
+            "model. Omit them with --against, and repeat it for each replica"
+        )
+    for fault in (*map(FAULTS.__getitem__, options.faults), *(cell.fault for cell in schedule)):
+        if fault.needs_model:
+            raise BadOptions(f"The fault {fault.name} is not available on a real server: omit it, or --against")
 
 
 @dataclass
@@ -111,12 +142,14 @@ class _Verification:
         baseline = Baseline(options, first, second)
         clean, again, clock = baseline.clean, baseline.again, Clock(started, time.time())
         self._describe(clean)
-        report.notes += clock_notes(clean, again, clock, hashes_defaults=options.clickhouse_version != "current")
+        hashes_defaults = bool(options.against) or options.clickhouse_version != "current"
+        report.notes += clock_notes(clean, again, clock, hashes_defaults=hashes_defaults)
         report.notes += baseline.notes
         judgements = baseline.judgements(self.backend)
         if not (self._add_clean(clean, judgements[0]) and self._add_clean(again, judgements[1])):
             return None
         report.warnings += [*limits.warnings(clean, baseline.keys), *baseline.warnings]
+        report.warnings += limits.proxy_warnings(clean) if options.against else ()
         report.assumed += limits.assumptions(clean, options, report.clickhouse_version)
         report.assumed += daemon_assumptions(options)
         for cause in limits.gaps(clean, second.tables, options, clock):
@@ -264,7 +297,7 @@ def _cell_of(run: Run) -> Cells:
 
 def jobs_hint(options: Options, tasks: int, seconds: float, cpu_seconds: float) -> str:
     """`cpu_seconds` are those of this process, whose jobs share one core."""
-    can_help = options.jobs == 1 and tasks > 1 and not (options.port or options.native_port)
+    can_help = options.jobs == 1 and tasks > 1 and not (options.port or options.native_port or options.against)
     if not can_help or seconds < max(_LONG_SECONDS, 2 * cpu_seconds):
         return ""
     return "Most of the time was spent waiting. If copies of the program can run at once, --jobs 4 finishes sooner."
@@ -272,7 +305,9 @@ def jobs_hint(options: Options, tasks: int, seconds: float, cpu_seconds: float) 
 
 def _digest(options: Options, schema: str) -> str:
     """Identify a verification, without what may differ between its machines and without credentials."""
-    common = replace(options, port=0, native_port=0, no_config=False)
+    common = replace(
+        options, port=0, native_port=0, no_config=False, against=("",) * len(options.against), database=""
+    )
     choice = (options.faults, options.positions, options.statements, options.max_positions, options.schedule)
     parts = (__version__, common.repeat_command("", 0), choice, options.explore, options.seed)
     return sha256(repr((*parts, redacted(schema))).encode()).hexdigest()[:16]

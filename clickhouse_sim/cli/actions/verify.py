@@ -1,4 +1,4 @@
-"""Implementation of `chsim verify` and `chsim merge-reports`."""
+"""Implementation of `chsim verify`, `verify-clean` and `merge-reports`."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from clickhouse_sim.cluster.processes import owner_only
 from clickhouse_sim.formats.sql_text import read_sql
 from clickhouse_sim.terminal.escaping import printable
 from clickhouse_sim.terminal.interrupts import interrupted_once
+from clickhouse_sim.verify.backends.server.ownership.admission import clean_up
 from clickhouse_sim.verify.merging import merged, parse_part
 from clickhouse_sim.verify.options import BadOptions, Options
 from clickhouse_sim.verify.report import Report
@@ -44,6 +45,13 @@ def run_merge(files: Sequence[Path], junit: Path | None, html: Path | None, *, a
             raise BadOptions(f"{path} is one of the reports to merge: write to another file")
         report = merged({str(path): parse_part(str(path), path.read_bytes()) for path in files})
     return _publish(report, junit, html, as_json=as_json)
+
+
+def run_clean(against: tuple[str, ...], database: str) -> None:
+    """Raises UsageError."""
+    with _usage_errors():
+        for line in clean_up(Options((), against=against, database=database)):
+            write(f"{printable(line)}\n")
 
 
 def _publish(report: Report, junit: Path | None, html: Path | None, *, as_json: bool) -> int:

@@ -1,4 +1,4 @@
-"""The `verify` and `merge-reports` commands."""
+"""The `verify`, `verify-clean` and `merge-reports` commands."""
 
 from __future__ import annotations
 
@@ -111,7 +111,7 @@ def _is_for_clickhouse(path: Path) -> bool:
 def options_of(context: click.Context) -> Options:
     """Return the options of a parsed `verify` command. Raises UsageError."""
     from clickhouse_sim.cli.commands.verify_config import find_config
-    from clickhouse_sim.verify.options import Options
+    from clickhouse_sim.verify.options import MODEL_ONLY, Options
 
     values = {name: value for name, value in context.params.items() if name not in ("output", "junit", "html")}
     sources = {name: context.get_parameter_source(name) for name in values}
@@ -125,6 +125,9 @@ def options_of(context: click.Context) -> Options:
             raise click.UsageError("Give only one of --config and --no-config.")
         stored = {name for name in values if sources[name] is ParameterSource.DEFAULT_MAP}
         _apply_stored(values, stored, config.parent)
+        for name in stored.intersection(MODEL_ONLY) if values["against"] and "against" not in stored else ():
+            if values.get(name) != 1 or name != "shards":
+                values.pop(name, None)
     values["no_config"] = find_config() is not None
     return Options(**values)
 
@@ -160,6 +163,18 @@ def _apply_stored(values: dict[str, Any], stored: set[str], folder: Path) -> Non
     "--schema",
     type=_INPUT_FILE,
     help="SQL to run before each run. Omit it if the program creates its tables.",
+)
+@click.option(
+    "--against",
+    multiple=True,
+    metavar="URL",
+    help="Use the real ClickHouse with this HTTP address instead of the model. Repeat it for each replica.",
+)
+@click.option(
+    "--database",
+    default="",
+    metavar="NAME",
+    help="With --against, allow a server that has tables: create this database, and keep the program within it.",
 )
 @click.option(
     "--key",
@@ -346,6 +361,7 @@ def verify(context: click.Context, /, output: str, junit: Path | None, html: Pat
     chsim verify --schema schema.sql -- python loader.py
     chsim verify --key events=id --faults lost-request,lost-response -- node loader.mjs
     chsim verify --schema schema.sql --until-idle 2 -- ./consumer
+    chsim verify --against http://localhost:8123 --schema schema.sql -- python loader.py
 
     The program runs many times, each time against an empty throwaway cluster: twice without faults, then until
     each fault has hit each insert and statement. It finds the cluster in CLICKHOUSE_URL, or in CLICKHOUSE_HOST and
@@ -364,6 +380,25 @@ def verify(context: click.Context, /, output: str, junit: Path | None, html: Pat
     from clickhouse_sim.cli.actions.verify import run_verify
 
     raise click.exceptions.Exit(run_verify(options_of(context), junit, html, as_json=output == "json"))
+
+
+@click.command("verify-clean")
+@click.option(
+    "--against", multiple=True, required=True, metavar="URL", help="A server of that verification. Repeatable."
+)
+@click.option("--database", default="", metavar="NAME", help="The --database of that verification.")
+def verify_clean(against: tuple[str, ...], database: str) -> None:
+    """Remove what a killed verify --against has left on its servers.
+
+    \b
+    chsim verify-clean --against http://localhost:8123
+
+    It drops only what that verification recorded as its own, and prints each statement. It refuses if the
+    verification is still running on this machine.
+    """
+    from clickhouse_sim.cli.actions.verify import run_clean
+
+    run_clean(against, database)
 
 
 @click.command("merge-reports")

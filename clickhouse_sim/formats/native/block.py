@@ -55,6 +55,12 @@ class Block:
 
 def read_block(reader: Reader, revision: int = 0) -> Block:
     """Read exactly one block. Raises ClickHouseError, after which the reader's position is meaningless."""
+    columns, rows = read_block_size(reader, revision)
+    return Block(tuple(_read_column(reader, rows, revision) for _ in range(columns)), rows)
+
+
+def read_block_size(reader: Reader, revision: int) -> tuple[int, int]:
+    """Read up to the first column, and return the numbers of columns and rows."""
     while revision and (number := reader.varint()):
         if number not in _INFO_FIELD_BYTES:
             raise IncorrectData(f"Unknown field {number} in the information of a block")
@@ -64,7 +70,7 @@ def read_block(reader: Reader, revision: int = 0) -> Block:
         raise LimitExceeded(f"A block of {columns:,} columns and {rows:,} rows is too large")
     if rows and not columns:
         raise IncorrectData(f"A block has {rows:,} rows but no columns")
-    return Block(tuple(_read_column(reader, rows, revision) for _ in range(columns)), rows)
+    return columns, rows
 
 
 def blocks_in(document: bytes) -> Iterator[Block]:
@@ -74,10 +80,16 @@ def blocks_in(document: bytes) -> Iterator[Block]:
         yield read_block(reader)
 
 
-def _read_column(reader: Reader, rows: int, revision: int) -> EncodedColumn:
+def read_column_name(reader: Reader, revision: int) -> tuple[str, str]:
+    """Read up to a column's values, and return its name and type."""
     name, type_text = reader.string(), reader.string()
     if revision >= Since.SERIALIZATION_KIND and reader.byte():
         raise IncorrectData(f"Column {abbreviated(name)} has a custom serialization, such as sparse: send it in full")
+    return name, type_text
+
+
+def _read_column(reader: Reader, rows: int, revision: int) -> EncodedColumn:
+    name, type_text = read_column_name(reader, revision)
     start, ends = reader.position, None
     if type_text in ("String", "Nullable(String)") and rows <= _MAX_STRING_ENDS:
         reader.skip(0 if type_text == "String" else rows)

@@ -216,6 +216,10 @@ def _deduplication_off(seen: Observation, target: Attempt, retry: Attempt, table
 
 
 def _how_to_deduplicate(retry: Attempt, *, in_view: bool, is_replicated: bool) -> str:
+    if retry.is_buffered:
+        return (
+            "Insert directly into a table that deduplicates. For small batches, use async_insert instead of Buffer."
+        )
     options, is_async = retry.options, (Point.BEFORE_ASYNC_FLUSH, "") in retry.points
     if deduplication_of(options, is_async=is_async).enabled:
         if in_view and not options.deduplicate_blocks_in_dependent_materialized_views:
@@ -252,6 +256,8 @@ def _changed_retry(target: Attempt, retry: Attempt) -> Cause | None:
         )
     if (retry.token and retry.token == target.token) or list(retry.values.items()) == list(target.values.items()):
         return None
+    if retry.is_opaque or target.is_opaque:
+        return Cause("rebuilt-batch", f"{because} its data or its query differs.", _SAME_BATCH)
     if retry.block.column_names != target.block.column_names:
         return Cause(
             "changed-columns", f"{because} its column list differs.", "List the same columns in the same order."

@@ -11,12 +11,19 @@ from itertools import filterfalse
 
 import pyarrow as pa
 
+from clickhouse_sim.access.redaction import redacted
 from replica.api.commands import BlockOutcome, InsertOptions, InsertStatus, PartOutcome
 from replica.api.fault_points import Point
 from replica.schema import readable
 
 _HEAD_ROWS = 3
+_OPAQUE = "(source of the rows)"
 _EMPTY = re.compile(r"(?:1970-01-01)?[0 .:-]*|False|None|\[\]")
+
+
+def opaque_block(source: str) -> pa.Table:
+    """Stand in for rows that a proxy has not decoded. `source` is their query, or a hash of their data."""
+    return pa.table({_OPAQUE: [redacted(source).encode(errors="replace").decode()]})
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +70,16 @@ class Attempt:
     is_queued: bool = False  # some rows entered a send queue
     random_key: str = ""  # a Distributed table that chose among several shards by chance
     changed_key: str = ""  # one whose sharding key has other values than in the insert that this one repeats
+    is_buffered: bool = False  # it passes through a Buffer table
+
+    @property
+    def is_opaque(self) -> bool:
+        return bool(self.block.column_names == [_OPAQUE])
+
+    def set_block(self, block: pa.Table) -> None:
+        self.block = block
+        for cached in ("values", "heads", "rows", "distinct"):
+            self.__dict__.pop(cached, None)
 
     @property
     def token(self) -> str:

@@ -9,6 +9,7 @@ from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.schedule import Conditions
 from clickhouse_sim.verify.history.statements import History, Hit
 from clickhouse_sim.verify.history.tables import Stated, Tables
+from clickhouse_sim.verify.report import Cause
 from replica.api.commands import RenameTable
 from replica.api.errors import ClickHouseError
 from replica.protocol.topology import Topology
@@ -41,7 +42,8 @@ class Observation:
 
     With `has_late_inserts`, a process that could not be followed was still inserting while the tables were read.
     `unsent` describes a send queue that kept rows. No row was written after the time.time() `settled_at`.
-    `leftovers` are the scratch tables, which are not in `tables`.
+    `leftovers` are the scratch tables, which are not in `tables`. `unfollowed` is a request that a proxy did not
+    pass on, and `blind_spots` are writes that went around it.
     """
 
     conditions: Conditions
@@ -59,6 +61,9 @@ class Observation:
     refreshable_views: Sequence[str] = ()
     sharding_keys: Set[int] = frozenset()
     leftovers: Tables = field(default_factory=lambda: Tables({}, {}))
+    unfollowed: Cause | None = None
+    blind_spots: Sequence[Cause] = ()
+    advice: str = ""  # the backend's remedy for the last statement that a server refused
 
     @property
     def attempts(self) -> Sequence[Attempt]:

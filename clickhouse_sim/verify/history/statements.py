@@ -34,6 +34,8 @@ from replica.protocol.plurals import counted
 from replica.protocol.quoting import abbreviated
 
 NO_RESPONSE = "a closed connection"
+REPLICATION_TABLES = frozenset(("distribution_queue", "mutations", "replicas", "replication_queue"))
+"""A program that reads one of these system tables twice is waiting for replication."""
 
 _SQL_LENGTH = 400
 _WORD = re.compile(r"[^\W_]+")
@@ -136,6 +138,8 @@ class Statement:
         if any(each.deduplicated() for each in self.attempts):
             is_whole = all(each.outcome and each.outcome.status is InsertStatus.DUPLICATE for each in self.attempts)
             return "OK, deduplicated" if is_whole else "OK, partly deduplicated"
+        if any(attempt.is_opaque for attempt in self.attempts):
+            return "OK"
         rows = counted(sum(each.block.num_rows for each in self.attempts), "row")
         return f"OK, {rows}" + " queued" * any(each.is_unconfirmed for each in self.attempts)
 
@@ -225,6 +229,10 @@ class History:
 
     def commands(self) -> Iterator[Command]:
         return (command for statement in self.statements for command in statement.commands)
+
+    def last_refusal(self) -> str:
+        """Return the name of the last error that no fault caused."""
+        return next((statement.error for statement in reversed(self.statements) if statement.refusal), "")
 
     def is_concurrent(self) -> bool:
         return any(one.ended is None or one.ended > other.started for one, other in pairwise(self.statements))

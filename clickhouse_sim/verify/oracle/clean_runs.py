@@ -19,7 +19,7 @@ from clickhouse_sim.verify.oracle.shards import (
 )
 from clickhouse_sim.verify.report import Difference, Verdict
 from replica.api.commands import AlterTable, DropTable, Mutate, PartitionCommand, RenameTable
-from replica.api.errors import CannotReadAllData, NotImplementedInModel
+from replica.api.errors import CannotReadAllData
 
 
 def judge_clean(seen: Observation) -> Judgement:
@@ -35,15 +35,13 @@ def judge_clean(seen: Observation) -> Judgement:
         ]
         why = f"The program exited with status {seen.exit.status} although there was no fault.{''.join(errors[:1])}"
         remedy = "See its output. If it needs tables, pass them with --schema."
-        if any(statement.error == NotImplementedInModel.name for statement in seen.history.statements[-1:]):
-            remedy = "The model does not support this. Verify the program without it; its effect is then not checked."
-        return inconclusive("program-failed", why, remedy)
+        return inconclusive("program-failed", why, seen.advice or remedy)
     if errors:
         why = f"The program exited with status 0, but not all of its rows may be stored.{errors[0]}"
         remedy = "Make every insert succeed when there is no fault."
         if isinstance(seen.failed_inserts[0], CannotReadAllData):
             remedy += " The data also ends early if the client disconnects after a timeout or an error of its own."
-        return inconclusive("failed-insert", why, remedy)
+        return inconclusive("failed-insert", why, seen.advice or remedy)
     if cause := unconfirmed_loss(seen.attempts):
         return Judgement(Verdict.LOST, cause)
     if seen.has_abandoned_insert:
@@ -114,7 +112,9 @@ def _total(table: str, dropped: Sequence[Difference], seen: Observation) -> Diff
 
 
 def has_removals(seen: Observation) -> bool:
-    """Return True if a block was deduplicated after a statement that may have removed rows."""
+    """Return True if a block was deduplicated after a statement that may have removed rows, or is unknown."""
+    if any(attempt.is_opaque and attempt.deduplicated() for attempt in seen.attempts):
+        return True
     last = max((attempt.statement for attempt in seen.attempts if attempt.deduplicated()), default=0)
     return any(
         isinstance(command, Mutate | PartitionCommand | DropTable | RenameTable | AlterTable)

@@ -200,6 +200,8 @@ def _with_side_writes(
 
 def unfinished(seen: Observation) -> Judgement | None:
     """Return the judgement of a run whose tables cannot be compared."""
+    if cause := seen.unfollowed:
+        return Judgement(Verdict.INCONCLUSIVE, cause, gap=cause.kind)
     if views := seen.refreshable_views:
         return inconclusive(
             "refreshable-view",

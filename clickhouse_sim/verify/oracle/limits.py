@@ -14,6 +14,7 @@ from clickhouse_sim.verify.oracle.comparison import Keys
 from clickhouse_sim.verify.oracle.shards import scattered_versions, skipping_read, untested_key
 from clickhouse_sim.verify.report import Cause
 from replica.api.commands import Mutate
+from replica.api.fault_points import Point
 from replica.protocol.plurals import counted
 
 _NAMED = 3
@@ -23,6 +24,7 @@ _ORDER_DEPENDENT = re.compile(r"\b(?:any|argM|groupArray|\w+_value|\w+InFrame|ro
 def gaps(clean: Observation, again: Tables, options: Options, clock: Clock) -> list[Cause]:
     key = None if options.shards or options.clickhouse_config else untested_key(clean, again)
     causes = [key, skipping_read(clean), *scattered_versions(clean), *clock_partitions(clean, clock)]
+    causes += clean.blind_spots
     if clean.exit.has_used_state and clean.exit.is_unwatched and options.restart is not False and not options.faults:
         why = "The program could not be killed between two changes of its files, because inotify cannot follow them."
         causes.append(Cause("not-fired", why, "Use Linux, and raise the limits under fs.inotify."))
@@ -57,7 +59,10 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
     """Yield the deployment for which the verdict holds."""
     tables, shards = clean.tables, clean.topology.shards
     servers = counted(sum(len(shard.replicas) for shard in shards), "server")
-    yield f"ClickHouse {version} defaults; {options.routing} routing; {servers} in {counted(len(shards), 'shard')}"
+    release = f"ClickHouse {version} {'as configured' if options.against else 'defaults'}"
+    yield f"{release}; {options.routing} routing; {servers} in {counted(len(shards), 'shard')}"
+    if options.against:
+        yield from _behind_proxy(clean, options)
     limit = f"{counted(options.outage_attempts, 'attempt')} or {options.outage_seconds:g} s"
     yield f"a statement fails once, or throughout an outage; no outage or lag is longer than {limit}"
     yield "a retry or restart comes soon: in the same minute, and before its ids expire (--faults late-retry)"
@@ -78,7 +83,10 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
         yield "SIGTERM comes during a statement, or in a pause of 10 ms or more between two (pace the input)"
     if any(isinstance(command, Mutate) for command in clean.history.commands()):
         yield "all replicas list a new mutation at once, and a table's pending mutations finish together"
-        yield f"a mutation that is seen half done is on a replicated table, with at most {MOST_MUTATED_PARTS} parts"
+        if options.against:
+            yield "no mutation is seen half done, or continues after the wait for it has failed"
+        else:
+            yield f"a mutation seen half done is on a replicated table, with at most {MOST_MUTATED_PARTS} parts"
     reads = " ".join({statement.shape for statement in clean.history.statements if statement.reads})
     if functions := sorted(set(_ORDER_DEPENDENT.findall(reads))):
         yield f"the order in which rows are read does not matter to {listed(functions)}"
@@ -97,6 +105,28 @@ def assumptions(clean: Observation, options: Options, version: str) -> Iterator[
         yield "the tables outside --tables do not matter"
     if tables.without_effect:
         yield f"these declarations have no effect: {listed(tables.without_effect)}"
+
+
+def _behind_proxy(clean: Observation, options: Options) -> Iterator[str]:
+    yield "no server crashes, and a statement takes all of its effect or none"
+    yield "a late request ends before the program can see it in system.processes"
+    if len(options.against) > 1:
+        yield "a replica that is awaited executes its whole queue of that table"
+    else:
+        yield "there is no failover and no stale replica (repeat --against for each replica)"
+    if any(contents.unmerged for contents in clean.tables.contents.values()):
+        yield "background merges happen as they did in these runs"
+    if options.database:
+        yield "without a fault, rows that the server computes are deduplicated only if their insert is a repetition"
+
+
+def proxy_warnings(clean: Observation) -> Iterator[str]:
+    """Name the risks of this program among the cells that need the model."""
+    if buffered := next((attempt for attempt in clean.attempts if attempt.is_buffered), None):
+        yield f"Inserts into {buffered.table} wait in a Buffer table, where a crash loses them. That was not tested."
+    midway = (Point.BETWEEN_PARTITIONS, Point.BETWEEN_TABLE_AND_VIEW)
+    if divided := next((attempt for attempt in clean.attempts if attempt.times_at(*midway)), None):
+        yield f"Insert {divided.number} can fail after a part of its effect. To test that, verify without --against."
 
 
 def is_sequential(clean: Observation) -> bool:

@@ -76,6 +76,8 @@ def is_start_log(found: Difference, seen: Observation, clean: Observation, keys:
     data = [attempt for attempt in clean.attempts if attempt not in entries]
     if not (data and entries[:1] == clean.attempts[:1] and all(entry.block.num_rows == 1 for entry in entries)):
         return False
+    if any(attempt.is_opaque for attempt in entries):
+        return False
     first = {value for name in key for value in entries[0].distinct.get(name, ())}
     is_data = any(first & values for attempt in data for values in attempt.distinct.values())
     return not is_data and found.duplicated <= seen.exit.restarts * len(entries)

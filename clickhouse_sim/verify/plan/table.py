@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -10,7 +11,7 @@ from itertools import groupby
 from typing import TypeVar
 
 from clickhouse_sim.faults.catalog import FAULTS, Effect, Fault, Kind, can_fire
-from clickhouse_sim.verify.coverage import NOT_RUN, NOT_SELECTED, OTHER_PART, Cells, Verdict
+from clickhouse_sim.verify.coverage import NOT_AVAILABLE, NOT_RUN, NOT_SELECTED, OTHER_PART, Cells, Verdict
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.observation import Observation
 from clickhouse_sim.verify.history.schedule import Injection, Schedule, parse_schedule
@@ -69,6 +70,7 @@ class Plan:
         defaults = [f for f in FAULTS.values() if f.is_default or (kills and f.ends_program)]
         faults = [FAULTS[name] for name in options.faults] or defaults
         self._cells = {fault: self._cells_of(fault) for fault in (*defaults, *faults)}
+        faults = list(filter(self._is_available, faults))
         self.selected = {} if options.schedule else {fault: self._selection(fault) for fault in faults}
         self.own = dict(self._share(list(self.selected.items())))
 
@@ -79,8 +81,20 @@ class Plan:
         for fault, cells in self._cells.items():
             if fault in self.selected:
                 gaps |= dict.fromkeys(cells, NOT_SELECTED if fault in self.own else OTHER_PART)
+            elif left_out == NOT_SELECTED and not self._is_available(fault):
+                gaps |= dict.fromkeys(cells, NOT_AVAILABLE)
         gaps |= {cell: NOT_RUN for cells in self.own.values() for cell in cells}
         return {cell: (Verdict.INCONCLUSIVE, gap, False) for cell, gap in gaps.items()}
+
+    def _is_available(self, fault: Fault) -> bool:
+        """On a single real server, only mutations can lag."""
+        if fault.effect is Effect.LAG and len(self._options.against) == 1:
+            if any(isinstance(command, Mutate) for command in self._clean.commands()):
+                return True
+            if fault.name in self._options.faults or fault.name in re.findall(r"[\w-]+", self._options.schedule):
+                raise BadOptions("The fault lag needs a replica: repeat --against for each, or omit the fault")
+            return False
+        return not (self._options.against and fault.needs_model)
 
     def groups(self, fault: Fault) -> Iterator[Schedule]:
         """Yield the cells that run alone, and then the rest as one sweep."""

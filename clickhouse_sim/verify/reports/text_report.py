@@ -5,13 +5,23 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
-from clickhouse_sim.verify.coverage import BEHIND_FINDING, GAPS, NO_RESTART, NOT_RUN, NOT_SELECTED, OTHER_PART, Cells
+from clickhouse_sim.verify.coverage import (
+    BEHIND_FINDING,
+    GAPS,
+    NO_RESTART,
+    NOT_AVAILABLE,
+    NOT_RUN,
+    NOT_SELECTED,
+    OTHER_PART,
+    Cells,
+)
 from clickhouse_sim.verify.report import EARLIER_VERSION, SEVERAL, Report, Run, StatementSummary, Verdict
 from clickhouse_sim.verify.reports.excerpt import Gap, Repeats, excerpt, short_sql, shortened
 from clickhouse_sim.verify.reports.tracebacks import error_lines
 from replica.protocol.plurals import counted
 
 _LEFT_OUT = {NOT_SELECTED: "that the options leave out", OTHER_PART: "of other parts", NO_RESTART: "by --no-restart"}
+_CONFIRM = "Confirm on ClickHouse:"
 _LISTED_FAULTS = 8
 _STATEMENTS = 24
 _REFUSALS = 5
@@ -29,6 +39,8 @@ def report_lines(report: Report) -> Iterator[str]:
         yield ""
         yield f"{first.verdict.upper()}: {first.name}{more}"
         yield from (f"  {line}" for line in run_lines(first))
+        if not first.confirm and (other := next((run for run in others if run.confirm), None)):
+            yield f"  {_CONFIRM} {other.confirm}"
     yield ""
     yield from remarks(report)
     yield conclusion(report)
@@ -38,7 +50,9 @@ def coverage_lines(report: Report) -> Iterator[str]:
     """Yield a line for each fault that ran. If there are many, those without a finding share one."""
     rows: dict[str, list[Cells]] = defaultdict(list)
     for cells in report.coverage:
-        if cells.gap not in (NOT_SELECTED, OTHER_PART) and (cells.gap != NOT_RUN or cells.fault != SEVERAL):
+        if cells.gap not in (NOT_SELECTED, OTHER_PART, NOT_AVAILABLE) and (
+            cells.gap != NOT_RUN or cells.fault != SEVERAL
+        ):
             rows[cells.fault or "no fault"].append(cells)
     right = [fault for fault, row in rows.items() if fault != "no fault" and all(map(_is_plain, row))]
     if len(right) > _LISTED_FAULTS:
@@ -46,6 +60,8 @@ def coverage_lines(report: Report) -> Iterator[str]:
         rows[label] = [cells for fault in right for cells in rows.pop(fault)]
     for fault, row in rows.items():
         yield f"  {fault:<29} {tally(report, row)}"
+    if absent := [f"{cells.fault} ({cells.count:,})" for cells in report.coverage if cells.gap == NOT_AVAILABLE]:
+        yield f"  {'not available':<29} {', '.join(absent)}"
 
 
 def _is_plain(cells: Cells) -> bool:
@@ -56,6 +72,8 @@ def ending(report: Report, cells: Cells) -> str:
     """Return how cells ended, in a word or two."""
     if cells.gap == BEHIND_FINDING or (cells.gap == NOT_RUN and report.verdict.exit_code == 1):
         return "not run after a finding"
+    if cells.gap == NOT_AVAILABLE:
+        return "not available"
     if cells.gap:
         return f"{'accepted' if cells.gap in report.waived else 'open'} ({cells.gap})"
     if cells.verdict.severity or EARLIER_VERSION in report.stated:
@@ -93,9 +111,11 @@ def conclusion(report: Report) -> str:
     accepted = [
         f"{counted(n, 'cell')} {_LEFT_OUT.get(gap, f'with the gap {gap}')}"
         for gap, n in report.gaps().items()
-        if gap in gaps
+        if gap in gaps and gap != NOT_AVAILABLE
     ]
     also = f" Accepted without a check: {', '.join(accepted)}." if accepted else ""
+    if absent := report.gaps()[NOT_AVAILABLE]:
+        also += f" Not available with --against, and not checked: {counted(absent, 'cell')}."
     if not report.passed:
         word = "FAILED" if report.verdict.exit_code == 1 else "NOT VERIFIED"
         planned = [cells for cells in counted_cells if (cells.fault, cells.gap) != (SEVERAL, NOT_RUN)]
@@ -126,8 +146,9 @@ def headline(report: Report) -> str:
     rows = ", ".join(f"{counted(count, 'row')} in {table}" for table, count in report.rows.items() if count)
     stored = f", {rows or 'no rows'}" if report.rows else ""  # empty if no table was read
     statements = f"{counted(report.statements, 'statement')}, " * (report.statements not in (0, report.inserts))
+    where = f"at {', '.join(report.against)}" if report.against else "defaults"
     return (
-        f"ClickHouse {report.clickhouse_version} defaults. Without faults: {statements}"
+        f"ClickHouse {report.clickhouse_version} {where}. Without faults: {statements}"
         f"{counted(report.inserts, 'insert')}{stored}."
     )
 
@@ -150,6 +171,8 @@ def run_lines(run: Run) -> Iterator[str]:
     if run.gap in GAPS:
         yield f"Gap:    {run.gap}. To pass without these cells, use --accept {run.gap}."
     yield f"Repeat: {run.repeat}"
+    if run.confirm:
+        yield f"{_CONFIRM} {run.confirm}"
 
 
 def _statement_lines(statements: Sequence[StatementSummary]) -> Iterator[str]:

@@ -27,6 +27,11 @@ from replica.api import errors
 from replica.metadata.releases import CURRENT
 
 _SETTLE_SECONDS = 60.0
+_UNSUPPORTED = ("NOT_IMPLEMENTED", "UNKNOWN_STORAGE", "UNKNOWN_DATABASE_ENGINE", "ACCESS_DENIED")
+_USE_SERVER = (
+    "The model does not support this. Verify the program without it, or on a real server with "
+    "--against http://localhost:8123."
+)
 
 
 class ModelBackend:
@@ -71,7 +76,8 @@ class ModelBackend:
         try:
             self._cluster.reset(partial(RecordingServer, self._trial), schema=self._schema)
         except errors.ClickHouseError as error:
-            raise BadOptions(f"Cannot apply {self._options.schema}: {error.message} ({error.name})") from None
+            advice = f". {_USE_SERVER}" if error.name in _UNSUPPORTED else ""
+            raise BadOptions(f"Cannot apply {self._options.schema}: {error.message} ({error.name}){advice}") from None
         return self._trial.history
 
     def start(self) -> None:
@@ -124,6 +130,7 @@ class ModelBackend:
             settled_at=settled_at,
             refreshable_views=trial.refreshable_views,
             sharding_keys=trial.placement.keys,
+            advice=_USE_SERVER if trial.history.last_refusal() in _UNSUPPORTED else "",
         )
 
     async def _settle(self) -> int:

@@ -23,9 +23,6 @@ from replica.mutations.commands import parse_commands
 from replica.service.server import Server
 from replica.state.replicated import TableState
 
-REPLICATION_TABLES = frozenset(("distribution_queue", "mutations", "replicas", "replication_queue"))
-"""A program that reads one of these system tables twice is waiting for replication."""
-
 _Write = (
     AlterTable
     | AttachPartition

@@ -20,14 +20,14 @@ from clickhouse_sim.sql.statements import Parsed
 from clickhouse_sim.testing.replica_set import ReplicaSet
 from clickhouse_sim.verify.backends import Listener
 from clickhouse_sim.verify.backends.balancer import move_on
-from clickhouse_sim.verify.backends.model.effects import REPLICATION_TABLES, effects_of, tables_named
+from clickhouse_sim.verify.backends.model.effects import effects_of, tables_named
 from clickhouse_sim.verify.backends.model.firing import Faults
 from clickhouse_sim.verify.backends.model.lag import Copy, Lag, identity
 from clickhouse_sim.verify.backends.model.placement import Placement
 from clickhouse_sim.verify.backends.model.results import Results
 from clickhouse_sim.verify.history.attempts import Attempt
 from clickhouse_sim.verify.history.schedule import Conditions, Staleness
-from clickhouse_sim.verify.history.statements import History, Statement, error_name, is_detach
+from clickhouse_sim.verify.history.statements import REPLICATION_TABLES, History, Statement, error_name, is_detach
 from clickhouse_sim.verify.options import Options
 from clickhouse_sim.verify.plan.places import Places
 from clickhouse_sim.verify.report import COORDINATOR, PROGRAM

@@ -1,0 +1,1 @@
+"""The backend of `--against`: a proxy in front of real ClickHouse servers."""

@@ -1,0 +1,188 @@
+"""The backend itself: it reserves the servers, and leaves only the schema on them before each run."""
+
+from __future__ import annotations
+
+import time
+from contextlib import ExitStack, closing, suppress
+from dataclasses import replace
+from functools import partial
+
+from clickhouse_sim.cluster.settings import LOOPBACK
+from clickhouse_sim.verify.backends import Listener
+from clickhouse_sim.verify.backends.balancer import address_variables
+from clickhouse_sim.verify.backends.rows import quoted
+from clickhouse_sim.verify.backends.server.blind_spots import blind_spots, row_counts
+from clickhouse_sim.verify.backends.server.connection import Server
+from clickhouse_sim.verify.backends.server.contents import SettledServers, check_query, query_values, read_tables
+from clickhouse_sim.verify.backends.server.description import Refusal
+from clickhouse_sim.verify.backends.server.execution import execute
+from clickhouse_sim.verify.backends.server.inserts import count_duplicates
+from clickhouse_sim.verify.backends.server.ownership.admission import WRONG_ACCOUNT, explained, reserved
+from clickhouse_sim.verify.backends.server.ownership.guard import Guard
+from clickhouse_sim.verify.backends.server.proxy.listener import Proxy
+from clickhouse_sim.verify.backends.server.proxy.native_packets import has_table
+from clickhouse_sim.verify.backends.server.schema import apply_schema
+from clickhouse_sim.verify.backends.server.trial import Trial
+from clickhouse_sim.verify.backends.stated import as_usage_error, check_options, check_stated, is_reached
+from clickhouse_sim.verify.history.observation import Exit, Observation
+from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.statements import History
+from clickhouse_sim.verify.history.tables import Stated, Tables
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.plan.places import Places
+from replica.api.errors import ClickHouseError, SqlSyntaxError
+from replica.protocol.quoting import backquote
+
+
+class ServerBackend:
+    """See `Backend`. `schema` is the text of `options.schema`. Raises BadOptions, and ClusterError."""
+
+    def __init__(self, options: Options, schema: str) -> None:
+        check_options(options, check_query)
+        if options.until:
+            with as_usage_error("--until"):
+                check_query(options.until)
+        self._options = options
+        self._schema = schema
+        self._native_ports: dict[Server, int] = {}
+        with ExitStack() as stack:
+            self._ledgers = stack.enter_context(reserved(options))
+            self._servers = [ledger.server for ledger in self._ledgers]
+            with as_usage_error("--against"):
+                self._guard = Guard(self._ledgers, options.database)
+                for server in (server for server in self._servers if server.native_port):
+                    self._native_port(server)
+            self._run = stack.enter_context(ExitStack())
+            names = [server.name for server in self._servers]
+            self._proxy = stack.enter_context(closing(Proxy(names, options.port, options.native_port)))
+            self._stack = stack.pop_all()
+
+    def close(self) -> None:
+        self._stack.close()
+
+    def version(self) -> str:
+        return ".".join(map(str, self._servers[0].version[:2]))
+
+    def environment(self) -> dict[str, str]:
+        first, ports, native_ports = self._servers[0], dict(self._proxy.ports), dict(self._proxy.native_ports)
+        balancer = (ports.pop(""), native_ports.pop(""))
+        urls = {name: f"http://{LOOPBACK}:{port}" for name, port in ports.items()}
+        return address_variables(self._trial.replicas.topology, *balancer, urls, native_ports) | {
+            "CLICKHOUSE_USER": first.user,
+            "CLICKHOUSE_PASSWORD": first.password,
+            "CLICKHOUSE_DATABASE": self._options.database or first.database,
+        }
+
+    def reset(self, conditions: Conditions, places: Places | None, listener: Listener) -> History:
+        options = self._options
+        self._proxy.use(None)
+        self._run.close()
+        for ledger in self._ledgers:
+            with explained(ledger.server, options):
+                ledger.clear(options.database)
+                if options.database:  # the program may have dropped it
+                    ledger.server.query(f"CREATE DATABASE IF NOT EXISTS {backquote(options.database)}")
+        self._guard.replication.free_paths.clear()
+        trial = Trial(options, conditions, places, listener, self._ledgers, self._guard, self._native_port, execute)
+        self._trial = self._run.enter_context(closing(trial))
+        self._proxy.use(trial)
+        with as_usage_error(f"Cannot apply {options.schema}"):
+            apply_schema(self._schema, self._ledgers, self._proxy, options.database)
+        return trial.history
+
+    def start(self) -> None:
+        trial = self._trial
+        with as_usage_error("The servers do not finish --schema and --setup"), trial.bookkeeping():
+            self._flush()
+            trial.lag.catch_up()
+            self._initial = {} if trial.conditions.schedule else row_counts(trial)
+            self._duplicates = sum(map(count_duplicates, self._servers))
+        trial.start()
+
+    def catch_up(self) -> None:
+        with suppress(ClickHouseError), self._trial.bookkeeping():
+            self._trial.lag.catch_up()
+
+    def release_requests(self) -> None:
+        self._trial.call(self._trial.faults.requests.release)
+
+    def holds(self, sql: str) -> bool:
+        return any(is_reached(partial(query_values, server, sql, self._options.database)) for server in self._servers)
+
+    def finish(self, exit: Exit, first: Stated | None) -> Observation:
+        trial = self._trial
+        seen = Observation(trial.conditions, trial.replicas.topology, trial.history, exit, Tables({}, {}))
+        try:
+            trial.end()
+            with trial.bookkeeping():
+                seen = self._settled(seen, first)
+        except ClickHouseError as error:
+            trial.problem = trial.problem or f"{error.message} ({error.name})"
+        if trial.history.last_refusal() in WRONG_ACCOUNT:
+            seen = replace(seen, advice="Let the program log in with CLICKHOUSE_USER and CLICKHOUSE_PASSWORD.")
+        seen = replace(seen, problem=trial.problem, unfollowed=trial.unfollowed)
+        return replace(
+            seen, failed_inserts=tuple(trial.failed_inserts), has_abandoned_insert=trial.has_abandoned_insert
+        )
+
+    def _settled(self, seen: Observation, first: Stated | None) -> Observation:
+        trial, statements = self._trial, len(seen.history.statements)
+        for ledger in self._ledgers:
+            ledger.refresh()
+        trial.lag.release()
+        self._flush()
+        trial.lag.settle()
+        seen = replace(seen, settled_at=time.time(), tables=read_tables(self._ledgers))
+        self._conclude_inserts()
+        if (first or seen.exit.status == 0) and not trial.unfollowed:
+            reader = SettledServers(self._ledgers, self._options.database, seen.tables)
+            seen = replace(seen, stated=check_stated(reader, self._options, seen.tables, first))
+        views = [
+            table for ledger in self._ledgers for table in ledger.tables.values() if table.engine.endswith("View")
+        ]
+        return replace(
+            seen,
+            refreshable_views=[str(view.name) for view in views if "refresh_strategy" in view.tree],
+            blind_spots=() if trial.conditions.schedule else tuple(blind_spots(trial, self._initial, seen.tables)),
+            has_late_inserts=not all(statement.is_read for statement in seen.history.statements[statements:]),
+        )
+
+    def _flush(self) -> None:
+        """Write the rows that wait in memory or in a send queue. They may pass through several such tables."""
+        for ledger in self._ledgers:
+            if any(insert.is_queued for insert in self._trial.inserts):
+                ledger.server.query("SYSTEM FLUSH ASYNC INSERT QUEUE")
+        actions = {"Buffer": "OPTIMIZE TABLE", "Distributed": "SYSTEM FLUSH DISTRIBUTED"}
+        waiting = [
+            (ledger.tables, t) for ledger in self._ledgers for t in ledger.tables.values() if t.engine in actions
+        ]
+        for _, table in sorted(waiting, key=lambda pair: -len(pair[0].written_through([pair[1].name]))):
+            with suppress(SqlSyntaxError):  # an old release cannot flush a send queue
+                table.server.query(f"{actions[table.engine]} {quoted(table.name)}")
+
+    def _conclude_inserts(self) -> None:
+        inserts = self._trial.inserts
+        met_duplicates = sum(map(count_duplicates, self._servers)) > self._duplicates
+        for insert in inserts:
+            insert.decode()
+            insert.met_duplicates |= met_duplicates and insert.new_parts is None
+        executed = [insert for insert in inserts if insert.is_executed]
+        attempts = [insert.attempt for insert in executed]
+        for number, insert in enumerate(executed):
+            insert.conclude(attempts[:number], is_shared=bool(self._options.database))
+
+    def _native_port(self, server: Server) -> int:
+        """A container may publish another port than the server reports, so the ledger must be found behind it."""
+        if server not in self._native_ports:
+            function = "getServerPort('tcp_port_secure')" if server.is_secure else "tcpPort()"
+            try:
+                port = server.native_port or int(server.column(f"SELECT {function}")[0])
+                if not has_table(server, port, self._ledgers[self._servers.index(server)].table):
+                    raise Refusal(f"port {port} leads to another server")
+            except ClickHouseError as error:
+                raise Refusal(
+                    f"the native port of {server.url} was not found ({error.message}). Give it in --against, as in "
+                    f"'{server.url}?native_port=9000'"
+                ) from None
+            self._native_ports[server] = port
+        return self._native_ports[server]

@@ -1,0 +1,177 @@
+"""What a statement reads, writes and creates, according to ClickHouse's own parser."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from itertools import islice
+
+from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.sql.context import Context, name_at
+from clickhouse_sim.sql.references import TableName, possible_tables
+from clickhouse_sim.sql.script import next_statement, substitute, tokens
+from replica.api.errors import AccessDenied, ClickHouseError
+from replica.sql_engine.syntax import Node, children, name_parts, parse, settings_of, string_of, walk
+
+_KINDS = {
+    f"{name}Query": kind
+    for kind, names in {
+        Kind.READ: "SelectWithUnion Explain ShowTables ShowColumns ShowIndexes",
+        Kind.SESSION: "Set Use",
+        Kind.SYSTEM: "System KillQuery CheckTable",
+        Kind.DDL: "Create Drop Rename CreateIndex DropIndex CreateSQLFunction DropFunction",
+        Kind.CHANGE: "Alter Delete Update Optimize",
+        Kind.INSERT: "Insert",
+    }.items()
+    for name in names.split()
+}
+_READ_WITHOUT_TREE = re.compile(r"AST node of type '(?:Show|SHOW|Exists|Describe|CheckGrant)")
+_DROP_FUNCTION = re.compile(r"DROP FUNCTION (?:IF EXISTS )?`?(\w+)`?(?: ON CLUSTER ['`]?([\w{}-]+)['`]?)?", re.I)
+_ANOTHER_STATEMENT = re.compile(r"PARALLEL\s+WITH\b", re.IGNORECASE)
+
+
+class Refusal(AccessDenied):
+    """The proxy does not pass a statement on. The message is a clause that says why."""
+
+
+@dataclass(frozen=True, slots=True)
+class Description:
+    """`context` includes the SETTINGS clause. `tree` is empty for some reads, such as DESCRIBE."""
+
+    sql: str
+    kind: Kind
+    context: Context
+    tree: Node = field(default_factory=dict)
+
+    @property
+    def type(self) -> str:
+        return str(self.tree.get("type", "")).removesuffix("Query")
+
+    @property
+    def cluster(self) -> str:
+        return str(self.tree.get("cluster", ""))
+
+    @property
+    def alterations(self) -> list[Node]:
+        return children(self.tree, "command_list")
+
+    @property
+    def targets(self) -> list[TableName]:
+        """The tables that it may change. A whole database has an empty table name."""
+        if self.kind in (Kind.READ, Kind.SESSION):
+            return []
+        names = [*self._named([self.tree]), *self._named(self.alterations, "to_")]
+        for prefix in ("from_", "to_"):
+            names += self._named(self.tree.get("elements", []), prefix)
+        listed = map(name_parts, children(self.tree, "database_and_tables"))
+        return [*names, *(TableName(*[self.context.database, *parts][-2:]) for parts in listed)]
+
+    @property
+    def sources(self) -> set[TableName]:
+        """The tables whose rows it reads now."""
+        if self.kind is Kind.DDL and not self.fills_table:
+            return set()
+        found = {*tables_in(self.tree, self.context.database), *self._named(self.alterations, "from_")}
+        if any("to_table" in command for command in self.alterations):
+            found.add(self.targets[0])
+        return found
+
+    @property
+    def fills_table(self) -> bool:
+        """True for CREATE … AS SELECT and POPULATE."""
+        if self.type != "Create" or "select" not in self.tree:
+            return False
+        stays_empty = any(map(self.tree.get, ("is_ordinary_view", "is_materialized_view", "is_create_empty")))
+        return bool(self.tree.get("is_populate")) or not stays_empty
+
+    def _named(self, nodes: list[Node], prefix: str = "") -> Iterator[TableName]:
+        for node in nodes:
+            is_named = node.get(f"{prefix}table") or node.get(f"{prefix}database")
+            if is_named and node.get("type") != "RenameQuery":  # there, `database` is a flag
+                yield TableName(*self.context.table_of(node, prefix))
+
+
+def describe(text: str, context: Context) -> Description:
+    """`text` may continue with data. Raises Refusal."""
+    try:
+        sql, end, data_format = next_statement(text)
+        if data_format and _ANOTHER_STATEMENT.match(text[end:].lstrip()):
+            raise Refusal("PARALLEL WITH joins several statements")
+        tree = _parsed(sql if data_format else text, context)
+    except ClickHouseError as error:
+        raise Refusal(f"it cannot be classified: {error.message.partition('. Expected')[0]}") from None
+    if not tree:
+        return Description(sql, Kind.READ, context)
+    if tree["type"] not in _KINDS:
+        raise Refusal("verify cannot undo this kind of statement")
+    kind = Kind.CHANGE if tree.get("kind") == "Truncate" else _KINDS[tree["type"]]
+    settings = {**context.settings, **settings_of(tree.get("settings_ast"))}
+    return Description(sql, kind, replace(context, settings=settings), tree)
+
+
+def _parsed(sql: str, context: Context) -> Node:
+    try:
+        return parse(substitute(sql, context.parameters))
+    except ClickHouseError as error:
+        first = [token[0].upper() for token in islice(tokens(sql), 1)]
+        is_query = first in ([], ["SELECT"]) and "PARALLEL" not in sql.upper()  # the server reports its mistakes
+        if is_query or _READ_WITHOUT_TREE.match(error.message):
+            return {}
+        if found := _DROP_FUNCTION.fullmatch(" ".join(sql.split()).rstrip("; ")):
+            return {"type": "DropFunctionQuery", "function_name": found[1], "cluster": found[2] or ""}
+        if error.message.startswith("AST node"):
+            return {"type": "Unknown"}
+        raise
+
+
+def context_after(statement: Description, session: Context) -> Context:
+    """Return the state of the session after a statement has succeeded."""
+    tree = statement.tree
+    if statement.type == "Use":
+        return replace(session, database=name_at(tree, "database"))
+    if statement.type == "Set":
+        kept = {name: text for name, text in session.settings.items() if name not in tree.get("default_settings", ())}
+        parameters = {parameter["name"]: parameter["value"] for parameter in tree.get("query_parameters", ())}
+        return replace(session, settings=kept | settings_of(tree), parameters={**session.parameters, **parameters})
+    if statement.type == "Create" and tree.get("is_temporary"):
+        return replace(session, temporary_tables=session.temporary_tables | {name_at(tree, "table")})
+    if statement.type == "Drop" and statement.kind is Kind.DDL and not tree.get("database"):
+        return replace(session, temporary_tables=session.temporary_tables - {name_at(tree, "table")})
+    return session
+
+
+def tables_in(tree: Node, database: str) -> list[TableName]:
+    """Return the names that stand where a table could, also in calls such as `cluster(c, db.table)`."""
+    names = list(possible_tables(tree, database))
+    for node in walk(tree):
+        if (call := node.get("table_function", {})).get("name", "").lower().startswith(("cluster", "remote")):
+            parts = ".".join(constant(argument, database) or "" for argument in children(call, "arguments")[1:3])
+            names.append(TableName(*[database, *parts.split(".")[:2]][-2:]))
+    return names
+
+
+def constant(argument: Node, database: str) -> str | None:
+    """Return the name that an argument of an engine stands for, or None if it is computed."""
+    if argument["type"] == "Identifier":
+        return str(argument["name"])
+    return database if argument.get("name") == "currentDatabase" else string_of(argument)
+
+
+def engines_in(tree: Node) -> list[Node]:
+    """Return the ENGINE of a CREATE statement, or those of its inner tables."""
+    return [node["engine"] for node in walk(tree) if node["type"] == "Storage" and "engine" in node]
+
+
+def destinations(tree: Node, database: str) -> Iterator[TableName]:
+    """Yield the table to which a new view, Buffer or Distributed table passes its rows. Raises Refusal."""
+    for target in tree.get("targets", {}).get("targets", ()):
+        if target.get("table_name"):
+            yield TableName(target.get("table_database") or database, target["table_name"])
+    for engine in engines_in(tree):
+        if (start := {"Buffer": 0, "Distributed": 1}.get(engine["name"])) is not None:
+            match [constant(argument, database) for argument in children(engine, "arguments")[start : start + 2]]:
+                case [str(in_database), str(table)] if in_database and table and "{" not in in_database + table:
+                    yield TableName(in_database, table)
+                case _:
+                    raise Refusal(f"its {engine['name']} engine does not name a database and a table literally")

@@ -1,0 +1,344 @@
+"""Take one statement through the guard, its faults and the server, and record what became of it."""
+
+from __future__ import annotations
+
+import re
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+
+from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.faults.results import has_limit, may_break
+from clickhouse_sim.sql.context import CLICKHOUSE
+from clickhouse_sim.sql.query_settings import setting_type
+from clickhouse_sim.sql.script import StatementText, next_statement
+from clickhouse_sim.sql.statements import parse_statement
+from clickhouse_sim.verify.backends.rows import quoted
+from clickhouse_sim.verify.backends.server.catalog import PASSING_ENGINES, Table
+from clickhouse_sim.verify.backends.server.description import Refusal, context_after, describe
+from clickhouse_sim.verify.backends.server.inserts import Insert, Snapshot
+from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger, table_claim
+from clickhouse_sim.verify.backends.server.proxy.request import Request
+from clickhouse_sim.verify.backends.server.trial import Trial
+from clickhouse_sim.verify.history.statements import REPLICATION_TABLES, Statement, error_name
+from clickhouse_sim.verify.report import PROGRAM, Cause
+from replica.api.commands import Command, Question
+from replica.api.errors import ClickHouseError, NetworkError, SqlSyntaxError
+from replica.api.fault_points import ConnectionDropped, Point
+from replica.sql_engine.syntax import to_sql
+
+_WATCH_SECONDS = 0.1
+_CHANGE_SECONDS, _BLOCKED_SECONDS = 2.0, 10.0  # a statement that runs so long is taken to wait for a stopped queue
+_NESTED_COMMENT = re.compile(r"/\*(?:(?!\*/).)*/\*", re.DOTALL)
+_WINDOWS = ("replicated_deduplication_window", "non_replicated_deduplication_window")
+_STAY_INSIDE = (
+    "The proxy passes on only what it can undo, so that other data on the server stays safe. Change or omit the "
+    "statement, or verify without --against."
+)
+
+
+def execute(trial: Trial, request: Request) -> None:
+    _Execution(trial, request).run()
+
+
+class _Execution:
+    def __init__(self, trial: Trial, request: Request) -> None:
+        self._trial, self._request, self._faults = trial, request, trial.faults
+        self._ledger = trial.ledgers[request.server.name]
+        self._is_recorded = trial.is_recording
+        self._has_faults = self._is_recorded and any(not cell.is_lag for cell in trial.conditions.schedule)
+        self._insert: Insert | None = None
+        self._commands: list[Command] = []
+        self._redefining: Sequence[Ledger] = ()
+        self._statement = trial.call(self._received)
+
+    def run(self) -> None:
+        trial, request = self._trial, self._request
+        self._respond, self._fail, error = request.finish, request.fail, None
+        try:
+            try:
+                self._admit()
+                error = self._with_faults() if self._has_faults else self._without_faults()
+            finally:
+                self._confirm()
+        except ClickHouseError as raised:
+            error = failure = self._refused(raised) if isinstance(raised, Refusal) else raised
+            self._respond = lambda: self._fail(failure)
+        finally:
+            trial.call(lambda: self._ended(error))
+        with trial.bookkeeping():
+            trial.lag.ended(self._statement)
+        self._respond()
+
+    def _received(self) -> Statement:
+        history, server = self._trial.history, self._request.server.name
+        try:
+            sql = next_statement(self._request.text)[0]
+        except SqlSyntaxError:
+            sql = "(an unclosed quote or comment)"
+        if not self._is_recorded:
+            return Statement(0, server, sql)
+        statement = history.add(server, sql)
+        history.add_step(statement, PROGRAM, server, statement.text)
+        self._faults.received(statement)
+        self._faults.clients[statement] = self._request
+        return statement
+
+    def _admit(self) -> None:
+        trial, request, statement = self._trial, self._request, self._statement
+        self._described = described = describe(request.text, request.context)
+        head = request.text[: next_statement(request.text)[1]]
+        if request.server.is_legacy and "*/" in head and _NESTED_COMMENT.search(head):
+            raise Refusal("this release ends a nested comment at another place")
+        with trial.bookkeeping():
+            trial.guard.query_ids.add(request.query_id)
+            self._redefining = trial.guard.admit(described, self._ledger)
+            self._classify()
+        if self._is_recorded and statement.kind & Kind.WRITE:
+            trial.listener.on_write(statement)
+
+    def _classify(self) -> None:
+        statement, described, request, catalog = self._statement, self._described, self._request, self._ledger.tables
+        tree, targets, sources = described.tree, described.targets, described.sources
+        is_temporary = tree.get("is_temporary") or (
+            not tree.get("database") and any(name.table in request.context.temporary_tables for name in targets)
+        )
+        statement.kind, statement.changes_session = described.kind, is_temporary or described.kind is Kind.SESSION
+        statement.is_http, statement.sends_status_early = request.is_http, request.sends_status_early
+        statement.is_distributed_ddl = bool(described.cluster) and len(self._trial.ledgers) > 1
+        statement.kills = tree.get("kill_type") == "Query"
+        statement.kills_without_waiting = statement.kills and not tree.get("sync")
+        statement.inspects = {name.table for name in sources if name.database == "system"} & REPLICATION_TABLES
+        self._written = [] if is_temporary else list(filter(None, map(catalog.get, targets)))
+        if targets and not is_temporary and (statement.is_insert or described.fills_table):
+            self._insert = Insert.of(described, catalog, statement.replica, request.sample)
+            self._written = list(self._insert.tables)
+            sources |= {name for view in self._written for name in view.selected if name != view.trigger}
+        self._read = [table for table in catalog.read_through(sources) if table.is_stored]
+        statement.has_subquery = bool(self._read) and any("predicate" in n for n in (tree, *described.alterations))
+        statement.uses_keeper = bool(described.cluster) or (
+            statement.kind is not Kind.DDL and any(table.path for table in self._written)
+        )
+        if self._is_recorded and (not statement.is_insert or "select" in tree):
+            with suppress(ClickHouseError):  # the model need not know the statement
+                self._translate()
+
+    def _translate(self) -> None:
+        """Describe the statement in the terms of the plan and the explanations."""
+        context = self._described.context
+        known = {name: text for name, text in context.settings.items() if setting_type(name)}
+        parsed = parse_statement(
+            StatementText(self._statement.sql), replace(context, settings=known, profile=CLICKHOUSE)
+        )
+        views = {t.name: to_sql(t.tree["select"]) for t in self._ledger.tables.values() if t.engine == "View"}
+        self._statement.has_limit, self._statement.may_break = has_limit(parsed, views), may_break(parsed)
+        self._commands = [
+            step for step in parsed.steps if isinstance(step, Command) and not isinstance(step, Question)
+        ]
+
+    # --- faults --------------------------------------------------------------------------------------------------
+
+    def _without_faults(self) -> ClickHouseError | None:
+        """The data is streamed, and decoded only after the run."""
+        error = self._forward(holds_response=False)
+        if not error and self._is_recorded and self._trial.call(self._add_attempt) and self._statement.is_insert:
+            self._trial.has_abandoned_insert |= self._request.has_left()
+            self._trial.wait(self._pass_points(is_before=True))
+            self._trial.wait(self._pass_points(is_before=False))
+        return error
+
+    def _with_faults(self) -> ClickHouseError | None:
+        trial, request, statement, faults = self._trial, self._request, self._statement, self._faults
+        trial.wait(faults.meet_late_requests(statement, request))
+        request.receive()
+        trial.wait(faults.before(statement))
+        trial.wait(faults.started(statement))
+        if self._insert:
+            self._insert.decode()
+        has_points = trial.call(self._add_attempt) and statement.is_insert
+        if has_points and not trial.wait(self._pass_points(is_before=True)):
+            self._respond = request.acknowledge
+            return None
+        is_armed = faults.is_armed_for(statement) or any(map(faults.armed_for, statement.attempts))
+        if error := self._forward(holds_response=is_armed):
+            return error
+        if has_points:
+            trial.wait(self._pass_points(is_before=False))
+        trial.wait(faults.executed(statement))
+        if statement.has_result:
+            self._fail = request.break_off
+            trial.wait(faults.sending_result(statement))
+        if statement.is_streamed:
+            trial.wait(faults.streaming(statement))
+        return None
+
+    def _add_attempt(self) -> bool:
+        """Return False unless the statement inserts rows."""
+        history, statement = self._trial.history, self._statement
+        if not (self._insert and (self._request.has_data or "select" in self._described.tree)):
+            return False
+        attempt = self._insert.attempt
+        attempt.number, attempt.statement = len(history.attempts) + 1, statement.number
+        history.attempts.append(attempt)
+        statement.attempts.append(attempt)
+        self._trial.inserts.append(self._insert)
+        self._faults.inserting(statement, attempt)
+        return True
+
+    async def _pass_points(self, *, is_before: bool) -> bool:
+        """Return False if a fault has hit the flush of an insert that the program does not wait for."""
+        assert self._insert is not None
+        attempt, statement = self._insert.attempt, self._statement
+        for point, path in self._insert.points(is_before=is_before):
+            attempt.points[point, path] += 1
+            attempt.last_point = point
+            is_in_flush = self._insert.is_queued and point not in (Point.INSERT_RECEIVED, Point.BEFORE_RESPONSE)
+            attempt.is_unconfirmed |= is_in_flush
+            try:
+                await self._faults.reached([(attempt, statement)], statement.replica, point, attempt.table, path)
+            except ClickHouseError as error:
+                if not is_in_flush:
+                    raise
+                attempt.flush_error = error.name
+                return False
+        return True
+
+    # --- the server ----------------------------------------------------------------------------------------------
+
+    def _forward(self, *, holds_response: bool) -> ClickHouseError | None:
+        trial, request, statement, described = self._trial, self._request, self._statement, self._described
+        with trial.bookkeeping():
+            if trial.is_closed:
+                raise ConnectionDropped("The run has ended")
+            trial.lag.reading(statement, self._read)
+            trial.lag.writing(statement, described, self._written)
+        with self._measured(), self._watched():
+            try:
+                error = request.forward(is_read=statement.kind is Kind.READ, holds_response=holds_response)
+            except NetworkError as problem:
+                trial.problem = trial.problem or problem.message
+                raise ConnectionDropped(problem.message) from None
+        statement.servers.update(trial.ledgers if described.cluster else [statement.replica])
+        statement.has_result, statement.is_streamed = request.has_result, request.is_streamed
+        statement.reads = {str(table.name) for table in self._read}
+        statement.refusal = error.message if error else ""
+        if error is None:
+            self._succeeded()
+        elif error.name == "TABLE_ALREADY_EXISTS" and described.type == "Create" and not described.cluster:
+            with trial.bookkeeping():  # another client may have created it since the check
+                if described.targets[0] not in self._ledger.tables and trial.writes_running == 0:
+                    self._ledger.release(map(table_claim, described.targets))
+        return error
+
+    def _succeeded(self) -> None:
+        trial, statement, described, session = self._trial, self._statement, self._described, self._request.session
+        statement.commands, statement.last_command = self._commands, next(reversed(self._commands), None)
+        session.context = context_after(described, session.context)
+        session.is_changed |= statement.changes_session
+        if self._insert:
+            self._insert.is_executed = True
+            outside = (t for t in self._written if not (t.is_stored or PASSING_ENGINES.fullmatch(t.engine)))
+            trial.external_writes.update(f"the {table.engine} table {table.name}" for table in outside)
+        if (function := described.tree.get("table_function", {}).get("name", "null")) != "null":
+            trial.external_writes.add(f"the function {function}")
+        is_new = described.type == "Create" and not (described.fills_table or described.tree.get("is_clone_as"))
+        if statement.kind in (Kind.CHANGE, Kind.DDL) and not is_new:
+            trial.changed.update(described.targets, *(table.destinations for table in self._written))
+
+    @contextmanager
+    def _measured(self) -> Iterator[None]:
+        """Compare the parts before and after an insert, unless another write overlaps it."""
+        trial, insert, server = self._trial, self._insert, self._request.server
+        if self._statement.is_read:
+            yield
+            return
+        before, place = None, (server, *(table.name for table in self._written))
+        with trial.bookkeeping():
+            if insert and self._is_recorded and not trial.conditions.deduplicates:
+                _switch_off_deduplication(insert.tables)
+            is_prompt = insert and not (
+                insert.is_queued or insert.attempt.is_buffered or insert.described.fills_table
+            )
+            if is_prompt and self._is_recorded and not trial.writes_running:
+                known_place, before = trial.last_snapshot or (None, None)
+                if known_place != place or trial.lag.is_visible or trial.database:
+                    before = Snapshot.take(server, self._written)
+            trial.last_snapshot = None
+            trial.writes_running += 1
+            number = trial.writes_begun = trial.writes_begun + 1
+        try:
+            yield
+        finally:
+            with trial.bookkeeping():
+                trial.writes_running -= 1
+                if insert and before and number == trial.writes_begun:
+                    insert.measure(before, after := Snapshot.take(server, self._written))
+                    trial.last_snapshot = place, after
+
+    @contextmanager
+    def _watched(self) -> Iterator[None]:
+        """Start the queues that a statement turns out to wait for."""
+        trial, has_ended, started = self._trial, threading.Event(), time.monotonic()
+        is_change = self._statement.kind is Kind.CHANGE
+
+        def watch() -> None:
+            while not has_ended.wait(_WATCH_SECONDS if is_change else _CHANGE_SECONDS):
+                with suppress(ClickHouseError), trial.bookkeeping():
+                    if has_ended.is_set() or trial.is_closed:
+                        return
+                    seconds = time.monotonic() - started
+                    if seconds > _BLOCKED_SECONDS:
+                        trial.lag.release()
+                    elif is_change and (seconds > _CHANGE_SECONDS or self._request.server.is_legacy):
+                        trial.lag.release(trial.lag.replicas_of(self._written))  # an old release asks its leader
+                    trial.lag.wake_up()
+
+        if not self._statement.is_read:
+            threading.Thread(target=watch, daemon=True).start()
+        try:
+            yield
+        finally:
+            has_ended.set()
+
+    # --- the end -------------------------------------------------------------------------------------------------
+
+    def _confirm(self) -> None:
+        for ledger in self._redefining:
+            with self._trial.bookkeeping():
+                ledger.confirm(self._described.targets)
+        if self._insert and self._described.fills_table:
+            self._insert.chain = self._insert.tables = self._ledger.tables.chain(self._described.targets[0])
+
+    def _refused(self, refusal: Refusal) -> ClickHouseError:
+        statement = self._statement
+        what = statement.label if self._is_recorded else f"a statement of --setup ({statement.text})"
+        cause = Cause("refused-statement", f"The proxy refused {what}: {refusal.message}.", _STAY_INSIDE)
+        self._trial.unfollowed = self._trial.unfollowed or cause
+        return Refusal(f"chsim verify refused this statement: {refusal.message}")
+
+    def _ended(self, error: ClickHouseError | None) -> None:
+        statement = self._statement
+        if error is not None and not statement.error:  # the client of a late request already has its error
+            statement.error = error_name(error)
+            if not (statement.fault or isinstance(error, ConnectionDropped)):
+                statement.refusal = error.message
+        if self._is_recorded:
+            for attempt in statement.attempts:
+                attempt.error = statement.error
+            if error and statement.is_insert:
+                self._trial.failed_inserts.append(type(error)(error.message))
+            self._faults.ended(statement)
+            self._trial.history.add_step(statement, statement.replica, PROGRAM, statement.error or "OK", "response")
+        statement.ended = time.monotonic()
+
+
+def _switch_off_deduplication(tables: Sequence[Table]) -> None:
+    """An old release cannot. It has no tokens either, so each of its duplicates is already reported."""
+    for table in tables:
+        if table.has_parts and not table.server.is_legacy:
+            alter = f"ALTER TABLE {quoted(table.name)} MODIFY SETTING"
+            table.server.query(f"{alter} {_WINDOWS[not table.path]} = 0")
+            with suppress(ClickHouseError):  # only some releases have it
+                table.server.query(f"{alter} {_WINDOWS[0]}_for_async_inserts = 0")

@@ -1,0 +1,214 @@
+"""Find the rows of each insert, and whether the server stored them.
+
+ClickHouse does not report deduplication to a client. It shows as rows that are missing from the new parts while the
+server's count of duplicates rises.
+"""
+
+from __future__ import annotations
+
+import io
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+
+import pyarrow as pa
+
+from clickhouse_sim.formats.insert_data import read_insert_data
+from clickhouse_sim.sql.query_settings import INSERT_SETTINGS, insert_options, setting_type
+from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.verify.backends.server.catalog import Catalog, Table
+from clickhouse_sim.verify.backends.server.connection import Server
+from clickhouse_sim.verify.backends.server.description import Description, engines_in
+from clickhouse_sim.verify.backends.server.proxy.request import Sample
+from clickhouse_sim.verify.history.attempts import Attempt, Route, opaque_block
+from replica.api.commands import (
+    BlockOutcome,
+    ColumnDefinition,
+    InsertOptions,
+    InsertStatus,
+    PartOutcome,
+    RowSource,
+    ViewOutcome,
+)
+from replica.api.errors import ClickHouseError
+from replica.api.fault_points import Point
+from replica.dedup.mode import Deduplication, deduplication_of
+from replica.schema import TableSchema
+from replica.sql_engine.syntax import children, to_sql
+
+# The behavior of a release that lacks these settings.
+_EARLIER = {
+    "deduplicate_insert": "backward_compatible_choice",
+    "deduplicate_insert_select": "enable_even_for_bad_queries",
+}
+_RANDOM = re.compile(r"\b(rand|generate|now)\w*\(", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """The rows of each inserted part by table, partition and block number, and the server's count of duplicates."""
+
+    parts: dict[tuple[TableName, str, str], int]
+    duplicates: int
+
+    @classmethod
+    def take(cls, server: Server, tables: Sequence[Table]) -> Snapshot:
+        where = " OR ".join(f"({table.condition})" for table in tables if table.has_parts)
+        if not where:
+            return cls({}, 0)
+        columns = "database, table, partition_id, min_block_number, rows"
+        rows = server.rows(f"SELECT {columns} FROM system.parts WHERE level = 0 AND ({where})")
+        return cls({(TableName(*row[:2]), row[2], row[3]): int(row[4]) for row in rows}, count_duplicates(server))
+
+
+def count_duplicates(server: Server) -> int:
+    return sum(map(int, server.column("SELECT value FROM system.events WHERE event LIKE '%Duplicated%'")))
+
+
+@dataclass(eq=False)
+class Insert:
+    """`chain` are the tables that get its rows unchanged, and `tables` also those of views.
+
+    `new_parts` has the rows of each new part by table. It is None unless this insert alone can have made them.
+    """
+
+    attempt: Attempt
+    described: Description
+    chain: Sequence[Table]
+    tables: Sequence[Table]
+    columns: Sequence[ColumnDefinition]
+    sample: Sample | None
+    is_executed: bool = False
+    met_duplicates: bool = False
+    new_parts: dict[TableName, list[int]] | None = field(default=None, repr=False)
+
+    @classmethod
+    def of(cls, described: Description, catalog: Catalog, server: str, sample: Sample) -> Insert:
+        name = described.targets[0]
+        attempt = Attempt(0, server, str(name), _options(described), opaque_block(described.sql))
+        chain, tables = catalog.chain(name), catalog.written_through([name])
+        attempt.is_buffered = any(table.engine == "Buffer" for table in tables)
+        attempt.routes = [_route(table) for table in chain if table.engine == "Distributed"]
+        return cls(attempt, described, chain, tables, chain[0].columns if chain else (), sample)
+
+    @property
+    def is_async(self) -> bool:
+        return self.attempt.options.async_insert and self.attempt.options.row_source is RowSource.DATA
+
+    @property
+    def is_queued(self) -> bool:
+        return self.is_async and not self.attempt.options.wait_for_async_insert
+
+    def points(self, *, is_before: bool) -> Iterator[tuple[Point, str]]:
+        """Yield the points before or after the server's work, each with the ZooKeeper path of a commit."""
+        is_direct = all(table.engine != "Buffer" for table in self.chain)
+        paths = sorted(table.path for table in self.tables if table.has_parts and is_direct)
+        if is_before:
+            yield Point.INSERT_RECEIVED, ""
+            yield from [(Point.BEFORE_ASYNC_FLUSH, "")] if self.is_async else ()
+            yield from [(Point.BEFORE_WRITE, ""), (Point.BEFORE_COMMIT, paths[-1])] if paths else ()
+        else:
+            yield from [(Point.AFTER_COMMIT, paths[-1])] if paths else ()
+            yield from [(Point.BEFORE_QUORUM, paths[-1])] if any(paths) and self.attempt.has_quorum else ()
+            yield Point.BEFORE_RESPONSE, ""
+
+    def decode(self) -> None:
+        """Give the attempt its rows, or else a hash of them. Call when all data has arrived."""
+        sample, self.sample, tree, context = self.sample, None, self.described.tree, self.described.context
+        if sample is None:
+            return
+        query = to_sql(tree["select"]) if "select" in tree else ""
+        block = opaque_block(query + (sample.hash.hexdigest() if "format" in tree else ""))
+        with suppress(ClickHouseError, KeyError):  # a type or format that only the server knows
+            if self.columns and not query and (data := sample.data()) is not None:
+                listed = [column["name"] for column in children(tree, "columns")]
+                # A default such as now() is not among what the program sent.
+                columns = [c for c in self.columns if c.default_kind == "DEFAULT" or c.name in listed]
+                schema = TableSchema.from_definitions(
+                    replace(c, default=None, default_kind="DEFAULT") for c in columns
+                )
+                settings = {name: text for name, text in context.settings.items() if _is_for_input(name)}
+                source = (io.BytesIO(data), sample.format or tree["format"])
+                blocks = list(read_insert_data(*source, schema, listed, settings, context.parameters, strict=False))
+                block = pa.concat_tables(blocks) if blocks else schema.arrow_schema.empty_table()
+        self.attempt.set_block(block)
+
+    def measure(self, before: Snapshot, after: Snapshot) -> None:
+        self.new_parts, self.met_duplicates = {}, after.duplicates > before.duplicates
+        for key in after.parts.keys() - before.parts.keys():
+            self.new_parts.setdefault(key[0], []).append(after.parts[key])
+
+    def conclude(self, earlier: Sequence[Attempt], *, is_shared: bool) -> None:
+        """Set the attempt's outcome. With `is_shared`, other clients may have raised the count of duplicates."""
+        attempt = self.attempt
+        repeats = any(
+            (other.table, other.token) == (attempt.table, attempt.token)
+            and (attempt.token or attempt.block.equals(other.block))
+            for other in earlier
+        )
+        if self.new_parts is None:
+            is_duplicate = repeats and (self.met_duplicates or self.is_async)
+        else:  # some releases do not count asynchronous duplicates
+            is_duplicate = (repeats or not is_shared) if self.met_duplicates else repeats and self.is_async
+        stored = [table for table in self.tables if table.is_stored]
+        outcomes = [self._outcome_in(table, is_duplicate) for table in stored]
+        own = outcomes.pop(0) if stored and stored[0] in self.chain else ViewOutcome((), attempt.table)
+        attempt.outcome = BlockOutcome(0, attempt.block.num_rows, own.parts, own.deduplication, views=tuple(outcomes))
+        if is_duplicate and self.new_parts and own.parts and not (attempt.deduplicated() or self._sent(stored[0])):
+            # The duplicates were in some of its partitions or views, and their number is unknown.
+            attempt.outcome = replace(attempt.outcome, parts=(replace(own.parts[0], removed_rows=1),))
+        partitions = sum(len(parts) - 1 for parts in (self.new_parts or {}).values())
+        attempt.points.update([(Point.BETWEEN_PARTITIONS, "")] * (partitions + self.described.fills_table))
+        attempt.points.update([(Point.BETWEEN_TABLE_AND_VIEW, "")] * len(outcomes))
+
+    def _sent(self, table: Table) -> int:
+        """Return the number of rows that the table must get, or 0 if that is unknown."""
+        is_known = table in self.chain and not (self.attempt.is_opaque or table.merging_mode)
+        return self.attempt.block.num_rows if is_known else 0
+
+    def _outcome_in(self, table: Table, is_duplicate: bool) -> ViewOutcome:
+        decision, rows = self._deduplication(table), self.attempt.block.num_rows
+        if self.new_parts is None or not table.has_parts:
+            missing = rows if is_duplicate and decision.enabled else 0
+        elif sent := self._sent(table):
+            is_explained = self.met_duplicates or self.is_async
+            missing = max(0, sent - sum(self.new_parts.get(table.name, ()))) if is_explained else 0
+        else:
+            stored = sum(self.new_parts.get(table.name, ()))
+            rows, missing = (rows, rows) if is_duplicate and not stored else (stored, 0)
+        status = InsertStatus.DUPLICATE if missing == rows else InsertStatus.STORED
+        part = PartOutcome("", status, rows, block_id="unknown" if decision.enabled else "", removed_rows=missing)
+        return ViewOutcome((), str(table.name), (part,) if rows else (), str(decision))
+
+    def _deduplication(self, table: Table) -> Deduplication:
+        if self.attempt.is_buffered:
+            return Deduplication(False, "a Buffer table joins inserts into new blocks")
+        if not table.has_parts:
+            return Deduplication(False, f"its engine is {table.engine}")
+        setting = "replicated_deduplication_window" if table.path else "non_replicated_deduplication_window"
+        given = re.search(rf"\b{setting} = '?(\d+)", table.definition)
+        decision = deduplication_of(self.attempt.options, is_async=self.is_async)
+        decision = decision.in_table(int(given[1]) if given else bool(table.path), setting)
+        return decision if table in self.chain else decision.in_view(self.attempt.options)
+
+
+def _options(described: Description) -> InsertOptions:
+    settings = {name: text for name, text in described.context.effective_settings.items() if name in INSERT_SETTINGS}
+    try:
+        options = insert_options(_EARLIER | settings)
+    except ClickHouseError:  # the server reports a wrong value
+        options = InsertOptions(settings.get("insert_deduplication_token", ""))
+    if select := described.tree.get("select"):
+        is_stable = [branch.get("order_by_all") for branch in children(select, "list_of_selects")] == [True]
+        return replace(options, row_source=RowSource.STABLE_SELECT if is_stable else RowSource.UNSTABLE_SELECT)
+    return options
+
+
+def _is_for_input(setting: str) -> bool:
+    return setting.startswith(("input_format_", "format_", "date_time_input")) and bool(setting_type(setting))
+
+
+def _route(table: Table) -> Route:
+    key = "".join(map(to_sql, children(engines_in(table.tree)[0], "arguments")[3:4]))
+    return Route(str(table.name), key, (), lambda listed: bool(_RANDOM.search(key)))

@@ -1,0 +1,209 @@
+"""Keep replicas and mutations behind until the program waits for them, by stopping the queues of owned tables."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import Future, wait
+from functools import partial
+
+from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.verify.backends.rows import quoted
+from clickhouse_sim.verify.backends.server.catalog import Table
+from clickhouse_sim.verify.backends.server.connection import QUERY_SECONDS
+from clickhouse_sim.verify.backends.server.description import Description
+from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger
+from clickhouse_sim.verify.history.schedule import Outage, Staleness
+from clickhouse_sim.verify.history.statements import Statement
+from clickhouse_sim.verify.options import Options
+from replica.api.errors import ClickHouseError, TimeoutExceeded, Unfinished
+
+_POLL_SECONDS = 0.02
+_MOST_WRITES = 100  # a stopped table executes no merges, and must not reach parts_to_delay_insert
+_MUTATIONS = ("DELETE", "UPDATE", "MATERIALIZE", "APPLY")
+
+_Copy = tuple[str, str]
+"""A server, and a table's ZooKeeper path or name."""
+
+
+class Lag:
+    """Until it `is_visible`, a replica catches up before a statement uses it. One thread at a time may use this."""
+
+    def __init__(self, ledgers: Sequence[Ledger], options: Options) -> None:
+        self._ledgers = {ledger.server.name: ledger for ledger in ledgers}
+        self._new_patience = partial(Outage, options.outage_attempts, options.outage_seconds)
+        self.staleness = Staleness.NONE
+        self.is_visible = False
+        self._missing: dict[_Copy, list[Statement]] = {}
+        self._stopped: set[_Copy] = set()
+        self._mutated: set[str] = set()
+        self._polls: dict[str, Outage] = {}  # by shape, since the last write
+        self._rounds: Counter[str] = Counter()
+
+    def begin(self) -> None:
+        self.is_visible = self.staleness is not Staleness.NONE
+
+    def reading(self, statement: Statement, tables: Sequence[Table]) -> None:
+        """Mark a stale read, unless the replica must be current or the program has been polling it."""
+        if not self.is_visible:
+            self.catch_up(None if statement.inspects else self._copies_on(statement.replica))
+            self.catch_up(self.replicas_of(tables) if statement.has_subquery or statement.is_distributed_ddl else ())
+            return
+        patience = self._polls.setdefault(statement.shape, self._new_patience())
+        if not patience.fails_attempt() or (statement.inspects and patience.failed > 1):
+            self._polls[statement.shape] = self._new_patience()
+            self._rounds[statement.shape] += 1
+            is_first = self._rounds[statement.shape] == 1
+            self.catch_up(self._copies_on(statement.replica) if is_first else None)
+        for table in self.replicas_of(tables) if statement.has_subquery else tables:
+            if missing := self._missing.get(_copy(table)):
+                statement.stale[str(table.name)] = list(missing)
+
+    def writing(self, statement: Statement, described: Description, tables: Sequence[Table]) -> None:
+        """Call before any statement that changes these tables or waits for them."""
+        if described.kind is Kind.DDL:  # a table without a path is known by its name
+            self.catch_up(table for table in tables if not table.path)
+        if described.tree.get("query_type") == "SYNC_REPLICA":
+            self.catch_up(self.replicas_of(tables) if described.cluster else tables, with_mutations=False)
+        if not (described.kind in (Kind.INSERT, Kind.CHANGE) or described.fills_table):
+            return
+        for table in (table for table in tables if table.has_parts):
+            replicas = self.replicas_of([table])
+            awaited = _awaited(described, len(replicas))
+            if statement.is_insert:  # the part is committed without the queue of its own replica
+                replicas, awaited = replicas[1:], max(0, awaited - 1)
+            self.catch_up(replicas[:awaited])
+            for replica in replicas[awaited:]:
+                self._hold(replica, statement)
+            if described.type in ("Alter", "Delete", "Update"):
+                self._mutated.add(_copy(table)[1])
+
+    def ended(self, statement: Statement) -> None:
+        if statement.kind & Kind.WRITE and not statement.error:  # a program that makes progress is not waiting
+            self._polls.clear()
+            self._rounds.clear()
+        existing = set(map(_copy, self._tables()))
+        self._missing = {copy: writes for copy, writes in self._missing.items() if copy in existing}
+        self._stopped &= existing
+
+    def replicas_of(self, tables: Iterable[Table]) -> list[Table]:
+        """Each table comes before its other replicas, and the load balancer's next choice comes last."""
+        found = []
+        for table in tables:
+            others = [other for other in self._tables() if table.path and other.path == table.path] or [table]
+            at = next((at for at, other in enumerate(others) if other.server is table.server), 0)
+            found += [others[at - distance] for distance in range(len(others))]
+        return found
+
+    def release(self, tables: Iterable[Table] | None = None) -> None:
+        """Let these copies, or all, execute their queues."""
+        for table in self._tables() if tables is None else tables:
+            if _copy(table) in self._stopped:
+                _switch("START", table)
+                self._stopped.remove(_copy(table))
+
+    def catch_up(self, tables: Iterable[Table] | None = None, *, with_mutations: bool = True) -> None:
+        """Wait until these copies, or all, have executed the writes so far."""
+        behind = [table for table in (self._tables() if tables is None else tables) if _copy(table) in self._missing]
+        self.release(behind)
+        for table in behind:
+            self._sync(table, with_mutations=with_mutations)
+            # The effect of a running statement may not be in the log yet.
+            writes = self._missing.pop(_copy(table), [])
+            if rest := [w for w in writes if w.ended is None or (w.kind is Kind.CHANGE and not with_mutations)]:
+                self._missing[_copy(table)] = rest
+
+    def settle(self) -> None:
+        """Wait for everything, also for what no statement has announced. Raises ClickHouseError."""
+        self.release()
+        for table in self._tables():
+            if failure := self._sync(table, with_mutations=True):
+                raise Unfinished(f"A mutation of {table.name} fails: {failure}")
+        self._missing.clear()
+
+    def _hold(self, table: Table, statement: Statement) -> None:
+        copy = _copy(table)
+        is_due = self.staleness is Staleness.LAST_WRITE and not self.is_visible
+        if is_due or len(self._missing.get(copy, ())) >= _MOST_WRITES:
+            self.catch_up([table])
+        if self.staleness is not Staleness.NONE and copy not in self._stopped:
+            self._stopped.add(copy)
+            _switch("STOP", table)
+        self._missing.setdefault(copy, []).append(statement)
+
+    def _sync(self, table: Table, *, with_mutations: bool) -> str:
+        """Return the error of a mutation that fails."""
+        if table.path:
+            synced = _in_thread(partial(table.server.query, f"SYSTEM SYNC REPLICA {quoted(table.name)}"))
+            while not wait([synced], _POLL_SECONDS).done:
+                self._ledgers[table.server.name].wake_up()
+            synced.result()
+        return self._await_mutations(table) if with_mutations and _copy(table)[1] in self._mutated else ""
+
+    def _await_mutations(self, table: Table) -> str:
+        server, deadline = table.server, time.monotonic() + QUERY_SECONDS
+        columns = "parts_to_do = 0, ''" if server.is_legacy else "is_done, latest_fail_reason"
+        while time.monotonic() < deadline:
+            recorded = server.children(f"{table.path}/mutations") if table.path else []
+            rows = server.rows(f"SELECT mutation_id, {columns} FROM system.mutations WHERE {table.condition}")
+            failures = [failure for _, is_done, failure in rows if is_done == "0"]
+            if any(failures) or not (failures or set(recorded) - {row[0] for row in rows}):
+                return max(failures, default="")
+            if server.is_legacy:  # only the leader assigns mutations, and only to the parts that it has
+                self.release(self.replicas_of([table]))
+            self.wake_up()
+            time.sleep(_POLL_SECONDS)
+        raise TimeoutExceeded(f"The mutations of {table.name} did not finish within {QUERY_SECONDS:g} s")
+
+    def wake_up(self) -> None:
+        for ledger in self._ledgers.values():
+            ledger.wake_up()
+
+    def _copies_on(self, server: str) -> list[Table]:
+        return list(self._ledgers[server].tables.values())
+
+    def _tables(self) -> list[Table]:
+        return [table for server in self._ledgers for table in self._copies_on(server)]
+
+
+def _copy(table: Table) -> _Copy:
+    return table.server.name, table.path or str(table.name)
+
+
+def _switch(action: str, table: Table) -> None:
+    table.server.query(f"SYSTEM {action} {'REPLICATION QUEUES' if table.path else 'MERGES'} {quoted(table.name)}")
+
+
+def _awaited(statement: Description, replicas: int) -> int:
+    """Return how many replicas must have a statement's effect before it ends."""
+    settings = statement.context.effective_settings
+    if statement.kind is Kind.INSERT:
+        quorum = settings.get("insert_quorum", "0")
+        return int(quorum) if quorum.isdecimal() else replicas // 2 + 1
+    types = [command["command_type"] for command in statement.alterations]
+    if statement.type in ("Delete", "Update"):
+        level = settings.get("lightweight_deletes_sync", "2")
+    elif types and all(name.startswith(_MUTATIONS) for name in types):
+        level = settings.get("mutations_sync", "0")
+    else:
+        alias = "replication_alter_partitions_sync"
+        level = statement.context.settings.get(alias) or settings.get("alter_sync") or settings.get(alias, "1")
+    if level == "0":
+        return 0
+    return 1 if level == "1" and not statement.cluster else replicas
+
+
+def _in_thread(query: Callable[[], bytes]) -> Future[bytes]:
+    """Unlike a pool's thread, this one cannot delay the exit after Ctrl-C."""
+    future: Future[bytes] = Future()
+
+    def run() -> None:
+        try:
+            future.set_result(query())
+        except ClickHouseError as error:
+            future.set_exception(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    return future

@@ -1,0 +1,212 @@
+"""Admit only the statements whose effects stay within what the verification owns, and claim what they create."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+
+from clickhouse_sim.faults.catalog import Kind
+from clickhouse_sim.sql.context import name_at
+from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.verify.backends.server.catalog import EXTERNAL_ENGINES, PASSING_ENGINES, STORING_ENGINES, Catalog
+from clickhouse_sim.verify.backends.server.connection import CATALOGS, literals
+from clickhouse_sim.verify.backends.server.description import (
+    Description,
+    Refusal,
+    constant,
+    describe,
+    destinations,
+    engines_in,
+    tables_in,
+)
+from clickhouse_sim.verify.backends.server.ownership.ledger import PREFIX, Claim, Ledger, Object, table_claim
+from clickhouse_sim.verify.backends.server.ownership.replication import Replication
+from replica.protocol.quoting import string_literal
+from replica.sql_engine.syntax import Node, children, settings_of, string_of, walk
+
+_LOCAL_DATABASES = ("Atomic", "Ordinary", "Memory")
+_HARMLESS_SYSTEM = re.compile(r"FLUSH_LOGS|FLUSH_ASYNC_INSERT_QUEUE|(CLEAR|DROP)_QUERY_CACHE")
+_TABLE_SYSTEM = re.compile(r"(START|STOP|SYNC|FLUSH|WAIT|REFRESH)_\w+|RESTART_REPLICA|RELOAD_DICTIONARY")
+_WRITING_FUNCTIONS = ("executable", "generateserialid")
+# Another value changes what a statement means, or lets it outlive its request.
+_FIXED_SETTINGS = {"dialect": "clickhouse", "database": "", "run_query_in_background": "0", "table_disk": "0"}
+
+
+class Guard:
+    """`database` is the value of `--database`. One thread at a time may use this."""
+
+    def __init__(self, ledgers: Sequence[Ledger], database: str) -> None:
+        self._ledgers = ledgers
+        self._database = database
+        self.replication = Replication(ledgers)
+        self.query_ids: set[str] = set()  # those that the program has used
+
+    def admit(self, statement: Description, own: Ledger) -> Sequence[Ledger]:
+        """Return the servers whose tables it may redefine. Raises Refusal, and other ClickHouseErrors."""
+        self._check_expressions(statement)
+        if statement.kind in (Kind.READ, Kind.SESSION):
+            return []
+        ledgers = self.replication.members(statement.cluster, own) if statement.cluster else [own]
+        claims = [list(self._claims(statement, ledger)) for ledger in ledgers]
+        for ledger, claimed in zip(ledgers, claims, strict=True):
+            ledger.claim(claimed)
+        return ledgers if statement.kind is Kind.DDL or statement.type == "Alter" else []
+
+    def _claims(self, statement: Description, ledger: Ledger) -> Iterator[Claim]:
+        tree, targets = statement.tree, statement.targets
+        if tree.get("attach") or tree.get("kind") == "Detach":
+            raise Refusal("verify cannot keep track of detached tables")
+        if "function_name" in tree:
+            yield self._function(name_at(tree, "function_name"), ledger)
+        elif statement.type == "KillQuery":
+            self._check_kill(statement, ledger)
+        elif statement.type == "System":
+            self._check_system(tree["query_type"], targets)
+        elif "table_function" in tree:
+            self._check_external(f"the function {tree['table_function']['name']}", tree["table_function"]["name"])
+        elif not targets:
+            raise Refusal("it names no table")
+        for name in targets:
+            if not name.table:
+                yield from self._whole_database(statement, name.database, ledger)
+                continue
+            self._check_tables([name], [ledger])
+            if statement.type == "Create":
+                self._check_definition(tree, name, statement, ledger)
+            if statement.type in ("Create", "Rename") and not tree.get("is_temporary"):
+                yield table_claim(name)
+        for command in statement.alterations:
+            if "FREEZE" in command["command_type"] or command.get("move_destination_type") == "SHARD":
+                raise Refusal("it leaves data outside its table")
+            self._check_tables(tables_in(command.get("select", {}), statement.context.database), [ledger])
+
+    def _check_expressions(self, statement: Description) -> None:
+        settings = [*statement.context.settings.items()]
+        for node in walk(statement.tree):
+            settings += settings_of(node).items()
+            if self._database and node["type"] == "Function" and node["name"].lower() in _WRITING_FUNCTIONS:
+                raise Refusal(f"{node['name']} can write outside {self._database}")
+        for name, value in settings:
+            consumes = self._database and name == "stream_like_engine_allow_direct_select"
+            if consumes or value != _FIXED_SETTINGS.get(name, value) or (name == "disk" and "(" in value):
+                raise Refusal(f"with the setting {name}, verify cannot know what it changes")
+
+    def _check_tables(self, names: Iterable[TableName], ledgers: Iterable[Ledger]) -> None:
+        """Each table must be owned, or absent from a database in which it could be."""
+        for name, ledger in ((name, ledger) for name in names for ledger in ledgers):
+            self._check_scope(name.database, str(name))
+            if name not in ledger.tables:
+                ledger.refresh()  # its CREATE may have ended late
+            if table := ledger.tables.get(name):
+                self.replication.check_table(table)
+                continue
+            if "." in name.table:
+                raise Refusal(f"the dot in the name {name.table} is ambiguous")
+            where = f"database = {string_literal(name.database)} AND name = {string_literal(name.table)}"
+            if ledger.server.rows(f"SELECT name FROM system.tables WHERE {where}"):
+                raise Refusal(f"this verification did not create {name}")
+            _check_database_engines(_database_engine(name.database, ledger))
+
+    def _check_scope(self, database: str, name: str) -> None:
+        if self._database not in ("", database):
+            raise Refusal(f"{name} is outside the database {self._database}, which CLICKHOUSE_DATABASE names")
+        if database in CATALOGS or database.startswith(PREFIX):
+            raise Refusal(f"the program did not create {name}")
+
+    def _whole_database(self, statement: Description, database: str, ledger: Ledger) -> Iterator[Claim]:
+        exists = _database_engine(database, ledger)
+        if statement.type == "Create" and exists:
+            return  # it fails or does nothing
+        self._check_scope(database, database)
+        if statement.type == "Create":
+            _check_database_engines(engine["name"] for engine in engines_in(statement.tree))
+            yield Claim(Object.DATABASE, database)
+        elif statement.type == "Rename":
+            raise Refusal("verify cannot keep track of a renamed database")
+        elif exists and database not in ledger.names(Object.DATABASE):
+            raise Refusal(f"this verification did not create the database {database}")
+        else:
+            self._check_tables(Catalog.read(ledger.server, [database]), [ledger])
+
+    def _check_definition(self, tree: Node, name: TableName, statement: Description, ledger: Ledger) -> None:
+        current = statement.context.database
+        if tree.get("has_uuid_clause") or tree.get("has_inner_uuid_clause"):
+            raise Refusal("a given UUID may be that of another table")
+        if tree.get("as_table") and not engines_in(tree):  # it gets the other table's engine
+            original = TableName(tree.get("as_database") or current, tree["as_table"])
+            if table := Catalog.read(ledger.server, [original.database]).get(original):
+                self._check_definition(table.tree, name, statement, ledger)
+        if call := tree.get("as_table_function"):
+            self._check_external(f"the function {call['name']}", call["name"])
+        for engine in engines_in(tree):
+            kind, arguments = engine["name"], [constant(node, current) for node in children(engine, "arguments")]
+            is_local = STORING_ENGINES.fullmatch(kind) or PASSING_ENGINES.fullmatch(kind)
+            if not is_local or (kind == "EmbeddedRocksDB" and arguments[1:]):
+                self._check_external(f"the engine {kind}", kind)
+            elif kind.startswith("Replicated"):
+                self.replication.claim_path(engine, name, ledger)
+            elif kind == "Distributed":
+                self.replication.members(next(iter(arguments), None) or "", ledger)
+        for database in {current, name.database}:  # releases differ in which one an unqualified name means
+            self._check_tables(destinations(tree, database), self._ledgers)
+            if tree.get("is_materialized_view"):  # it would take part in the inserts into its source
+                self._check_tables(tables_in(tree["select"], database), [ledger])
+        for pair in walk(tree.get("dictionary", {})):
+            is_query = pair.get("first", "").endswith("query")
+            if is_query and describe(string_of(pair["second"]) or "?", statement.context).kind is not Kind.READ:
+                raise Refusal("the query of its source is not a SELECT")
+
+    def _check_external(self, what: str, name: str) -> None:
+        if name == "null":
+            return
+        if not re.fullmatch(EXTERNAL_ENGINES.pattern, name, re.IGNORECASE):
+            raise Refusal(f"{what} may write to tables that this verification did not create")
+        if self._database:
+            raise Refusal(f"{what} can write outside {self._database}, and needs an empty server without --database")
+
+    def _function(self, name: str, ledger: Ledger) -> Claim:
+        self._check_scope("", f"the function {name}")
+        exists = ledger.server.rows(f"SELECT name FROM system.functions WHERE name = {string_literal(name)}")
+        if exists and name not in ledger.names(Object.FUNCTION):
+            raise Refusal(f"this verification did not create the function {name}")
+        return Claim(Object.FUNCTION, name)
+
+    def _check_system(self, action: str, targets: Sequence[TableName]) -> None:
+        if _HARMLESS_SYSTEM.fullmatch(action) or (action == "RELOAD_DICTIONARIES" and not self._database):
+            return
+        if not (targets and _TABLE_SYSTEM.fullmatch(action)):
+            raise Refusal("it can affect more than one table")
+
+    def _check_kill(self, statement: Description, ledger: Ledger) -> None:
+        if not self._database:
+            return
+        condition, current = statement.tree.get("where_expression", {}), statement.context.database
+        if statement.tree["kill_type"] != "Query":
+            if _allowed_values(condition, "database", current) != {self._database}:
+                raise Refusal(f"its condition lacks database = '{self._database}'")
+        elif not (ids := _allowed_values(condition, "query_id", current)):
+            raise Refusal("its condition lacks query_id = '…'")
+        elif ledger.server.rows(f"SELECT 1 FROM system.processes WHERE query_id IN {literals(ids - self.query_ids)}"):
+            raise Refusal("the program did not start that query")
+
+
+def _allowed_values(condition: Node, column: str, database: str) -> set[str]:
+    """Return the values to which a conjunction of equalities limits a column, or none if it does not."""
+    if any("alias" in node for node in walk(condition)):
+        return set()
+    match condition.get("name"), children(condition, "arguments"):
+        case "and", terms:
+            return {value for term in terms for value in _allowed_values(term, column, database)}
+        case "equals", [{"type": "Identifier", "name": name}, value] if name == column:
+            return set() if value["type"] == "Identifier" else set(filter(None, [constant(value, database)]))
+    return set()
+
+
+def _database_engine(database: str, ledger: Ledger) -> list[str]:
+    return ledger.server.column(f"SELECT engine FROM system.databases WHERE name = {string_literal(database)}")
+
+
+def _check_database_engines(engines: Iterable[str]) -> None:
+    for engine in engines:
+        if engine not in _LOCAL_DATABASES:
+            raise Refusal(f"the database engine {engine} reaches other servers")

@@ -1,0 +1,174 @@
+"""The state of one run, which the threads of its connections share."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from collections.abc import Callable, Coroutine, Hashable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any, TypeVar
+
+from clickhouse_sim.access.redaction import redacted
+from clickhouse_sim.sql.context import Context, Profile
+from clickhouse_sim.sql.references import TableName
+from clickhouse_sim.verify.backends import Listener
+from clickhouse_sim.verify.backends.balancer import move_on
+from clickhouse_sim.verify.backends.server.connection import QUERY_SECONDS, Server
+from clickhouse_sim.verify.backends.server.description import Refusal
+from clickhouse_sim.verify.backends.server.firing import ProxyFaults, Replicas
+from clickhouse_sim.verify.backends.server.inserts import Insert, Snapshot
+from clickhouse_sim.verify.backends.server.lag import Lag
+from clickhouse_sim.verify.backends.server.ownership.guard import Guard
+from clickhouse_sim.verify.backends.server.ownership.ledger import Ledger
+from clickhouse_sim.verify.backends.server.proxy.request import Request, Session
+from clickhouse_sim.verify.history.schedule import Conditions
+from clickhouse_sim.verify.history.statements import History
+from clickhouse_sim.verify.options import Options
+from clickhouse_sim.verify.plan.places import Places
+from clickhouse_sim.verify.report import Cause
+from replica.api.errors import ClickHouseError, TimeoutExceeded
+from replica.api.fault_points import ConnectionDropped
+from replica.protocol.topology import Topology
+
+T = TypeVar("T")
+
+_OLD_SESSION_SECONDS = 2.5  # an old release has no close_session, and checks its timeouts once a second
+_USED_SETTINGS = ("insert", "deduplicate", "_sync", "send_progress", "replace_running", "dialect")
+
+
+class Trial:
+    """See `Handler`. It records nothing before `start`. `faults` belongs to the event loop."""
+
+    def __init__(
+        self,
+        options: Options,
+        conditions: Conditions,
+        places: Places | None,
+        listener: Listener,
+        ledgers: Sequence[Ledger],
+        guard: Guard,
+        native_port: Callable[[Server], int],
+        execute: Callable[[Trial, Request], None],
+    ) -> None:
+        self.database = options.database
+        self.conditions = conditions
+        self.listener = listener
+        self.guard = guard
+        self._native_port = native_port
+        self._execute = execute
+        self.ledgers = {ledger.server.name: ledger for ledger in ledgers}
+        self.replicas = Replicas(self.ledgers, ledgers[0].server.name, Topology.one_shard(list(self.ledgers)))
+        self.history = History(conditions.vocabulary)
+        self.lag = Lag(ledgers, options)
+        self.faults = ProxyFaults(options, conditions, self.history, self.replicas, self.lag, places, listener)
+        self.is_recording = self.is_closed = self.has_abandoned_insert = False
+        self.inserts: list[Insert] = []
+        self.failed_inserts: list[ClickHouseError] = []
+        self.changed: set[TableName] = set()  # by other statements than inserts
+        self.external_writes: set[str] = set()
+        self.unfollowed: Cause | None = None
+        self.problem = ""
+        self.writes_begun = self.writes_running = 0
+        self.last_snapshot: tuple[Hashable, Snapshot] | None = None
+        self._sessions: dict[Hashable, Session] = {}
+        self._profiles = {ledger.server: _profile(ledger.server) for ledger in ledgers}
+        self._lock = threading.RLock()
+        self._idle = threading.Condition()
+        self._requests = 0
+        self._loop = asyncio.new_event_loop()
+        self._thread = threading.Thread(target=self._loop.run_forever, name="chsim faults", daemon=True)
+        self._thread.start()
+
+    def start(self) -> None:
+        self.lag.staleness = self.conditions.staleness
+        if any(injection.is_lag for injection in self.conditions.schedule):
+            self.lag.begin()
+        self.changed.clear()
+        self.external_writes.clear()
+        self.is_recording = True
+
+    def end(self, seconds: float = QUERY_SECONDS) -> None:
+        """End the faults, and wait for the statements that the program has abandoned. Raises ClickHouseError."""
+        self.call(self.faults.end)
+        with self._idle:
+            if not self._idle.wait_for(lambda: not self._requests, seconds):
+                raise TimeoutExceeded(f"A statement was still running {seconds:g} s after the program had ended")
+
+    def close(self) -> None:
+        """No statement is admitted after this."""
+        self.is_closed = True
+        with suppress(ClickHouseError):
+            with self._lock:
+                self.lag.release()
+            self.end()
+            self._loop.call_soon_threadsafe(self._loop.stop)
+            self._thread.join()
+            self._loop.close()
+            self._close_sessions()
+
+    def _close_sessions(self) -> None:
+        """The next run may use the same session ids, and must not find their settings and temporary tables."""
+        changed = [session.close for session in self._sessions.values() if session.is_changed and session.close]
+        for close in changed:
+            close()
+        if changed and any(server.is_legacy for server in self._profiles):
+            time.sleep(_OLD_SESSION_SECONDS)
+
+    def wait(self, work: Coroutine[Any, Any, T]) -> T:
+        return asyncio.run_coroutine_threadsafe(work, self._loop).result()
+
+    def call(self, function: Callable[[], T]) -> T:
+        async def on_loop() -> T:
+            return function()
+
+        return self.wait(on_loop())
+
+    @contextmanager
+    def bookkeeping(self) -> Iterator[None]:
+        """Use the ledgers, the guard and the lag. If a query of theirs fails, the run cannot be judged."""
+        with self._lock:
+            try:
+                yield
+            except (Refusal, ConnectionDropped):
+                raise
+            except ClickHouseError as error:
+                self.problem = self.problem or f"{error.message} ({error.name})"
+                raise
+
+    def route(self, server: str) -> Server:
+        with self._idle:
+            chosen = self.ledgers[server or self.replicas.primary].server
+            if self.is_recording and self.conditions.routing == "round-robin":
+                move_on(self.replicas, self.conditions.routing)
+        return chosen
+
+    def native_port(self, server: Server) -> int:
+        return self._native_port(server)
+
+    def session(self, server: Server, key: Hashable = None) -> Session:
+        session = Session(Context(self.database or server.database, profile=self._profiles[server]))
+        return session if key is None else self._sessions.setdefault((server, key), session)
+
+    def serve(self, request: Request) -> None:
+        with self._idle:
+            self._requests += 1
+        try:
+            if self.is_closed:
+                request.fail(ConnectionDropped("The run has ended"))
+            else:
+                self._execute(self, request)
+        finally:
+            with self._idle:
+                self._requests -= 1
+                self._idle.notify_all()
+
+    def lost_track(self, reason: str) -> None:
+        why = f"The proxy could not follow a connection: {redacted(reason)}."
+        remedy = "Change that, or let the program use the other protocol: HTTP or native, both without TLS."
+        self.unfollowed = self.unfollowed or Cause("not-followed", why, remedy)
+
+
+def _profile(server: Server) -> Profile:
+    used = {name: text for name, text in server.settings.items() if any(word in name for word in _USED_SETTINGS)}
+    return Profile(used, strict_input=False, ddl_on_cluster=False)
